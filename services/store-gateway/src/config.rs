@@ -14,9 +14,12 @@ pub struct Config {
     /// needed, the labels of returned series, and the label dictionaries of running scans. When it is
     /// full, queries cache no further pages, and each request scans one block at a time.
     pub reader_cache_size: ByteSize,
-    /// Maximum number of blocks read concurrently per request. Label and series requests read four
-    /// times as many. Higher values reduce latency if the bucket is slow to respond, but use more
-    /// memory.
+    /// Maximum estimated memory of the blocks that all requests read at a time. One request gets at
+    /// most half, and one tenant two thirds. A request can always read one block. Higher values
+    /// reduce the number of sequential round trips to the bucket.
+    pub max_inflight_bytes: ByteSize,
+    /// Number of cached blocks that one request reads concurrently. Blocks that have to wait for the
+    /// bucket are limited only by `max_inflight_bytes`.
     pub blocks_in_flight: usize,
 }
 
@@ -25,6 +28,7 @@ impl Default for Config {
         Self {
             cache: CacheConfig::default(),
             reader_cache_size: ByteSize::memory_share(4),
+            max_inflight_bytes: ByteSize::memory_share(8),
             blocks_in_flight: 8,
         }
     }

@@ -1,9 +1,12 @@
 //! Creates the store-gateway service on top of a bucket cache.
 
+use std::sync::Arc;
+
 use prometheus::Registry;
 use varve_bucket::FileCache;
 
 use crate::Config;
+use crate::admission::Admission;
 use crate::metrics::Metrics;
 use crate::readers::Readers;
 
@@ -12,6 +15,7 @@ use crate::readers::Readers;
 pub struct Gateway {
     pub(crate) readers: Readers,
     pub(crate) metrics: Metrics,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) blocks_in_flight: usize,
 }
 
@@ -27,5 +31,6 @@ pub fn start(
     let metrics = Metrics::new(registry)?;
     let limit = usize::try_from(config.reader_cache_size.0).unwrap_or(usize::MAX);
     let readers = Readers::new(cache, limit);
-    Ok(Gateway { readers, metrics, blocks_in_flight: config.blocks_in_flight.max(1) })
+    let admission = Admission::new(config.max_inflight_bytes.0, metrics.inflight_bytes.clone());
+    Ok(Gateway { readers, metrics, admission, blocks_in_flight: config.blocks_in_flight.max(1) })
 }

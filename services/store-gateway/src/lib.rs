@@ -5,9 +5,10 @@
 //! ```
 //!
 //! Gateways do not own blocks. Any gateway can read any block, and the querier's choice only
-//! affects cache locality. A gateway keeps no block list, so it is ready as soon as it listens,
-//! regardless of the number of blocks.
+//! affects cache locality. A gateway keeps no block list, so it can serve requests as soon as it
+//! listens, regardless of the number of blocks.
 
+mod admission;
 mod config;
 mod covered_digests;
 mod filter_files;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use tonic::Status;
 use varve_block::{BlockReader, Estimate};
 use varve_model::{Matcher, Page, PageBuilder};
@@ -12,20 +12,12 @@ use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
 use crate::Gateway;
+use crate::admission::MAX_BLOCK_BYTES;
 use crate::covered_digests::CoveredDigests;
 use crate::parallel::{StopReason, put, read_concurrently};
 use crate::scope::{from_block, read_matchers};
 
-/// Multiplier applied to `blocks_in_flight` for lookups, which read less of each block than
-/// selects.
-const LOOKUP_CONCURRENCY_FACTOR: usize = 4;
-
 impl Gateway {
-    /// Returns the number of blocks that one lookup reads concurrently.
-    fn lookup_concurrency(&self) -> usize {
-        LOOKUP_CONCURRENCY_FACTOR * self.blocks_in_flight
-    }
-
     pub(crate) async fn run_series(
         &self,
         request: v1::SeriesRequest,
@@ -33,20 +25,19 @@ impl Gateway {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &[&matchers]).await?;
         let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
-        let mut batches =
-            read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
-                let new = covered.insert(reader.digests().map(|d| d.series));
-                let matchers = matchers.clone();
-                async move {
-                    if new {
-                        let mut batches = reader.series(matchers, limit).map_err(failed);
-                        while let Some(batch) = batches.try_next().await? {
-                            put(&send, batch).await?;
-                        }
+        let mut batches = read_concurrently(scope.untimed(), move |reader, send| {
+            let new = covered.insert(reader.digests().map(|d| d.series));
+            let matchers = matchers.clone();
+            async move {
+                if new {
+                    let mut batches = reader.series(matchers, limit).map_err(failed);
+                    while let Some(batch) = batches.try_next().await? {
+                        put(&send, batch).await?;
                     }
-                    Ok(())
                 }
-            });
+                Ok(())
+            }
+        });
         let (send, end, receive) = channel();
         let mut frames = SeriesFrames::new(send.clone(), request.limit);
         tokio::spawn(async move {
@@ -75,10 +66,8 @@ impl Gateway {
     ) -> Result<v1::EstimateResponse, Status> {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &[&matchers]).await?;
-        let concurrency = self.lookup_concurrency();
         let mut all = read_concurrently(
-            scope.timed(),
-            concurrency,
+            scope.timed(MAX_BLOCK_BYTES),
             move |(reader, times), send| {
                 let matchers = matchers.clone();
                 async move { put(&send, reader.estimate(matchers, times).await.map_err(failed)?).await }
@@ -126,33 +115,32 @@ impl Gateway {
     ) -> Result<v1::LabelsResponse, Status> {
         let scope = self.open(scope, &[&matchers]).await?;
         let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
-        let pages =
-            read_concurrently(scope.readers, self.lookup_concurrency(), move |reader, send| {
-                let (label, matchers) = (label.clone(), matchers.clone());
-                let (page, covered) = (page.clone(), Arc::clone(&covered));
-                async move {
-                    let label = label.as_deref();
-                    let digests = reader.digests();
-                    let strings = digests.and_then(|d| d.strings(label));
-                    let selects = !matchers.is_empty();
-                    // With matchers, the result depends on the block's series, not only on its
-                    // vocabulary.
-                    let result_digest = if selects { digests.map(|d| d.series) } else { strings };
-                    if covered.contains(strings) || !covered.insert(result_digest) {
-                        return Ok(());
-                    }
-                    let vocabulary = read(&reader, label, Vec::new(), page.clone());
-                    if selects && covered.covers(vocabulary).await? {
-                        covered.insert(strings);
-                        return Ok(());
-                    }
-                    let items = read(&reader, label, matchers, page).await?;
-                    if selects {
-                        covered.add(&items);
-                    }
-                    put(&send, items).await
+        let pages = read_concurrently(scope.untimed(), move |reader, send| {
+            let (label, matchers) = (label.clone(), matchers.clone());
+            let (page, covered) = (page.clone(), Arc::clone(&covered));
+            async move {
+                let label = label.as_deref();
+                let digests = reader.digests();
+                let strings = digests.and_then(|d| d.strings(label));
+                let selects = !matchers.is_empty();
+                // With matchers, the result depends on the block's series, not only on its
+                // vocabulary.
+                let result_digest = if selects { digests.map(|d| d.series) } else { strings };
+                if covered.contains(strings) || !covered.insert(result_digest) {
+                    return Ok(());
                 }
-            });
+                let vocabulary = read(&reader, label, Vec::new(), page.clone());
+                if selects && covered.covers(vocabulary).await? {
+                    covered.insert(strings);
+                    return Ok(());
+                }
+                let items = read(&reader, label, matchers, page).await?;
+                if selects {
+                    covered.add(&items);
+                }
+                put(&send, items).await
+            }
+        });
         merged(pages, all).await
     }
 
@@ -168,14 +156,12 @@ impl Gateway {
         let borrowed: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
         let scope = self.open(request.scope, &borrowed).await?;
         let range = scope.range;
-        let mut results = stream::iter(scope.readers)
-            .map(|r| {
-                let selectors = selectors.clone();
-                async move { r.exemplars(selectors, range).await }
-            })
-            .buffer_unordered(self.blocks_in_flight);
+        let mut results = read_concurrently(scope.untimed(), move |reader, send| {
+            let selectors = selectors.clone();
+            async move { put(&send, reader.exemplars(selectors, range).await.map_err(failed)?).await }
+        });
         let mut series = Vec::new();
-        while let Some(items) = results.try_next().await.map_err(from_block)? {
+        while let Some(items) = results.recv().await.transpose()? {
             series.extend(items.into_iter().map(|s| v1::SeriesExemplars {
                 labels: convert::labels(&s.labels),
                 exemplars: s.exemplars.iter().map(convert::exemplar).collect(),
@@ -189,11 +175,11 @@ impl Gateway {
         request: v1::MetadataRequest,
     ) -> Result<v1::MetadataResponse, Status> {
         let scope = self.open(request.scope, &[&[]]).await?;
-        let mut results = stream::iter(scope.readers)
-            .map(|r| async move { r.metadata().await })
-            .buffer_unordered(self.blocks_in_flight);
+        let mut results = read_concurrently(scope.untimed(), |reader, send| async move {
+            put(&send, reader.metadata().await.map_err(failed)?).await
+        });
         let mut all: BTreeMap<String, BTreeSet<varve_model::Metadata>> = BTreeMap::new();
-        while let Some(items) = results.try_next().await.map_err(from_block)? {
+        while let Some(items) = results.recv().await.transpose()? {
             for (metric, metadata) in items {
                 if request.metric.is_empty() || request.metric == metric {
                     all.entry(metric).or_default().insert(metadata);

@@ -1,6 +1,6 @@
 //! Store-gateway metrics.
 
-use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 /// Store-gateway metrics.
 #[derive(Clone)]
@@ -11,6 +11,8 @@ pub(crate) struct Metrics {
     pub blocks: IntCounter,
     /// Series sent to queriers.
     pub series: IntCounter,
+    /// Estimated memory of the blocks that are being read.
+    pub inflight_bytes: IntGauge,
 }
 
 impl Metrics {
@@ -35,10 +37,15 @@ impl Metrics {
             "varve_store_gateway_series_sent_total",
             "Total number of series sent to queriers.",
         )?;
+        let inflight_bytes = IntGauge::new(
+            "varve_store_gateway_inflight_bytes",
+            "Estimated memory of the blocks that are being read, in bytes.",
+        )?;
+        registry.register(Box::new(inflight_bytes.clone()))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(blocks.clone()))?;
         registry.register(Box::new(series.clone()))?;
-        Ok(Self { requests, blocks, series })
+        Ok(Self { requests, blocks, series, inflight_bytes })
     }
 
     /// Counts a request's outcome.

@@ -1,10 +1,20 @@
-//! Reads blocks concurrently, one task per block. A bounded channel limits how far the tasks run
-//! ahead of the consumer.
+//! Reads blocks concurrently, one task per block.
+//!
+//! A request starts a few blocks at a time, and starts more as soon as these finish or have to wait
+//! for the bucket. Cached blocks are therefore read a few at a time, and uncached blocks share their
+//! round trips. No block starts while the consumer is behind, or while the request has used up its
+//! share of the process's bytes in flight (`admission.rs`).
 
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{JoinError, JoinSet};
 use tonic::Status;
 use varve_store_rpc::stream::{Frames, channel};
+
+use crate::admission::RequestShare;
 
 /// The channel that a block's task sends its results to.
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, Status>>;
@@ -17,11 +27,19 @@ pub(crate) enum StopReason {
     Canceled,
 }
 
-/// Runs `work` on each block, `concurrency` at a time. Stops when all blocks are done, at the first
-/// failure, or when the consumer is dropped.
+/// The blocks of one request, and the limits for reading them.
+pub(crate) struct BlockQueue<B> {
+    /// Each block, with the estimated memory of its read in bytes.
+    pub blocks: Vec<(B, u64)>,
+    pub share: Arc<RequestShare>,
+    /// Maximum number of blocks that have started, and have neither finished nor waited yet.
+    pub max_starting: usize,
+}
+
+/// Runs `work` on each block. Stops when all blocks are done, at the first failure, or when the
+/// consumer is dropped.
 pub(crate) fn read_concurrently<B, T, F>(
-    readers: Vec<B>,
-    concurrency: usize,
+    queue: BlockQueue<B>,
     work: impl Fn(B, Sender<T>) -> F + Send + 'static,
 ) -> Frames<T>
 where
@@ -31,35 +49,65 @@ where
 {
     let (send, end, receive) = channel();
     tokio::spawn(async move {
-        // Dropping the set at the first failure aborts the other blocks' tasks.
-        let mut blocks = JoinSet::new();
-        let mut readers = readers.into_iter();
-        for reader in readers.by_ref().take(concurrency) {
-            blocks.spawn(work(reader, send.clone()));
+        let result = tokio::select! {
+            result = run(queue, work, send.clone()) => result,
+            // Detect cancellation even if no block has anything to send.
+            () = send.closed() => return,
+        };
+        match result {
+            Ok(()) => end.finish(),
+            Err(StopReason::Failed(status)) => drop(send.send(Err(status)).await),
+            // Returning without calling `end.finish()` ends the stream with an error.
+            Err(StopReason::Canceled) => {}
         }
-        loop {
-            let block = tokio::select! {
-                block = blocks.join_next() => block,
-                // Detect cancellation even if no block has anything to send.
-                () = send.closed() => return,
-            };
-            match block {
-                None => break,
-                Some(Ok(Ok(()))) => {}
-                Some(Ok(Err(StopReason::Failed(status)))) => {
-                    let _ = send.send(Err(status)).await;
-                    return;
-                }
-                // Returning without calling `end.finish()` ends the stream with an error.
-                Some(Ok(Err(StopReason::Canceled)) | Err(_)) => return,
-            }
-            if let Some(reader) = readers.next() {
-                blocks.spawn(work(reader, send.clone()));
-            }
-        }
-        end.finish();
     });
     receive
+}
+
+async fn run<B, T, F>(
+    BlockQueue { blocks, share, max_starting }: BlockQueue<B>,
+    work: impl Fn(B, Sender<T>) -> F,
+    send: Sender<T>,
+) -> Result<(), StopReason>
+where
+    F: Future<Output = Result<(), StopReason>> + Send + 'static,
+{
+    // Dropping the set at the first failure aborts the other blocks' tasks.
+    let mut tasks = JoinSet::new();
+    let starting = Arc::new(Semaphore::new(max_starting.min(Semaphore::MAX_PERMITS)));
+    for (block, bytes) in blocks {
+        let slot = Arc::clone(&starting).acquire_owned().await;
+        if send.capacity() == 0 {
+            drop(send.reserve().await);
+        }
+        while let Some(joined) = tasks.try_join_next() {
+            outcome(joined)?;
+        }
+        let permit = loop {
+            if let Some(permit) = share.try_admit(bytes) {
+                break permit;
+            }
+            outcome(tasks.join_next().await.ok_or(StopReason::Canceled)?)?;
+        };
+        let read = work(block, send.clone());
+        tasks.spawn(async move {
+            let (_permit, mut read) = (permit, pin!(read));
+            let first = futures::poll!(read.as_mut());
+            drop(slot);
+            match first {
+                Poll::Ready(result) => result,
+                Poll::Pending => read.await,
+            }
+        });
+    }
+    while let Some(joined) = tasks.join_next().await {
+        outcome(joined)?;
+    }
+    Ok(())
+}
+
+fn outcome(joined: Result<Result<(), StopReason>, JoinError>) -> Result<(), StopReason> {
+    joined.unwrap_or(Err(StopReason::Canceled))
 }
 
 /// Sends an item to the consumer.
@@ -68,4 +116,78 @@ where
 /// Fails if the consumer was dropped.
 pub(crate) async fn put<T>(send: &Sender<T>, item: T) -> Result<(), StopReason> {
     send.send(Ok(item)).await.map_err(|_| StopReason::Canceled)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use prometheus::IntGauge;
+    use tokio::time::{Instant, sleep};
+    use varve_model::TenantId;
+
+    use super::*;
+    use crate::admission::Admission;
+
+    const LATENCY: Duration = Duration::from_millis(30);
+
+    fn admission(limit: u64) -> (Arc<Admission>, IntGauge) {
+        let in_flight = IntGauge::new("bytes", "Bytes.").unwrap();
+        (Admission::new(limit, in_flight.clone()), in_flight)
+    }
+
+    /// Starts a request for 365 blocks of one byte each. A block that is not cached takes one round
+    /// trip.
+    fn read_year(admission: &Arc<Admission>, is_cached: bool) -> Frames<u32> {
+        let (blocks, share) =
+            ((0..365).map(|day| (day, 1)).collect(), admission.request(TenantId::anonymous()));
+        let work = move |day: u32, send: Sender<u32>| async move {
+            if !is_cached {
+                sleep(LATENCY).await;
+            }
+            put(&send, day).await
+        };
+        read_concurrently(BlockQueue { blocks, share, max_starting: 8 }, work)
+    }
+
+    /// Reads a complete response, and returns the number of sequential round trips.
+    async fn round_trips(mut frames: Frames<u32>) -> u128 {
+        let (started, mut days) = (Instant::now(), Vec::new());
+        while let Some(day) = frames.recv().await {
+            days.push(day.unwrap());
+        }
+        days.sort_unstable();
+        assert!(days.into_iter().eq(0..365));
+        started.elapsed().as_millis() / LATENCY.as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn round_trips_depend_on_bytes_and_not_on_the_number_of_blocks() {
+        for (limit, expected) in [(1000, 1), (200, 4), (0, 365)] {
+            let (admission, in_flight) = admission(limit);
+            assert_eq!(round_trips(read_year(&admission, false)).await, expected);
+            assert_eq!(in_flight.get(), 0);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_consumers_do_not_block_another_request() {
+        let (admission, in_flight) = admission(200);
+        let stalled: Vec<_> = (0..20).map(|_| read_year(&admission, false)).collect();
+        sleep(10 * LATENCY).await;
+        assert!((100..=220).contains(&in_flight.get()), "{}", in_flight.get());
+        round_trips(read_year(&admission, false)).await;
+        drop(stalled);
+        sleep(LATENCY).await;
+        assert_eq!(in_flight.get(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cached_blocks_do_not_run_ahead_of_the_consumer() {
+        let (admission, in_flight) = admission(1000);
+        let frames = read_year(&admission, true);
+        sleep(LATENCY).await;
+        assert!(in_flight.get() <= 8, "{}", in_flight.get());
+        assert_eq!(round_trips(frames).await, 0);
+    }
 }

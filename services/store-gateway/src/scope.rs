@@ -1,12 +1,16 @@
 //! Validates the scope of a request: tenant, time range, hash range and blocks.
 
+use std::sync::Arc;
+
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader, FILTER_FILE};
 use varve_model::{ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
 use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
+use crate::admission::{MAX_BLOCK_BYTES, RequestShare, estimate};
 use crate::filter_files::excluded_blocks;
+use crate::parallel::BlockQueue;
 
 /// A validated scope, with readers for the blocks that may contain matching data.
 pub(crate) struct Scope {
@@ -14,12 +18,27 @@ pub(crate) struct Scope {
     pub range: TimeRange,
     /// The requested time ranges of each block, parallel to `readers`.
     times: Vec<TimeRanges>,
+    share: Arc<RequestShare>,
+    max_starting: usize,
 }
 
 impl Scope {
-    /// Returns each reader with its requested time ranges.
-    pub(crate) fn timed(self) -> Vec<(BlockReader, TimeRanges)> {
-        self.readers.into_iter().zip(self.times).collect()
+    /// Returns a queue of the readers with their requested time ranges. The read of one block needs
+    /// about `max_bytes` at most.
+    pub(crate) fn timed(self, max_bytes: u64) -> BlockQueue<(BlockReader, TimeRanges)> {
+        let weigh = |(reader, times)| {
+            let bytes = estimate(&reader, max_bytes);
+            ((reader, times), bytes)
+        };
+        let blocks = self.readers.into_iter().zip(self.times).map(weigh).collect();
+        BlockQueue { blocks, share: self.share, max_starting: self.max_starting }
+    }
+
+    /// Returns a queue of the readers, for a request that reads no samples.
+    pub(crate) fn untimed(self) -> BlockQueue<BlockReader> {
+        let BlockQueue { blocks, share, max_starting } = self.timed(MAX_BLOCK_BYTES);
+        let blocks = blocks.into_iter().map(|((reader, _), bytes)| (reader, bytes)).collect();
+        BlockQueue { blocks, share, max_starting }
     }
 }
 
@@ -69,7 +88,8 @@ impl Gateway {
         }
         BlockReader::share_request(&mut readers);
         self.metrics.blocks.inc_by(readers.len() as u64);
-        Ok(Scope { readers, range, times })
+        let (share, max_starting) = (self.admission.request(tenant), self.blocks_in_flight);
+        Ok(Scope { readers, range, times, share, max_starting })
     }
 }
 

@@ -12,6 +12,7 @@ use varve_store_rpc::stream::Frames;
 use varve_wire::{convert, v1};
 
 use crate::Gateway;
+use crate::admission::max_select_bytes;
 use crate::metrics::Metrics;
 use crate::parallel::{Sender, StopReason, put, read_concurrently};
 use crate::scope::{from_block, read_matchers};
@@ -32,11 +33,12 @@ impl Gateway {
         let matchers = read_matchers(&request.matchers)?;
         let needs = convert::read_needs(request.scope.as_ref().and_then(|scope| scope.needs));
         let scope = self.open(request.scope, &[&matchers]).await?;
+        let blocks = scope.timed(max_select_bytes(&matchers));
         let (hashes, metrics) = (request.hashes.into(), self.metrics.clone());
         let params = Arc::new(SelectParams { matchers, needs, hashes, metrics });
         let work =
             move |(reader, times), send| select_block(reader, times, send, Arc::clone(&params));
-        Ok(read_concurrently(scope.timed(), self.blocks_in_flight, work))
+        Ok(read_concurrently(blocks, work))
     }
 }
 

@@ -7,6 +7,7 @@ use varve_store_rpc::usage::UsageFrames;
 use varve_wire::v1;
 
 use crate::Gateway;
+use crate::admission::MAX_BLOCK_BYTES;
 use crate::lookups::failed;
 use crate::parallel::{put, read_concurrently};
 use crate::scope::read_matchers;
@@ -35,6 +36,6 @@ impl Gateway {
                 Ok(())
             }
         };
-        Ok(read_concurrently(scope.timed(), self.blocks_in_flight, read_block))
+        Ok(read_concurrently(scope.timed(MAX_BLOCK_BYTES), read_block))
     }
 }
