@@ -131,6 +131,9 @@ pub(crate) struct ServerConfig {
     /// that a load balancer can move senders to new processes. The age is randomly reduced by up to
     /// 25% for each connection. 0 disables the limit.
     pub max_connection_age: HumanDuration,
+    /// Maximum time for which readiness waits while catalogs and block footers are loaded. Loading
+    /// then continues in the background. 0 disables the warm-up.
+    pub warm_up_timeout: HumanDuration,
     /// Timeout for a graceful shutdown. Remaining work is then aborted. No acknowledged write is
     /// lost, because the WAL is replayed at the next start.
     pub shutdown_timeout: HumanDuration,
@@ -207,6 +210,7 @@ impl Default for ServerConfig {
             path_prefix: String::new(),
             admin_api: false,
             max_connection_age: HumanDuration::from_secs(5 * 60),
+            warm_up_timeout: HumanDuration::from_secs(5),
             shutdown_timeout: HumanDuration::from_secs(60),
         }
     }
@@ -278,6 +282,11 @@ impl Config {
     /// Returns the directory of the ingester's WAL and sealed files.
     pub(crate) fn ingester_dir(&self) -> PathBuf {
         self.data_dir.join("ingester")
+    }
+
+    /// Returns the directory for local copies of catalogs.
+    pub(crate) fn catalog_dir(&self) -> PathBuf {
+        self.data_dir.join("catalog")
     }
 
     /// Returns the configuration as YAML, with provider options, headers and passwords masked.

@@ -20,6 +20,7 @@ mod store;
 mod store_api;
 mod table_store;
 mod tasks;
+mod warm_up;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -160,6 +161,9 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let mut unsuitable = tokio::spawn(bucket.clone().wait_until_unsuitable());
     let catalog =
         Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
+    if config.has(Role::Querier) || config.has(Role::StoreGateway) {
+        catalog.keep_leaves_in(config.catalog_dir());
+    }
     let _ = admin.catalog.set(Arc::clone(&catalog));
 
     let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
@@ -222,6 +226,11 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
         store_api::start(listener, roles, grpc_connections, &shared)?;
+    }
+    if shared.config.has(Role::Querier) || started.file_cache.is_some() {
+        let (catalog, max_wait) =
+            (Catalog::clone(&shared.catalog), shared.config.server.warm_up_timeout.0);
+        warm_up::warm_up(catalog, started.file_cache, max_wait).await;
     }
     admin.ready.store(true, Ordering::Release);
     tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");

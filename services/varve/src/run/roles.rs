@@ -31,6 +31,8 @@ pub(super) struct StartedRoles {
     /// The gRPC services of the roles.
     pub(super) routes: Routes,
     pub(super) ingester: Option<Ingester>,
+    /// The store-gateway's cache of block files.
+    pub(super) file_cache: Option<FileCache>,
 }
 
 /// The services behind the HTTP routes. A slot is `None` if this process has no role that provides
@@ -76,8 +78,12 @@ pub(super) async fn start(
         let _ = admin.ingester.set(running.ingester.clone());
         stores.heads = Some(running.ingester);
     }
+    let mut file_cache = None;
     if shared.config.has(Role::StoreGateway) {
-        stores.blocks = Some(store_gateway(shared).await?);
+        let (cache, settings) = (open_file_cache(shared).await?, &shared.config.store_gateway);
+        stores.blocks =
+            Some(varve_store_gateway::start(settings, cache.clone(), &shared.registry)?);
+        file_cache = Some(cache);
     }
     routes.add_service(
         StoreServer::new(stores.clone())
@@ -121,7 +127,7 @@ pub(super) async fn start(
     if shared.config.has(Role::Compactor) {
         let _ = admin.compactor.set(start_compactor(shared)?);
     }
-    Ok(StartedRoles { routes: routes.routes(), ingester })
+    Ok(StartedRoles { routes: routes.routes(), ingester, file_cache })
 }
 
 async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester, Failure> {
@@ -147,7 +153,7 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
 /// Maximum number of unreadable blocks that wait to be verified.
 const MAX_SUSPECTS: usize = 64;
 
-async fn store_gateway(shared: &SharedDeps) -> Result<varve_store_gateway::Gateway, Failure> {
+async fn open_file_cache(shared: &SharedDeps) -> Result<FileCache, Failure> {
     let settings = &shared.config.store_gateway;
     let disk_dir: PathBuf =
         settings.cache.disk_dir.clone().unwrap_or_else(|| shared.config.data_dir.join("cache"));
@@ -162,7 +168,7 @@ async fn store_gateway(shared: &SharedDeps) -> Result<varve_store_gateway::Gatew
         token.cancelled().await;
         closing.close().await;
     });
-    Ok(varve_store_gateway::start(settings, cache, &shared.registry)?)
+    Ok(cache)
 }
 
 fn distributor(shared: &SharedDeps, own: Option<Ingester>) -> Result<Arc<Distributor>, Failure> {
@@ -190,7 +196,7 @@ fn start_querier(
         Arc::clone(&shared.catalog),
         varve_query::Metrics::new(&shared.registry)?,
     )
-    .with_last_known(shared.config.data_dir.join("catalog"))
+    .with_last_known(shared.config.catalog_dir())
     .with_queriers(members(shared, Role::Querier))
     .with_in_process(Arc::new(stores));
     let (config, clock) = (shared.config.querier.clone(), Arc::clone(&shared.clock));
