@@ -6,6 +6,7 @@ mod memory;
 mod retention;
 mod suitability;
 mod waiting;
+mod warm_up;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

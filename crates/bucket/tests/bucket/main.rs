@@ -12,5 +12,6 @@ mod merged;
 mod paused_commits;
 mod readers;
 mod rebuild;
+mod round_trips;
 mod s3_faults;
 mod store;
