@@ -14,8 +14,8 @@ use crate::{EncodedChunk, Result, chunk};
 const MAX_CACHED_VECTORS: usize = 1 << 11;
 /// The maximum total number of cached timestamps (2 MiB).
 const MAX_CACHED_TIMES: usize = 1 << 18;
-/// The maximum length of a cached vector.
-const MAX_VECTOR_LEN: usize = 1 << 13;
+/// The maximum length of a cached vector, which is the maximum length of a row.
+const MAX_VECTOR_LEN: usize = 1 << 16;
 
 /// A cache of recently used timestamp vectors.
 #[derive(Default)]

@@ -13,6 +13,7 @@ mod column;
 mod deletions;
 mod extras;
 mod hash_filter;
+mod page_cache;
 mod pages;
 mod pool;
 mod prefetch;
@@ -27,6 +28,7 @@ mod scan_gate;
 mod sequential;
 mod series_table;
 mod source;
+mod trim;
 mod usage;
 mod vectors;
 mod verify;
@@ -182,7 +184,13 @@ impl BlockReader {
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (chunks, table, times) =
                     (chunks.clone(), Arc::clone(&table), Arc::clone(&times));
-                async move { chunks.read(matched?, &table, (&times, filter)).await }
+                async move {
+                    let mut series = chunks.read(matched?, &table, (&times, filter)).await?;
+                    if filter {
+                        trim::trim(&mut series, &times)?;
+                    }
+                    Ok::<_, BlockError>(series)
+                }
             };
             Ok::<_, BlockError>(matched.map(read).buffered(BATCHES_AHEAD))
         };
@@ -444,7 +452,8 @@ impl Inner {
             EXEMPLARS => Ok(schema::exemplars()),
             _ => Ok(schema::metadata()),
         });
-        let source = source.await?;
+        let mut source = source.await?;
+        source.page_cache = self.pool.pages.as_ref().map(|pages| Arc::new(pages.file()));
         self.account.charge(source.metadata.metadata().memory_size());
         *slot = Some(source.clone());
         Ok(Some(source))

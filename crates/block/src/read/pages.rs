@@ -17,11 +17,14 @@ use parquet::schema::types::ColumnDescPtr;
 use zstd::bulk::Decompressor;
 use zstd::zstd_safe::get_frame_content_size;
 
+use super::page_cache::PlainPage;
 use super::source::{Source, from_parquet, guard};
 use crate::{BlockError, Result};
 
 /// The maximum page size that Parquet can represent.
 const MAX_PAGE: u64 = i32::MAX as u64;
+/// The size of the length prefix of a value in Parquet's plain encoding, in bytes.
+const LENGTH_BYTES: u32 = 4;
 
 thread_local! {
     /// The zstd decompressor of this thread. It is reused because creating one takes about ten
@@ -29,20 +32,42 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
-/// The values of one column in row order, stored in a single buffer.
+/// The values of one column in row order.
 #[derive(Default)]
 pub(super) struct Values {
-    data: Bytes,
-    /// The end offset of each value.
-    ends: Vec<usize>,
+    /// One buffer for each page that has values.
+    buffers: Vec<Bytes>,
+    /// The index of each value's buffer, and the value's position in that buffer.
+    locations: Vec<(u32, Range<u32>)>,
 }
 
 impl Values {
     /// Returns value `i`, or empty bytes if the column was not read.
     pub(super) fn get(&self, i: usize) -> Bytes {
-        let Some(end) = self.ends.get(i) else { return Bytes::new() };
-        let start = i.checked_sub(1).map_or(0, |before| self.ends[before]);
-        self.data.slice(start..*end)
+        let Some((buffer, at)) = self.locations.get(i) else { return Bytes::new() };
+        self.buffers[*buffer as usize].slice(at.start as usize..at.end as usize)
+    }
+
+    /// Appends the `wanted` rows of one page. The values refer to the page itself if they make up
+    /// most of it. Otherwise they are copied, so that a query holds little more than it has reserved.
+    fn add(&mut self, page: &PlainPage, location: &PageLocation, wanted: &[Range<u64>]) {
+        let Range { start, end } = location.rows;
+        let wanted = wanted[location.wanted..].iter().take_while(|rows| rows.start < end);
+        let index = |row: u64| (row.clamp(start, end) - start) as usize;
+        let runs = wanted.map(|rows| &page.offsets[index(rows.start)..=index(rows.end)]);
+        let bytes_of = |run: &[u32]| run[0] as usize..run[run.len() - 1] as usize;
+        let bytes: usize = runs.clone().map(|run| bytes_of(run).len()).sum();
+        let mut copy = (bytes < page.data.len() / 4 * 3).then(|| Vec::with_capacity(bytes));
+        let buffer = self.buffers.len() as u32;
+        for run in runs {
+            let skipped = copy.as_ref().map_or(0, |copy: &Vec<u8>| run[0] - copy.len() as u32);
+            let value = |at: &[u32]| (buffer, at[0] + LENGTH_BYTES - skipped..at[1] - skipped);
+            self.locations.extend(run.windows(2).map(value));
+            if let Some(copy) = &mut copy {
+                copy.extend_from_slice(&page.data[bytes_of(run)]);
+            }
+        }
+        self.buffers.push(copy.map_or_else(|| page.data.clone(), Bytes::from));
     }
 }
 
@@ -56,24 +81,44 @@ pub(super) async fn read<const N: usize>(
     if rows.windows(2).any(|w| w[0].end > w[1].start) {
         return Err(BlockError::corrupt(source.name, "rows of two series overlap"));
     }
-    let mut pages: [Vec<PageLocation>; N] = std::array::from_fn(|_| Vec::new());
-    for (pages, name) in pages.iter_mut().zip(columns) {
-        *pages = name.map_or(Ok(Vec::new()), |name| locate_pages(source, name, rows))?;
+    let cache = source.page_cache.as_deref();
+    let mut pages = Vec::new();
+    for (column, name) in columns.iter().enumerate() {
+        for location in name.map_or(Ok(Vec::new()), |name| locate_pages(source, name, rows))? {
+            let cached = cache.and_then(|cache| cache.get(location.bytes.start));
+            pages.push((column, location, cached));
+        }
     }
-    let ranges: Vec<Range<u64>> = pages.iter().flatten().map(|page| page.bytes.clone()).collect();
+    let missing = pages.iter().filter(|(.., cached)| cached.is_none());
+    let ranges: Vec<Range<u64>> = missing.map(|(_, location, _)| location.bytes.clone()).collect();
     let mut fetched = source.fetch(&ranges).await?.into_iter();
     let mut values = columns.map(|_| Values::default());
-    for ((values, pages), name) in values.iter_mut().zip(pages).zip(columns) {
-        let mut collector = ValueCollector::default();
-        for (page, bytes) in pages.into_iter().zip(fetched.by_ref()) {
-            guard(source.name, || collector.add(source.name, &page, bytes, rows))?;
-        }
-        let wanted: u64 = rows.iter().map(|r| r.end - r.start).sum();
-        if name.is_some() && collector.ends.len() as u64 != wanted {
-            let detail = format!("found {} values for {wanted} rows", collector.ends.len());
+    for (column, location, cached) in pages {
+        let page = match cached {
+            Some(page) => page,
+            None => {
+                let bytes = fetched.next().unwrap_or_default();
+                let page = Arc::new(guard(source.name, || decode(source.name, &location, bytes))?);
+                if let Some(cache) = cache {
+                    cache.insert(location.bytes.start, &page);
+                }
+                page
+            }
+        };
+        // A damaged offset index can list one page for different numbers of rows.
+        if page.offsets.len() as u64 != location.rows.end - location.rows.start + 1 {
+            let detail =
+                format!("page does not have one value for each row in {:?}", location.rows);
             return Err(BlockError::corrupt(source.name, detail));
         }
-        *values = Values { data: collector.data.into(), ends: collector.ends };
+        values[column].add(&page, &location, rows);
+    }
+    let wanted: u64 = rows.iter().map(|r| r.end - r.start).sum();
+    for (values, name) in values.iter().zip(columns) {
+        if name.is_some() && values.locations.len() as u64 != wanted {
+            let detail = format!("found {} values for {wanted} rows", values.locations.len());
+            return Err(BlockError::corrupt(source.name, detail));
+        }
     }
     Ok(values)
 }
@@ -137,58 +182,37 @@ pub(super) fn locate_pages(
     }
 }
 
-/// The values collected so far, plus a reusable buffer for decompressed pages.
-#[derive(Default)]
-struct ValueCollector {
-    data: Vec<u8>,
-    ends: Vec<usize>,
-    page: Vec<u8>,
+/// Decompresses a page and locates its values.
+fn decode(file: &str, location: &PageLocation, bytes: Bytes) -> Result<PlainPage> {
+    let bad = |detail: String| {
+        let column = location.column.name();
+        BlockError::corrupt(file, format!("invalid page in column {column}: {detail}"))
+    };
+    let raw = raw_page(file, location, bytes)?;
+    let Page::DataPage { buf, num_values, encoding: Encoding::PLAIN, .. } = raw else {
+        return Err(bad(format!("unsupported encoding {}", raw.encoding())));
+    };
+    let data = match location.compression {
+        // Copy the page, because `buf` refers to all bytes of a request.
+        Compression::UNCOMPRESSED => buf.to_vec(),
+        Compression::ZSTD(_) => decompress(&buf).map_err(|e| bad(e.to_string()))?,
+        other => return Err(bad(format!("unsupported compression {other}"))),
+    };
+    let count = num_values as usize;
+    let mut offsets = Vec::with_capacity(count.min(data.len()) + 1);
+    let mut rest = &data[..];
+    offsets.push(0);
+    for value in 0..count {
+        rest = skip_value(rest).ok_or_else(|| bad(format!("truncated at value {value}")))?;
+        offsets.push((data.len() - rest.len()) as u32);
+    }
+    Ok(PlainPage { data: data.into(), offsets: offsets.into() })
 }
 
-impl ValueCollector {
-    /// Appends the requested values from one page.
-    fn add(
-        &mut self,
-        file: &str,
-        location: &PageLocation,
-        bytes: Bytes,
-        wanted: &[Range<u64>],
-    ) -> Result<()> {
-        let bad = |detail: String| {
-            BlockError::corrupt(
-                file,
-                format!("invalid page in column {}: {detail}", location.column.name()),
-            )
-        };
-        let raw = raw_page(file, location, bytes)?;
-        let Page::DataPage { buf, num_values, encoding: Encoding::PLAIN, .. } = raw else {
-            return Err(bad(format!("unsupported encoding {}", raw.encoding())));
-        };
-        if u64::from(num_values) != location.rows.end - location.rows.start {
-            return Err(bad(format!("page has {num_values} values for rows {:?}", location.rows)));
-        }
-        let page = match location.compression {
-            Compression::UNCOMPRESSED => &buf[..],
-            Compression::ZSTD(_) => {
-                decompress(&buf, &mut self.page).map_err(|e| bad(e.to_string()))?;
-                &self.page
-            }
-            other => return Err(bad(format!("unsupported compression {other}"))),
-        };
-        let mut values = PlainValues { rest: page };
-        let mut row = location.rows.start;
-        for range in wanted[location.wanted..].iter().take_while(|r| r.start < location.rows.end) {
-            while row < range.end.min(location.rows.end) {
-                let value = values.next().ok_or_else(|| bad(format!("truncated at row {row}")))?;
-                if row >= range.start {
-                    self.data.extend_from_slice(value);
-                    self.ends.push(self.data.len());
-                }
-                row += 1;
-            }
-        }
-        Ok(())
-    }
+/// Returns the bytes after the first value, or `None` if that value is truncated.
+fn skip_value(plain: &[u8]) -> Option<&[u8]> {
+    let (len, rest) = plain.split_first_chunk()?;
+    rest.get(u32::from_le_bytes(*len) as usize..)
 }
 
 /// Parses a page's header without decompressing its data.
@@ -208,38 +232,21 @@ fn raw_page(file: &str, location: &PageLocation, bytes: Bytes) -> Result<Page> {
 }
 
 /// Decompresses a Zstandard frame whose header declares its content size.
-fn decompress(frame: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+fn decompress(frame: &[u8]) -> std::io::Result<Vec<u8>> {
     let invalid = |reason: &str| std::io::Error::other(reason.to_owned());
     let len = get_frame_content_size(frame).ok().flatten().filter(|len| *len <= MAX_PAGE);
     let len = len.ok_or_else(|| invalid("zstd frame has no valid content size"))? as usize;
-    out.clear();
-    out.reserve(len);
+    let mut out = Vec::with_capacity(len);
     let got = DECOMPRESSOR.with_borrow_mut(|decompressor| {
         let decompressor = match decompressor {
             Some(decompressor) => decompressor,
             None => decompressor.insert(Decompressor::new()?),
         };
-        decompressor.decompress_to_buffer(frame, out)
+        decompressor.decompress_to_buffer(frame, &mut out)
     })?;
     if got == len {
-        Ok(())
+        Ok(out)
     } else {
         Err(invalid("zstd frame does not match its declared content size"))
-    }
-}
-
-/// An iterator over values in Parquet's plain encoding, each with a four-byte length prefix.
-struct PlainValues<'a> {
-    rest: &'a [u8],
-}
-
-impl<'a> Iterator for PlainValues<'a> {
-    type Item = &'a [u8];
-
-    fn next(&mut self) -> Option<&'a [u8]> {
-        let (len, rest) = self.rest.split_first_chunk::<4>()?;
-        let (value, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        self.rest = rest;
-        Some(value)
     }
 }

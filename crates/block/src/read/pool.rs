@@ -1,22 +1,28 @@
-//! What the block readers of a process share: a memory budget, and an interning pool for cached
-//! label sets. Consecutive blocks of a tenant mostly contain the same series.
+//! What the block readers of a process share: a memory budget, a cache of decompressed pages, and
+//! an interning pool for cached label sets. Consecutive blocks of a tenant mostly contain the same
+//! series.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use varve_model::{LabelSet, Labels};
 
 use super::budget::{Account, Budget};
+use super::page_cache::PageCache;
 
 /// The minimum pool size at which unused label sets are purged automatically.
 const MIN_SETS: usize = 1 << 12;
 
 /// The memory limit of a reader that shares no pool, in bytes.
 const DEFAULT_LIMIT: usize = 64 << 20;
+/// Divisor applied to the memory limit to get the capacity of the page cache.
+const PAGE_CACHE_DIVISOR: usize = 4;
 
 /// The memory budget and the label sets that several block readers share.
 #[derive(Debug)]
 pub struct ReaderPool {
     pub(super) budget: Arc<Budget>,
+    /// The page cache. A reader that shares no pool has none, because it reads each page once.
+    pub(super) pages: Option<Arc<PageCache>>,
     sets: Mutex<Sets>,
 }
 
@@ -30,7 +36,7 @@ struct Sets {
 
 impl Default for ReaderPool {
     fn default() -> Self {
-        Self::new(DEFAULT_LIMIT)
+        Self { pages: None, ..Self::new(DEFAULT_LIMIT) }
     }
 }
 
@@ -41,7 +47,8 @@ impl ReaderPool {
     pub fn new(limit: usize) -> Self {
         let budget = Budget::new(limit);
         let sets = Sets { all: LabelSet::default(), account: budget.account(), limit: 0 };
-        Self { budget, sets: Mutex::new(sets) }
+        let pages = Some(PageCache::new(budget.account(), limit / PAGE_CACHE_DIVISOR));
+        Self { budget, pages, sets: Mutex::new(sets) }
     }
 
     pub(super) fn account(&self) -> Account {

@@ -17,6 +17,7 @@ use parquet::arrow::async_reader::{AsyncFileReader, ParquetRecordBatchStream};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 
+use super::page_cache::FilePages;
 use crate::schema::{CHECKSUM_BLOCK, CHECKSUMS_KEY};
 use crate::{BlockError, BlockFiles, FileEntry, Result};
 
@@ -44,6 +45,8 @@ pub(super) struct Source {
     sums: Arc<[u32]>,
     /// The ranges that were fetched so far, if [`Source::remembering`] created this source.
     fetched: Option<Arc<FetchedRanges>>,
+    /// The decompressed pages of the file, if they are cached.
+    pub(super) page_cache: Option<Arc<FilePages>>,
 }
 
 /// Verified bytes of a file, each with its offset.
@@ -99,7 +102,7 @@ impl Source {
             Ok((metadata, sums))
         });
         let (metadata, sums) = parsed?;
-        Ok(Self { name, metadata, files, pages, sums, fetched: None })
+        Ok(Self { name, metadata, files, pages, sums, fetched: None, page_cache: None })
     }
 
     /// Returns a source that keeps the bytes that it fetches until its last clone is dropped.

@@ -203,13 +203,15 @@ fn shard_reads_each_page_about_once() {
     for limit in [0, 1 << 30] {
         let (pool, files) = (Arc::new(ReaderPool::new(limit)), CountingFiles::new(dir.path(), 0));
         let reader = BlockReader::with_pool(pool, block.entry.clone(), files.clone());
-        for range in HashRange::ALL.split(4).take(3) {
+        for (shard, range) in HashRange::ALL.split(4).take(5).enumerate() {
             let found = select(&reader.clone().within(range), &[], WINDOW).expect("select");
             let expected = inputs.iter().map(|i| &i.labels).filter(|l| range.contains(l.hash64()));
             assert!(found.iter().map(|s| &s.labels).eq(expected), "series of shard {range}");
-            // The reader caches no pages, so it fetches a page each time that it decodes the page.
+            // The reader fetches a page each time that it decompresses the page.
             let (bytes, size) = (files.take().1, block.entry.size());
             assert!(bytes < size * 3 / 2, "shard {range} read {bytes} of {size} bytes");
+            // The first shards fill the caches.
+            assert!(shard < 3 || (bytes == 0) == (limit > 0), "shard {range} read {bytes} bytes");
         }
     }
 }

@@ -1,0 +1,98 @@
+//! Shortens long rows of which a query needs only a small part.
+//!
+//! A query holds its chunks until it ends. Without trimming, a query for a few minutes would hold a
+//! whole day of each series.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use varve_model::{TimeRange, TimeRanges, WINDOW_MS};
+
+use crate::merge::Merger;
+use crate::{ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
+
+/// A row is trimmed if its duration is at least this multiple of the needed duration. Encoding a
+/// sample takes about as long as decoding this many.
+const MIN_REDUCTION: i64 = 16;
+
+/// Trims the float chunks that are much longer than their overlap with `times`.
+///
+/// A trimmed chunk starts with the last sample before `times`, because the reset hint of a
+/// histogram depends on the previous sample of either kind.
+pub(super) fn trim(series: &mut [EncodedSeries], times: &TimeRanges) -> Result<()> {
+    let (mut merger, mut encoded) = (Merger::default(), Vec::new());
+    // The trimmed timestamps, by their original encoding and the first and last of them.
+    let mut trimmed_times: HashMap<(Bytes, i64, i64), Bytes, RandomState> = HashMap::default();
+    for one in series.iter_mut().flat_map(|series| &mut series.chunks) {
+        let Some(needed) = small_part(one, times.as_slice()) else { continue };
+        let (floats, _) = merger.merge([&*one], TimeRange::ALL)?;
+        let up_to = |time: i64| floats.times.partition_point(|t| *t <= time);
+        let kept = up_to(needed.start).saturating_sub(1)..up_to(needed.end);
+        if kept.is_empty() {
+            continue;
+        }
+        (one.min_time, one.max_time) = (floats.times[kept.start], floats.times[kept.end - 1]);
+        one.count = kept.len() as u32;
+        let key = (std::mem::take(&mut one.times), one.min_time, one.max_time);
+        let encode_times = || {
+            encoded.clear();
+            chunk::encode_times(&floats.times[kept.clone()], &mut encoded);
+            Bytes::copy_from_slice(&encoded)
+        };
+        one.times = trimmed_times.entry(key).or_insert_with(encode_times).clone();
+        encoded.clear();
+        chunk::encode_floats(&floats.values[kept], &mut encoded);
+        one.values = Bytes::copy_from_slice(&encoded);
+    }
+    Ok(())
+}
+
+/// Returns the time range that covers the needed samples of a chunk, if the chunk should be trimmed.
+fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
+    let duration = chunk.max_time.saturating_sub(chunk.min_time);
+    if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !chunk.starts.is_empty() {
+        return None;
+    }
+    let first = times.get(times.partition_point(|range| range.end < chunk.min_time))?;
+    let last = times[..times.partition_point(|range| range.start < chunk.max_time)].last()?;
+    let needed = last.end.min(chunk.max_time).saturating_sub(first.start.max(chunk.min_time));
+    (needed <= duration / MIN_REDUCTION).then(|| TimeRange::new(first.start, last.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_model::{Column, DAY_MS, FloatSamples, HistogramSamples, Labels};
+
+    use super::*;
+
+    #[test]
+    fn trimmed_row_has_the_requested_samples_and_few_others() {
+        let mut floats = FloatSamples::default();
+        (1..=1440).for_each(|n| floats.push(n * 60_000 - n % 7, (n * n % 1009) as f64 / 10.0, 0));
+        let day = EncodedSeries::encode(Labels::empty(), &floats, &HistogramSamples::default());
+        let minutes = |start: i64, end: i64| TimeRange::new(start * 60_000, end * 60_000);
+        for (ranges, count) in [
+            (vec![minutes(600, 605)], 6),
+            (vec![minutes(-60, 10)], 10),
+            (vec![minutes(1435, 3000)], 6),
+            (
+                vec![minutes(-90, -60), minutes(100, 110), minutes(120, 130), minutes(2000, 2001)],
+                31,
+            ),
+            (vec![TimeRange::new(60_001, 60_002)], 1),
+            (vec![minutes(100, 110), minutes(1000, 1010)], 1440),
+            (vec![TimeRange::new(0, DAY_MS / 2)], 1440),
+        ] {
+            let times: TimeRanges = ranges.into_iter().collect();
+            let mut all = [day.clone(), day.clone()];
+            trim(&mut all, &times).expect("valid chunks");
+            assert_eq!(all[0].chunks[0].times.as_ptr(), all[1].chunks[0].times.as_ptr());
+            for one in &all {
+                assert_eq!(one.chunks[0].count, count, "{times:?}");
+                let (found, _) = one.decode(TimeRange::ALL).expect("valid chunks");
+                assert_eq!(found.within(&times), floats.clone().within(&times), "{times:?}");
+            }
+        }
+    }
+}
