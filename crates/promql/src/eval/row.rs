@@ -4,6 +4,7 @@
 //! An empty cell holds Prometheus' stale marker, which is a special NaN. The marker can never be a
 //! real value, because selectors remove stale samples and arithmetic only produces quiet NaNs.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -12,6 +13,9 @@ use varve_model::{Error, Histogram, Labels, Series, is_metadata_label, is_stale,
 use super::context::MemoryGuard;
 use crate::codec::{Codec, decode_steps, encode_steps, malformed};
 use crate::plan::Grid;
+
+/// Number of empty cells that are skipped at once, with SIMD instructions.
+const SKIPPED_CELLS: usize = 32;
 
 /// The float values of a series, one per step.
 pub(crate) type Floats = SmallVec<[f64; 4]>;
@@ -166,9 +170,24 @@ impl Row {
         }
     }
 
+    /// Returns the steps from the first float to the last float.
+    pub(crate) fn float_steps(&self) -> Range<usize> {
+        // The first comparison ends the search in a row that has a float at this end.
+        let is_empty = |cells: &&[f64]| {
+            let differences = cells.iter().map(|v| v.to_bits() ^ absent().to_bits());
+            is_absent(cells[0]) && differences.fold(0, |all, bits| all | bits) == 0
+        };
+        let cells = &self.floats[..];
+        let start = SKIPPED_CELLS * cells.chunks_exact(SKIPPED_CELLS).take_while(is_empty).count();
+        let Some(first) = cells[start..].iter().position(|v| !is_absent(*v)) else { return 0..0 };
+        let end = cells.len()
+            - SKIPPED_CELLS * cells.rchunks_exact(SKIPPED_CELLS).take_while(is_empty).count();
+        start + first..cells[..end].iter().rposition(|v| !is_absent(*v)).map_or(0, |last| last + 1)
+    }
+
     /// Returns whether the row has no samples.
     pub(crate) fn is_empty(&self) -> bool {
-        self.floats.iter().all(|v| is_absent(*v))
+        self.float_steps().is_empty()
             && self.histograms.as_ref().is_none_or(|h| h.iter().all(Option::is_none))
     }
 

@@ -50,8 +50,9 @@ impl Counts {
     /// Counts the samples in a selector's row. If `by_size` is false, a histogram counts as one
     /// sample.
     pub(crate) fn row(&mut self, row: &Row, by_size: bool) {
+        let steps = row.float_steps();
         for counts in [&mut self.touched, &mut self.read] {
-            for (count, v) in counts.iter_mut().zip(&row.floats) {
+            for (count, v) in counts[steps.clone()].iter_mut().zip(&row.floats[steps.clone()]) {
                 *count += u64::from(!is_absent(*v));
             }
             for (count, h) in counts.iter_mut().zip(row.histograms.iter().flatten()) {

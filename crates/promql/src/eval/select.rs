@@ -110,7 +110,8 @@ fn newest(cursor: &mut Cursor, times: &[i64], at: i64) -> Option<(i64, usize)> {
 /// because a row uses the same marker for a step without a sample.
 fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
     let (mut row, mut next) = (Row::empty(series.labels.clone(), grid.steps), Cursor::default());
-    for (step, cell) in row.floats.iter_mut().enumerate() {
+    let steps = select.steps_with(&grid, [&series.floats.times]);
+    for (cell, step) in row.floats[steps.clone()].iter_mut().zip(steps) {
         let at = select.lookup.of(grid.time(step));
         if let Some((t, i)) = newest(&mut next, &series.floats.times, at)
             && t > at.saturating_sub(select.lookback)
@@ -128,7 +129,7 @@ fn row(grid: Grid, select: &Select, series: &Series, take: SampleProperty) -> Ro
     let (mut next_float, mut next_histogram) = (Cursor::default(), Cursor::default());
     // The index of the most recently used histogram, and its conversion to float counts.
     let mut seen: Option<(usize, Arc<Histogram>)> = None;
-    for step in 0..grid.steps {
+    for step in select.steps_with(&grid, [&floats.times, &histograms.times]) {
         let at = select.lookup.of(grid.time(step));
         let oldest = at.saturating_sub(select.lookback);
         let float = newest(&mut next_float, &floats.times, at);

@@ -13,6 +13,7 @@ mod info;
 mod inputs;
 mod invariant;
 mod leaves;
+mod lifetime;
 mod rollups;
 mod scope;
 mod shardable;

@@ -137,8 +137,14 @@ impl Fold for Count {
     }
 
     fn add(&self, _: &Scope<'_>, counts: &mut Vec<f64>, row: &Row) -> Result<(), Error> {
-        for (step, count) in counts.iter_mut().enumerate() {
-            *count += f64::from(u8::from(row.has(step)));
+        let steps = row.float_steps();
+        for (count, v) in counts[steps.clone()].iter_mut().zip(&row.floats[steps]) {
+            *count += f64::from(u8::from(!is_absent(*v)));
+        }
+        if let Some(histograms) = &row.histograms {
+            for ((count, h), v) in counts.iter_mut().zip(histograms).zip(&row.floats) {
+                *count += f64::from(u8::from(h.is_some() && is_absent(*v)));
+            }
         }
         Ok(())
     }
@@ -204,7 +210,9 @@ impl Fold for Extreme {
         if row.has_histograms() {
             scope.ignored(if self.max { "max" } else { "min" });
         }
-        for (best, v) in state.iter_mut().zip(&row.floats).filter(|(_, v)| !is_absent(**v)) {
+        let steps = row.float_steps();
+        let cells = state[steps.clone()].iter_mut().zip(&row.floats[steps]);
+        for (best, v) in cells.filter(|(_, v)| !is_absent(**v)) {
             *best = self.combine(*best, *v);
         }
         Ok(())

@@ -37,7 +37,8 @@ impl<'a> Groups<'a> {
 
     /// Returns the index of a row's group, and whether the group was newly created.
     pub(super) fn of(&mut self, row: &Row) -> (usize, bool) {
-        let last = (0..row.floats.len()).rev().find(|s| row.has(*s));
+        let histogram = row.histograms.as_ref().and_then(|h| h.iter().rposition(Option::is_some));
+        let last = row.float_steps().next_back().max(histogram);
         self.add(&row.labels, last, row.drop_name)
     }
 

@@ -49,7 +49,9 @@ impl<R: Accumulator> Fold for Total<R> {
     fn add(&self, scope: &Scope<'_>, state: &mut State<R>, row: &Row) -> Result<(), Error> {
         let is_shard = scope.ctx.shard.is_some();
         let is_huge = |v: &f64| (MAX_SHARDED_VALUE..f64::INFINITY).contains(&v.abs());
-        if is_shard && row.floats.iter().any(is_huge) {
+        let steps = row.float_steps();
+        let cells = &row.floats[steps.clone()];
+        if is_shard && cells.iter().any(is_huge) {
             return Err(scope.ctx.restart(Restart::Unsharded(None)));
         }
         let State { floats, histograms: totals } = state;
@@ -58,7 +60,7 @@ impl<R: Accumulator> Fold for Total<R> {
             let total = totals.as_ref().and_then(|totals| totals[step].as_ref());
             total.is_some_and(|t| t.failed())
         };
-        let present = floats.iter_mut().zip(&row.floats).enumerate();
+        let present = steps.clone().zip(floats[steps].iter_mut().zip(cells));
         for (step, (float, v)) in present.filter(|(_, (_, v))| !is_absent(**v)) {
             match float {
                 Some(float) => float.add(*v),

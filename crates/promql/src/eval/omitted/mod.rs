@@ -10,7 +10,7 @@ mod runs;
 use std::mem::take;
 use std::sync::Arc;
 
-use varve_model::rollup::Windows;
+use varve_model::rollup::{Resolution, Windows};
 use varve_model::{Column, Error, FloatSamples, Histogram, HistogramSamples, ResetHint};
 
 use self::runs::{Kind, Run};
@@ -171,7 +171,9 @@ impl Estimator {
         windows: &Windows,
     ) -> (Vec<Split>, Vec<Estimate>) {
         let (mut splits, mut estimates) = (Vec::new(), Vec::new());
-        if self.ranges.is_aligned(windows.resolution()) {
+        // The first condition avoids a scan of all windows.
+        if self.ranges.is_aligned(Resolution::Hour) || self.ranges.is_aligned(windows.resolution())
+        {
             return (splits, estimates);
         }
         for (window, range) in windows.ranges.iter().enumerate() {

@@ -49,7 +49,7 @@ impl ColumnFn {
 /// The count, minimum, maximum and sums of the floats in one non-empty rollup window. `Windows`
 /// documents how each sum is defined.
 #[derive(Clone, Copy, Debug, Default)]
-struct Summary {
+pub(super) struct Summary {
     end: i64,
     count: f64,
     min: f64,
@@ -191,6 +191,13 @@ fn mix(s: &RangeSeries, windows: &Windows) -> Vec<Summary> {
 }
 
 impl Summary {
+    /// Returns a summary that has only the fields that [`total`] and [`average`] read.
+    #[inline]
+    pub(super) fn of_floats(count: u32, min: f64, sum: f64) -> Self {
+        let base = if min.is_finite() { min } else { 0.0 };
+        Self { count: count.into(), base, sum, ..Self::default() }
+    }
+
     fn of_sample(end: i64, v: f64) -> Self {
         let base = if v.is_finite() { v } else { 0.0 };
         let sum = v - base;
@@ -246,19 +253,8 @@ fn value(
     Some(match func {
         ColumnFn::Min => extreme(cells.map(|c| c.min), |v, best| v < best),
         ColumnFn::Max => extreme(cells.map(|c| c.max), |v, best| v > best),
-        ColumnFn::Sum => {
-            let (n, mut sum) = above(cells, base);
-            let bases = n * base;
-            // `mul_add` gives the rounding error of `n * base`. Add this error before the product
-            // itself, because the error is small.
-            sum.add(n.mul_add(base, -bases));
-            sum.add(bases);
-            if sum.sum.is_infinite() { sum.sum } else { sum.value() }
-        }
-        ColumnFn::Avg => {
-            let (n, sum) = above(cells, base);
-            base + sum.value() / n
-        }
+        ColumnFn::Sum => total(cells),
+        ColumnFn::Avg => average(cells),
         ColumnFn::Stddev => variance(cells, base).sqrt(),
         ColumnFn::Stdvar => variance(cells, base),
         ColumnFn::Deriv => line(cells, base, window).0,
@@ -267,6 +263,27 @@ fn value(
             slope * duration + intercept
         }
     })
+}
+
+/// Returns the sum of the values in at least one summary.
+#[inline]
+pub(super) fn total(cells: impl Iterator<Item = Summary> + Clone) -> f64 {
+    let base = cells.clone().next().map_or(0.0, |first| first.base);
+    let (n, mut sum) = above(cells, base);
+    let bases = n * base;
+    // `mul_add` gives the rounding error of `n * base`. Add this error before the product itself,
+    // because the error is small.
+    sum.add(n.mul_add(base, -bases));
+    sum.add(bases);
+    if sum.sum.is_infinite() { sum.sum } else { sum.value() }
+}
+
+/// Returns the mean of the values in at least one summary.
+#[inline]
+pub(super) fn average(cells: impl Iterator<Item = Summary> + Clone) -> f64 {
+    let base = cells.clone().next().map_or(0.0, |first| first.base);
+    let (n, sum) = above(cells, base);
+    base + sum.value() / n
 }
 
 /// Returns the minimum or maximum of `values`, depending on the comparison `better`. If several

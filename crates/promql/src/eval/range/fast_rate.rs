@@ -76,7 +76,8 @@ pub(super) fn rates(
     let (times, values) = (&s.floats.times[..], &s.floats.values[..]);
     let (mut window, mut seen, mut pending_resets) = (Bounds::default(), 0, &resets.all[..]);
     let (mut lanes, level) = (Lanes::default(), Level::new());
-    for (cells, steps) in cells.chunks_mut(LANES).zip((0..).step_by(LANES)) {
+    let active = source.steps_with(&grid, [times]);
+    for (cells, steps) in cells[active.clone()].chunks_mut(LANES).zip(active.step_by(LANES)) {
         for (lane, step) in (0..cells.len()).zip(steps..) {
             let end = source.lookup.of(grid.time(step));
             let start = end.saturating_sub(source.range);

@@ -6,6 +6,7 @@
 mod absent;
 mod changes;
 mod columns;
+mod direct;
 mod extended;
 mod fast_rate;
 mod integral;
@@ -200,7 +201,7 @@ fn row(
     }
     let mut slide = WindowCursor::new(s);
     let mut seen = 0;
-    for step in 0..grid.steps {
+    for step in source.steps_with(&grid, [&s.floats.times, &s.histograms.times]) {
         let window = slide.window(source, grid.time(step));
         if window.is_empty() {
             continue;
@@ -281,7 +282,7 @@ struct CounterNameCheck {
 impl CounterNameCheck {
     fn check(&mut self, ctx: &Context<'_>, (call, span): (Span, Span), labels: &Labels, row: &Row) {
         let name = labels.metric_name();
-        if name.is_empty() || row.floats.iter().all(|v| super::row::is_absent(*v)) {
+        if name.is_empty() || row.float_steps().is_empty() {
             return;
         }
         if ctx.options.type_and_unit_labels {

@@ -7,7 +7,7 @@
 //! The range of a step consists of whole rollup windows and raw samples. Most functions process the
 //! kept samples like raw samples, and also receive the number of omitted samples (`OmittedCounts`).
 //! Functions that depend on every value read the aggregate columns instead (see the `columns`
-//! module).
+//! module). The `direct` module is a fast path for the most common of these functions.
 //!
 //! A range may start or end inside a rollup window, or a function may need data that rollups do not
 //! store. The result is then approximate, and an annotation is added. The `omitted` module
@@ -20,7 +20,7 @@ use varve_model::{Error, TimeRange};
 
 use super::columns::{ColumnFn, Columns};
 use super::window::Bounds;
-use super::{Output, RangeSeries, Scope, Window, WindowCursor, changes, fast_rate, rate};
+use super::{Output, RangeSeries, Scope, Window, WindowCursor, changes, direct, fast_rate, rate};
 use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::eval::omitted::{Interpolation, Split, Splits};
@@ -202,13 +202,23 @@ pub(super) fn cells(
     (counts, scratch): (&mut Counts, &mut Vec<f64>),
     row: &mut Row,
 ) -> Result<(), Error> {
+    if direct::supports(call, s, windows) {
+        return direct::evaluate(scope, (call, grid), (s, windows), counts, &mut row.floats);
+    }
+    let is_fast_rate = fast_rate::supports(call, s, resets);
+    if is_fast_rate && s.splits.is_empty() {
+        let before = direct::omitted_before(windows, &s.floats.times);
+        let omitted = |_, samples: Range<usize>| before[samples.end] - before[samples.start];
+        fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
+        return Ok(());
+    }
     let (source, func) = (&call.source, call.func);
     let mut rollup = RollupCursor::new(s, windows);
     let mut annotated = !s.splits.is_empty();
     if annotated {
         scope.annotate(rollup.approximate(scope.metric(), scope.span));
     }
-    if fast_rate::supports(call, s, resets) {
+    if is_fast_rate {
         let omitted = |range, indexes| {
             let floats = rollup.splits(range).map(|split| split.map_or(0, |s| s.floats));
             let moved = rollup.advance(range);

@@ -7,6 +7,7 @@
 mod approximate;
 mod cases;
 mod compare;
+mod direct;
 mod lifetimes;
 mod series;
 mod source;
