@@ -62,7 +62,7 @@ impl Session {
         let order = renamed.map_or(Order::Labels, Order::Renamed);
         let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
         let count = result.series_count();
-        Ok((count, stream::iter(Arc::new(result).batches(range, 1, account.budget)).boxed()))
+        Ok((count, stream::iter(Arc::new(result).batches(range, (1, 0), account.budget)).boxed()))
     }
 
     /// Fetches the matching series without decoding their chunks.

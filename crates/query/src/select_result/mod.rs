@@ -121,19 +121,22 @@ impl SelectResult {
     /// Splits the result into batches of at most roughly `limit` samples. Each batch is decoded by
     /// the thread that consumes it. A small result is split into smaller batches, so that several
     /// threads can work on it.
+    ///
+    /// The engine allocates one cell per series and step, so a series counts as at least `steps`
+    /// samples.
     pub(crate) fn batches(
         self: Arc<Self>,
         range: TimeRange,
-        limit: usize,
+        (limit, steps): (usize, usize),
         budget: Arc<dyn MemoryBudget>,
     ) -> impl Iterator<Item = SeriesBatch> + Send + use<> {
-        let all: usize = (0..self.labels.len()).map(|series| self.decode_cost(series)).sum();
+        let all: usize = (0..self.labels.len()).map(|s| self.decode_cost(s).max(steps)).sum();
         let limit = (all / TARGET_BATCHES).max(MIN_BATCH_SAMPLES).min(limit);
         let mut next = 0;
         std::iter::from_fn(move || {
             let (first, mut samples) = (next, 0);
             while samples < limit && next < self.labels.len() {
-                samples += self.decode_cost(next);
+                samples += self.decode_cost(next).max(steps);
                 next += 1;
             }
             let (gathered, budget, some) = (Arc::clone(&self), Arc::clone(&budget), first..next);

@@ -113,14 +113,21 @@ impl RollupSeries {
             windows.push(part.windows);
         }
         let windows = Windows::join(windows);
-        let alone = |t| windows.containing(t).is_none();
         let (floats, histograms) = std::mem::take(raw);
-        *raw = (
-            kept.0.merge(floats.filter_times(alone)),
-            kept.1.merge(histograms.filter_times(alone)),
-        );
+        *raw =
+            (kept.0.merge(outside(floats, &windows)), kept.1.merge(outside(histograms, &windows)));
         Ok(windows)
     }
+}
+
+/// Returns the samples that are in none of the windows.
+fn outside<C: Column>(samples: C, windows: &Windows) -> C {
+    let Some((first, last)) = samples.times().first().zip(samples.times().last()) else {
+        return samples;
+    };
+    let later = &windows.ranges[windows.ranges.partition_point(|window| window.end < *first)..];
+    let covered: TimeRanges = later.iter().take_while(|w| w.start < *last).copied().collect();
+    samples.within(&TimeRanges::from(TimeRange::ALL).without(&covered))
 }
 
 /// Returns the number of windows in a rollup.

@@ -153,7 +153,9 @@ impl SeriesSource for SessionSource {
         let limit = self.session.reader.config.batch_samples;
         let read = async move {
             let SelectRequest { selection, budget, .. } = request;
-            let batches = gathered.await?.batches(selection.range, limit, budget);
+            let steps = selection.rollups.ranges.iter().map(|ranges| ranges.count).max();
+            let size = (limit, steps.unwrap_or(0));
+            let batches = gathered.await?.batches(selection.range, size, budget);
             Ok::<_, Error>(stream::iter(batches.map(Ok)))
         };
         stream::once(read).try_flatten().boxed()
