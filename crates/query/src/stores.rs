@@ -105,10 +105,16 @@ impl BlockPlan {
         self.selected().map(|at| self.blocks[at].max_time).max()
     }
 
-    /// Returns a key for each block to read. Blocks of the same day and hash range have equal keys.
-    pub(crate) fn placement_keys(&self, tenant: &TenantId) -> impl Iterator<Item = Vec<u8>> {
-        let blocks = self.selected().map(|at| &self.blocks[at]);
-        blocks.map(move |block| placement_key(tenant, block.min_hash, block.range.end))
+    /// Returns the first hash and the day number of each part of the blocks to read. Each requested
+    /// day of a raw block is a part, and so is a whole rollup block.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (u64, i64)> {
+        let day = |time: i64| time.saturating_sub(1).div_euclid(DAY_MS);
+        self.selected().map(|at| &self.blocks[at]).flat_map(move |block| {
+            let last = day(block.max_time.min(self.range.end));
+            let first = day(block.min_time.max(self.range.start.saturating_add(1)));
+            let first = if block.resolution == 0 { first.min(last) } else { last };
+            (first..=last).map(|day| (block.min_hash, day))
+        })
     }
 
     /// Returns the resolutions of the blocks to read.

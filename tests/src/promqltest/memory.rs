@@ -135,7 +135,8 @@ impl Backend for Memory {
 
 impl Sharder for ForcedShards {
     fn plan(&self, _: Vec<SelectRequest>) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
-        ready(Ok(Some(ShardPlan { shards: self.sharding.shards, concurrency: 2 }))).boxed()
+        let plan = ShardPlan { shards: self.sharding.shards, concurrency: 2, rolled_up: None };
+        ready(Ok(Some(plan))).boxed()
     }
 
     fn evaluate(

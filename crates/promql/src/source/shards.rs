@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use varve_model::{DAY_MS, Error, HashRange};
+use varve_model::{DAY_MS, Error, HashRange, TimeRange};
 
 use super::{MemoryBudget, Reservation, SelectRequest, Selection};
 
@@ -50,6 +50,9 @@ pub struct ShardPlan {
     pub shards: usize,
     /// Maximum number of shards in flight.
     pub concurrency: usize,
+    /// A time range that all selects read from one-hour rollups. Their rows span a week, so this
+    /// range is split by week instead of by day.
+    pub rolled_up: Option<TimeRange>,
 }
 
 /// One shard of a query.

@@ -1,14 +1,16 @@
 //! Chooses the number of shards. A shard must fit a fraction of the query's memory limit, and a
 //! large query must have enough shards for all queriers.
 //!
-//! Every shard decodes the matching pages of its blocks and searches the index of its partition,
-//! however few of their series it selects. Few shards should therefore share a block or partition.
+//! Every shard searches the index of its partition, however few of its series it selects. It also
+//! decompresses the matching pages of its blocks, unless they are cached. Few shards should
+//! therefore share a block or partition.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use futures::future::try_join_all;
-use varve_model::{Error, HashRange};
+use varve_model::rollup::Resolution;
+use varve_model::{Error, HashRange, TimeRange, TimeRanges};
 use varve_promql::source::{Estimate, SelectRequest, Selection, ShardPlan};
 
 use super::config::MAX_SHARDS;
@@ -73,13 +75,14 @@ impl ShardedQuery {
         // Each shard sees only its own blocks, so record the coverage of all blocks here.
         let session = &self.source.session;
         let snapshot = session.pin().await?;
-        let mut block_ranges = HashSet::new();
+        let (mut block_ranges, mut rolled_up) = (HashSet::new(), TimeRanges::from(TimeRange::ALL));
         for request in requests {
             let Selection { matchers, range, rollups, .. } = &request.selection;
             let blocks = session.plan_blocks(&snapshot, with_start(*range), matchers, rollups);
             let blocks = blocks.await?;
             self.stored_until.fetch_max(blocks.max_time().unwrap_or(i64::MIN), Ordering::Relaxed);
-            block_ranges.extend(blocks.placement_keys(&session.tenant));
+            block_ranges.extend(blocks.parts());
+            rolled_up = rolled_up.intersection(blocks.resolutions.of(Resolution::Hour));
         }
         let shards = match forced {
             0 => match self.shards_for(size, block_ranges.len()) {
@@ -95,7 +98,9 @@ impl ShardedQuery {
             1 => slots,
             queriers => queriers * slots * QUEUED_PER_SLOT,
         };
-        Ok(Some(ShardPlan { shards, concurrency }))
+        let length = |range: &TimeRange| range.end.saturating_sub(range.start);
+        let rolled_up = rolled_up.as_slice().iter().copied().max_by_key(length);
+        Ok(Some(ShardPlan { shards, concurrency, rolled_up }))
     }
 
     /// Returns the number of shards for `size` bytes. `block_ranges` is the number of combinations

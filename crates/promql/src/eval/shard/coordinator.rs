@@ -81,7 +81,7 @@ impl Coordinator {
         &self,
         ctx: &Context<'_>,
         target: &Shardable<'_>,
-        ShardPlan { shards, concurrency }: ShardPlan,
+        ShardPlan { shards, concurrency, .. }: ShardPlan,
     ) -> Result<Batch, Error> {
         let request = self.request(ctx, target).await?;
         let _request_guard = ctx.reserve(request.len(), 0)?;

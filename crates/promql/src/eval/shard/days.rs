@@ -26,6 +26,9 @@ use crate::plan::{Grid, NodeId, Op, Plan, ScopeKind, plan};
 use crate::source::{ShardPlan, ShardTask, Sharder};
 use crate::value::QueryValue;
 
+/// The number of split intervals in a row of a one-hour rollup.
+const DAYS_PER_WEEK: i64 = 7;
+
 /// The days of a range query that can be split.
 pub(crate) struct Days<'a> {
     query: &'a Query,
@@ -74,10 +77,26 @@ impl<'a> Days<'a> {
     /// Groups the days into about as many fragments as `shards` requests. Returns `None` if there
     /// is only one fragment.
     pub(crate) fn split(self, shards: ShardPlan) -> Option<Split<'a>> {
-        let days_per_fragment = (self.starts.len() / shards.shards.max(1)).max(self.min_days);
-        let starts = self.starts.iter().copied().step_by(days_per_fragment);
-        let ends = starts.clone().skip(1).chain([self.plan.root.grid.steps]);
-        let fragments: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+        let grid = self.plan.root.grid;
+        let week = self.sharder.split_interval_ms().max(1).saturating_mul(DAYS_PER_WEEK);
+        let week_of = |time: i64| time.saturating_sub(1).div_euclid(week);
+        // A fragment that started within a row of a rollup would decode that whole row again.
+        let may_start = |day: &usize| {
+            let (before, time) = (grid.time(self.starts[*day] - 1), grid.time(self.starts[*day]));
+            week_of(before) != week_of(time)
+                || shards.rolled_up.is_none_or(|all| !all.contains(before) || !all.contains(time))
+        };
+        let candidates: Vec<usize> = (1..self.starts.len()).filter(may_start).collect();
+        let min_parts = (candidates.len() + 1) / shards.shards.max(1);
+        let (mut fragments, mut first_day, mut parts) = (Vec::new(), 0, 0);
+        for day in candidates {
+            parts += 1;
+            if parts >= min_parts && day - first_day >= self.min_days {
+                fragments.push(self.starts[first_day]..self.starts[day]);
+                (first_day, parts) = (day, 0);
+            }
+        }
+        fragments.push(self.starts[first_day]..grid.steps);
         (fragments.len() > 1).then_some(Split { days: self, fragments, shards })
     }
 

@@ -1,6 +1,6 @@
 //! Tests for which queries are sharded, and for the cases in which partial results could mislead.
 
-use varve_model::{ErrorKind, HashRange, Labels, Series};
+use varve_model::{ErrorKind, HashRange, Labels, Series, TimeRange};
 use varve_promql::engine::{Engine, EngineOptions, Query, ReadLimits};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, Value};
@@ -188,6 +188,17 @@ fn range_query_is_split_only_if_its_steps_are_independent() {
     }
     let run = check(&fleet.with_shards(8), &range("sum(cpu_total)"));
     assert_eq!((run.tasks.len(), run.read_by_coordinator.len()), (6 * 8, 0));
+}
+
+#[test]
+fn rollups_are_split_by_week_and_raw_samples_by_day() {
+    // A week has 14 minutes, and the query has the days from minute 4 to minute 60.
+    let mut fleet = kubernetes().with_shards(64).with_split_interval(2 * MINUTE);
+    for (end_minute, fragments) in [(0, 28), (28, 2 + 16), (50, 4 + 5), (60, 5)] {
+        fleet.rolled_up = Some(TimeRange::new(0, end_minute * MINUTE));
+        let run = check(&fleet, &range("rate(cpu_total[5m])"));
+        assert_eq!(run.tasks.len(), fragments, "rollups up to minute {end_minute}");
+    }
 }
 
 #[test]

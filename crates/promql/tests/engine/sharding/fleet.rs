@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use futures::executor::block_on;
 use futures::future::{BoxFuture, FutureExt, ready};
 use futures::stream::{self, BoxStream, StreamExt};
-use varve_model::{Column, Error, HashRange, Series};
+use varve_model::{Column, Error, HashRange, Series, TimeRange};
 use varve_promql::engine::{Cancel, Engine, Query};
 use varve_promql::source::{
     Estimate, MemoryBudget, OverBudget, Reservation, SelectRequest, Selection, SeriesBatch,
@@ -92,6 +92,8 @@ pub(super) struct Fleet {
     /// The number of shards, or 0 to treat every query as small.
     pub(super) shards: usize,
     pub(super) split_interval_ms: i64,
+    /// The time range that is split by week.
+    pub(super) rolled_up: Option<TimeRange>,
     /// The memory limit that the coordinator and its shards share.
     pub(super) memory_limit: usize,
     tasks: Arc<Mutex<Vec<HashRange>>>,
@@ -117,6 +119,7 @@ impl Fleet {
             series: Arc::new(series),
             shards: 0,
             split_interval_ms: i64::MAX,
+            rolled_up: None,
             memory_limit: usize::MAX,
             tasks: Arc::default(),
         }
@@ -154,7 +157,7 @@ impl Fleet {
 
 impl Sharder for Fleet {
     fn plan(&self, _: Vec<SelectRequest>) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
-        let plan = ShardPlan { shards: self.shards, concurrency: 2 };
+        let plan = ShardPlan { shards: self.shards, concurrency: 2, rolled_up: self.rolled_up };
         ready(Ok((self.shards > 0).then_some(plan))).boxed()
     }
 
