@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::TryFutureExt;
+use futures::TryStreamExt;
 use futures::future::{Either, select};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind, LabelHashSet, Labels, Matcher, Page, TimeRange};
@@ -21,7 +21,6 @@ use varve_wire::{convert, v1};
 use crate::Session;
 use crate::block_request::Purpose;
 use crate::fan_out::{SourceCall, SourceResponse};
-use crate::peer::Peer;
 
 /// A channel for batches of results. Each batch is sent together with its memory reservation.
 pub type ResultSender<T> = mpsc::Sender<(Vec<T>, Reservation)>;
@@ -207,14 +206,13 @@ fn series_call(
     // On the wire, 0 means no limit.
     let limit = if limit == usize::MAX { 0 } else { limit as u64 };
     let (matchers, budget) = (convert::matchers(selector), Arc::clone(budget));
-    Arc::new(move |Peer { mut client, call_timeout, .. }, scope| {
+    Arc::new(move |peer, scope| {
         let request = v1::SeriesRequest { scope: Some(scope), matchers: matchers.clone(), limit };
         let (budget, to) = (Arc::clone(&budget), to.clone());
         Box::pin(async move {
-            let failed = |s| varve_wire::status::error("series", &s);
-            let response = call_timeout.wait(client.series(request).map_err(failed)).await?;
-            let (mut frames, mut released_at) = (response.into_inner(), 0);
-            while let Some(frame) = call_timeout.wait(frames.message().map_err(failed)).await? {
+            let (call_timeout, mut released_at) = (peer.call_timeout, 0);
+            let mut frames = call_timeout.wait(peer.series(request)).await?;
+            while let Some(frame) = call_timeout.wait(frames.try_next()).await? {
                 released_at = released_at.max(released(frame.header));
                 let bytes = frame.labels.iter().map(|l| l.len() + BYTES_PER_ENTRY).sum();
                 let reserved = Reservation::new(&budget, bytes)?;

@@ -56,6 +56,19 @@ impl Peer {
         Ok(response.map_err(|s| varve_wire::status::error("labels", &s))?.into_inner())
     }
 
+    /// Starts a request for label sets and returns the frames of the response.
+    pub(crate) async fn series(
+        mut self,
+        request: v1::SeriesRequest,
+    ) -> Result<BoxStream<'static, Result<v1::SeriesFrame, Error>>, Error> {
+        let failed = |s: Status| varve_wire::status::error("series", &s);
+        let frames = match self.in_process {
+            Some(in_process) => in_process.label_sets(request).await.map_err(failed)?,
+            None => self.client.series(request).await.map_err(failed)?.into_inner().boxed(),
+        };
+        Ok(frames.map_err(failed).boxed())
+    }
+
     /// Starts a select and returns the response as a stream of `SelectPart`s.
     pub(crate) async fn select(
         mut self,

@@ -4,7 +4,7 @@
 //!
 //! [`frames`]: crate::frames
 
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status, async_trait};
 use varve_block::{EncodedRollup, EncodedSeries};
 use varve_wire::v1;
@@ -63,8 +63,11 @@ pub enum LabelsRequest {
     Values(v1::LabelValuesRequest),
 }
 
-/// A source of label names and values within this process. Every `Store` implements it with a
-/// direct call.
+/// The response to a request for label sets, as a stream of frames.
+pub type SeriesStream = BoxStream<'static, Result<v1::SeriesFrame, Status>>;
+
+/// A source of label sets, names and values within this process. Every `Store` implements it with
+/// direct calls.
 #[async_trait]
 pub trait InProcessLabels: Send + Sync {
     /// Returns one page of label names or values.
@@ -72,6 +75,12 @@ pub trait InProcessLabels: Send + Sync {
     /// # Errors
     /// The same errors as the gRPC call.
     async fn labels(&self, request: LabelsRequest) -> Result<Response<v1::LabelsResponse>, Status>;
+
+    /// Runs the equivalent of `Store.Series`.
+    ///
+    /// # Errors
+    /// The same errors as the gRPC call.
+    async fn label_sets(&self, request: v1::SeriesRequest) -> Result<SeriesStream, Status>;
 }
 
 #[async_trait]
@@ -81,6 +90,10 @@ impl<T: Store> InProcessLabels for T {
             LabelsRequest::Names(request) => self.label_names(Request::new(request)).await,
             LabelsRequest::Values(request) => self.label_values(Request::new(request)).await,
         }
+    }
+
+    async fn label_sets(&self, request: v1::SeriesRequest) -> Result<SeriesStream, Status> {
+        Ok(self.series(Request::new(request)).await?.into_inner().boxed())
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use varve_block::Estimate;
-use varve_head::Partition;
+use varve_head::{HeadResult, Partition};
 use varve_model::Labels;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
@@ -15,8 +15,26 @@ use crate::Ingester;
 use crate::error::Result;
 use crate::scope::{Scope, blocking};
 
+/// Minimum number of label sets that a blocking thread collects at a time. Each partition returns at
+/// least one slice, and a slice is often too small to be worth a thread switch and a frame.
+const SERIES_PER_GROUP: usize = 2048;
+
 fn header(released_at: u64) -> Option<v1::SelectHeader> {
     Some(v1::SelectHeader { released_at })
+}
+
+/// Joins the next slices until they have [`SERIES_PER_GROUP`] label sets. Also returns whether all
+/// slices were read.
+fn next_group(slices: &mut impl Iterator<Item = HeadResult<Labels>>) -> (HeadResult<Labels>, bool) {
+    let mut group = HeadResult::default();
+    for slice in slices {
+        group.released_at = group.released_at.max(slice.released_at);
+        group.values.extend(slice.values);
+        if group.values.len() >= SERIES_PER_GROUP {
+            return (group, false);
+        }
+    }
+    (group, true)
 }
 
 impl Ingester {
@@ -56,12 +74,12 @@ impl Ingester {
         tokio::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.
-                let next = blocking("series request", move || Ok((slices.next(), slices)));
-                let Ok((slice, rest)) = next.await else { return };
+                let next =
+                    blocking("series request", move || Ok((next_group(&mut slices), slices)));
+                let Ok(((group, is_last), rest)) = next.await else { return };
                 slices = rest;
-                match slice {
-                    Some(slice) if frames.put(slice.released_at, &slice.values).await => {}
-                    _ => break,
+                if !frames.put(group.released_at, &group.values).await || is_last {
+                    break;
                 }
             }
             end.finish();

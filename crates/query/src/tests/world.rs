@@ -16,7 +16,7 @@ use varve_model::{FloatSamples, METRIC_NAME, Matcher, Series, TenantId, TimeRang
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ManualClock};
 use varve_store_rpc::in_process::{
-    InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart,
+    InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart, SeriesStream,
 };
 use varve_wire::{convert, v1};
 
@@ -137,6 +137,10 @@ impl InProcessLabels for FakeSource {
         &self,
         _: LabelsRequest,
     ) -> Result<tonic::Response<v1::LabelsResponse>, Status> {
+        Err(Status::unimplemented("these tests only use select"))
+    }
+
+    async fn label_sets(&self, _: v1::SeriesRequest) -> Result<SeriesStream, Status> {
         Err(Status::unimplemented("these tests only use select"))
     }
 }
