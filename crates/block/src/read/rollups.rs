@@ -69,9 +69,9 @@ impl BlockReader {
                 (needs.squares && all.squares, needs.products && all.products);
             let needs = RollupNeeds { squares, products, ..needs };
             // The first and last windows may extend beyond the range.
-            let ms = rollups.resolution.ms();
+            let window = |time: i64| rollups.resolution.window(time);
             let range =
-                TimeRange::new(range.start.saturating_sub(ms), range.end.saturating_add(ms));
+                TimeRange::new(window(range.start.saturating_add(1)).start, window(range.end).end);
             if !inner.entry.may_match(&matchers, &range) {
                 return Ok(stream::empty().boxed());
             }
