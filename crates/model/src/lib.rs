@@ -51,5 +51,5 @@ pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stal
 pub use series_filter::SeriesFilter;
 pub use sum::Sum;
 pub use tenant::{TenantError, TenantId};
-pub use time::{DAY_MS, TimeRange, WINDOW_MS, window_end};
+pub use time::{DAY_MS, TimeRange, WEEK_MS, WINDOW_MS, window_end};
 pub use time_ranges::TimeRanges;

@@ -8,6 +8,9 @@ pub const WINDOW_MS: i64 = 2 * 60 * 60 * 1000;
 /// The length of a day, in milliseconds.
 pub const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
+/// The length of a week, in milliseconds. Aligned weeks begin on Thursday, like the Unix epoch.
+pub const WEEK_MS: i64 = 7 * DAY_MS;
+
 /// Returns the end of the aligned two-hour window `(end - WINDOW_MS, end]` that contains `t`.
 ///
 /// Like PromQL ranges, windows are left-open and right-closed. A sample exactly on a boundary
@@ -53,6 +56,18 @@ impl TimeRange {
     pub fn aligned(t: i64, length: i64) -> Self {
         let end = aligned_end(t, length);
         Self { start: end.saturating_sub(length), end }
+    }
+
+    /// Extends the range to multiples of `length` milliseconds. `length` must be positive.
+    #[must_use]
+    pub fn whole(self, length: i64) -> Self {
+        let start = self.start.div_euclid(length).saturating_mul(length);
+        Self { start, end: aligned_end(self.end, length) }
+    }
+
+    /// Returns whether the range is exactly one aligned week.
+    pub fn is_week(&self) -> bool {
+        *self == Self::aligned(self.end, WEEK_MS)
     }
 
     /// Creates the range from `first` to `last`, both inclusive.
