@@ -2,10 +2,10 @@
 //!
 //! Blocks and ingester heads return series in this form, locally or over the network, and the
 //! caller decodes and merges them. A chunk holds either the float or the histogram samples of one
-//! series in one two-hour window.
+//! series in one two-hour window. Only the floats of a week block may cover a day.
 
 use bytes::Bytes;
-use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
+use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange, window_end};
 
 use crate::{BlockError, Result, chunk};
 
@@ -115,6 +115,11 @@ impl EncodedChunk {
     /// Returns whether the chunk's time span overlaps `range`.
     pub fn overlaps(&self, range: &TimeRange) -> bool {
         range.start < self.max_time && self.min_time <= range.end
+    }
+
+    /// Returns whether the chunk has samples in more than one two-hour window.
+    pub fn spans_windows(&self) -> bool {
+        window_end(self.min_time) != window_end(self.max_time)
     }
 
     /// Appends the timestamps of this chunk's samples to `out`.

@@ -159,8 +159,14 @@ impl BlockEntry {
         self.files.values().map(|f| f.size).sum()
     }
 
-    /// Returns whether this block is compacted and holds at least a quarter of the data in its time
-    /// and hash ranges.
+    /// Returns whether this is a *week block*: a raw block whose range is one aligned week. Only
+    /// these blocks have raw rows that cover a day instead of two hours.
+    pub fn is_raw_week(&self) -> bool {
+        self.resolution == 0 && self.range.is_week()
+    }
+
+    /// Returns whether this block is a week block, or is compacted and holds at least a quarter of
+    /// the data in its time and hash ranges.
     ///
     /// The block's size is compared with the total size of the raw `blocks` that overlap it. For
     /// example, the result is `true` for a full day that was compacted again to add late samples.
@@ -169,7 +175,8 @@ impl BlockEntry {
         let overlapping = blocks.filter(|other| {
             other.range.overlaps(&self.range) && other.matches_hashes(self.min_hash, self.max_hash)
         });
-        self.level > 0 && overlapping.map(Self::size).sum::<u64>() <= self.size().saturating_mul(4)
+        let is_large = || overlapping.map(Self::size).sum::<u64>() <= self.size().saturating_mul(4);
+        self.is_raw_week() || (self.level > 0 && is_large())
     }
 
     /// Returns whether the block has exemplars.

@@ -15,7 +15,7 @@ use crate::{BlockError, Digests, LabelFilter, Provenance, Result};
 /// The name of a block's metadata file.
 pub const BLOCK_JSON: &str = "block.json";
 /// The block format version that this build writes, and the newest version that it reads.
-pub const BLOCK_VERSION: u32 = 3;
+pub const BLOCK_VERSION: u32 = 4;
 /// The maximum size of `block.json` in bytes.
 const MAX_BLOCK_JSON: usize = 16 << 20;
 

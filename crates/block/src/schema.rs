@@ -30,6 +30,9 @@ pub(crate) const MAX_LABEL_COLUMNS: usize = 100;
 /// The maximum number of samples in a row. If a series has more samples in one window, they are
 /// split into several rows.
 pub(crate) const MAX_ROW_SAMPLES: usize = 1 << 16;
+/// The maximum number of samples in a row that covers a day. It bounds the samples that a short
+/// query decodes in vain.
+pub(crate) const MAX_DAY_ROW_SAMPLES: usize = 1 << 13;
 /// The `ts_id` value of a row that stores its own timestamps instead of referencing
 /// `timestamps.parquet`.
 pub(crate) const INLINE: i32 = -1;

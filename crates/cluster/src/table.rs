@@ -18,10 +18,10 @@ use crate::replication::may_lose_samples;
 
 /// The newest cluster format version that this build supports. The version applies to all data that
 /// nodes share, including the cluster table.
-pub(crate) const FORMAT: u32 = 3;
-/// The oldest format that another node may be limited to. Earlier builds cannot apply the log
-/// entries of this build, so they cannot be in one cluster with it.
-pub(crate) const MIN_FORMAT: u32 = 3;
+pub(crate) const FORMAT: u32 = 4;
+/// The oldest format that another node may be limited to. Earlier builds cannot read the
+/// blocks of this build, so they cannot be in one cluster with it.
+pub(crate) const MIN_FORMAT: u32 = 4;
 
 /// The role that hosts partitions.
 pub(crate) const INGESTER: &str = "ingester";

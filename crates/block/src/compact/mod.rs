@@ -7,6 +7,9 @@
 //! therefore be compacted any number of times, in any grouping and order, without changing query
 //! results.
 //!
+//! The floats of a day are re-encoded when they enter or leave a week block, which stores them in
+//! one row.
+//!
 //! Raw samples are read and decoded once, even if several resolutions are built from them.
 
 mod error;
@@ -72,11 +75,11 @@ pub struct CompactTarget {
     /// For a rollup, the source blocks must contain every raw sample that this catalog version has
     /// in their time range. For raw blocks, the value equals `CompactSpec::clean_version`.
     pub source_version: u64,
-    /// The sorted time ranges (*periods*) into which a rollup is split. Each period is written to
+    /// The sorted time ranges (*periods*) into which the output is split. Each period is written to
     /// separate blocks.
     ///
-    /// Period boundaries must not split a rollup window, and data outside all periods is dropped.
-    /// If the list is empty, each block covers the full time range.
+    /// Period boundaries must not split a rollup window, or a day of raw samples. Data outside all
+    /// periods is dropped. If the list is empty, each block covers the full time range.
     pub periods: Vec<TimeRange>,
     /// Additional blocks that the output replaces although they are not read as sources.
     pub replaces: Vec<Ulid>,
@@ -129,7 +132,7 @@ pub async fn compact(
     let mut blocks = Vec::new();
     for shards in outputs::plan_shards(spec).chunks(MAX_OUTPUTS_PER_PASS) {
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
-        let mut merger = SeriesMerger::new(&spec.targets, is_active);
+        let mut merger = SeriesMerger::new(spec, is_active);
         let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
         let mut all = Sources::open(sources, outputs.hashes(), spec.buffer_bytes);
         while let Some(series) = all.next().await? {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ulid::Ulid;
 use varve_model::rollup::Resolution;
-use varve_model::{ErrorKind, Metadata, TimeRange};
+use varve_model::{ErrorKind, Exemplar, Metadata, TimeRange};
 
 use super::series::{CompactSeries, Part};
 use super::{CompactError, CompactSpec, CompactTarget};
@@ -16,6 +16,9 @@ pub(super) struct Outputs(Vec<Output>);
 
 struct Output {
     shard: Shard,
+    /// The times of the block's exemplars. An exemplar may be outside the range of its source block,
+    /// so the first and the last period are unbounded.
+    exemplar_times: TimeRange,
     writer: BlockWriter,
 }
 
@@ -80,7 +83,12 @@ impl Outputs {
             let dir = dir.join(id.to_string());
             std::fs::create_dir(&dir).map_err(BlockError::io("create", &dir))?;
             let writer = BlockWriter::with_layout(&dir, block, spec.layout)?;
-            Ok(Output { shard: shard.clone(), writer })
+            let TimeRange { start, end } = shard.time;
+            let exemplar_times = TimeRange::new(
+                if start == spec.range.start { i64::MIN } else { start },
+                if end == spec.range.end { i64::MAX } else { end },
+            );
+            Ok(Output { shard: shard.clone(), exemplar_times, writer })
         };
         shards
             .iter()
@@ -99,8 +107,8 @@ impl Outputs {
 
     pub(super) fn push(&mut self, series: &CompactSeries) -> Result<(), CompactError> {
         let hash = series.labels.hash64();
-        for Output { shard, writer } in self.0.iter_mut().filter(|o| o.shard.hashes.contains(&hash))
-        {
+        let outputs = self.0.iter_mut().filter(|output| output.shard.hashes.contains(&hash));
+        for Output { shard, exemplar_times, writer } in outputs {
             let part = &series.parts[shard.target];
             if part.is_empty() {
                 continue;
@@ -110,7 +118,9 @@ impl Outputs {
             // block.
             let upto = |time: i64| segments.partition_point(|segment| segment.max_time() <= time);
             let in_range = &segments[upto(shard.time.start)..upto(shard.time.end)];
-            let written = writer.push_segments(&series.labels, in_range, exemplars);
+            let exemplars = exemplars.iter().filter(|e| exemplar_times.contains(e.timestamp));
+            let exemplars: Vec<Exemplar> = exemplars.cloned().collect();
+            let written = writer.push_segments(&series.labels, in_range, &exemplars);
             written.map_err(|error| match error.kind() {
                 ErrorKind::Corrupt => part.attribute_error(error),
                 _ => CompactError::Output(error),

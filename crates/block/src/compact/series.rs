@@ -1,16 +1,19 @@
 //! Merges the data of one series from several source blocks. Encoded rows are copied unchanged,
-//! unless several sources have samples in the same two-hour window.
+//! unless several sources have samples in the same row, or the output has rows of another length.
 
 use ulid::Ulid;
 use varve_model::rollup::{Resolution, Rollup};
-use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, TimeRange, window_end};
+use varve_model::{
+    DAY_MS, Exemplar, FloatSamples, HistogramSamples, Labels, TimeRange, window_end,
+};
 
 use super::sources::{SourceRow, SourceSeries};
-use super::{CompactError, CompactTarget};
+use super::{CompactError, CompactSpec, CompactTarget};
 use crate::merge::{Merger, merge_chunks};
 use crate::rollup::cut;
+use crate::schema::MAX_DAY_ROW_SAMPLES;
 use crate::write::Segment;
-use crate::{BlockError, EncodedChunk, EncodedRollup};
+use crate::{BlockError, ChunkKind, EncodedChunk, EncodedRollup};
 
 /// A merged series that is ready to be written.
 pub(super) struct CompactSeries {
@@ -42,13 +45,16 @@ pub(super) struct SeriesMerger<'a> {
     /// The compaction targets. An entry is `None` if the current pass over the sources writes no
     /// block for that target.
     targets: Vec<Option<&'a CompactTarget>>,
+    /// Whether the compaction covers exactly one aligned week.
+    is_week: bool,
     merger: Merger,
 }
 
 impl<'a> SeriesMerger<'a> {
-    pub(super) fn new(targets: &'a [CompactTarget], is_active: impl Fn(usize) -> bool) -> Self {
-        let targets = targets.iter().enumerate().map(|(i, target)| is_active(i).then_some(target));
-        Self { targets: targets.collect(), merger: Merger::default() }
+    pub(super) fn new(spec: &'a CompactSpec, is_active: impl Fn(usize) -> bool) -> Self {
+        let targets = spec.targets.iter().enumerate();
+        let targets = targets.map(|(i, target)| is_active(i).then_some(target)).collect();
+        Self { targets, is_week: spec.range.is_week(), merger: Merger::default() }
     }
 
     pub(super) fn merge(
@@ -69,7 +75,8 @@ impl<'a> SeriesMerger<'a> {
                 None => Part::default(),
                 Some(target) if target.resolution == Resolution::Raw => {
                     let (rows, exemplars) = (&mut series.rows, &mut series.exemplars);
-                    self.merge_raw(std::mem::take(rows), std::mem::take(exemplars))?
+                    let is_week = self.is_week && target.periods.is_empty();
+                    self.merge_raw(std::mem::take(rows), std::mem::take(exemplars), is_week)?
                 }
                 Some(target) => roll_up(target, &series.rollups, samples.as_ref())?,
             });
@@ -89,39 +96,55 @@ impl<'a> SeriesMerger<'a> {
         Ok(Samples { floats, histograms, times })
     }
 
+    /// Merges the raw data of a series. `is_week` is set if the output is a week block.
     fn merge_raw(
         &mut self,
         mut rows: Vec<SourceRow>,
         mut exemplars: Vec<Exemplar>,
+        is_week: bool,
     ) -> Result<Part, CompactError> {
         exemplars.sort_by(Exemplar::total_cmp);
         exemplars.dedup();
         let window = |row: &SourceRow| window_end(row.chunk.max_time);
+        let day = |row: &SourceRow| TimeRange::aligned(row.chunk.max_time, DAY_MS);
         // The sort is stable, so rows from one source keep their order.
         rows.sort_by_key(window);
-        let mut segments = Vec::with_capacity(rows.len());
-        let mut blocks = Vec::with_capacity(rows.len());
-        let mut rest = rows.into_iter().peekable();
-        while let Some(first) = rest.next() {
-            let end = window(&first);
-            let (mut same, mut single_source) = (vec![first], true);
-            while let Some(row) = rest.next_if(|row| window(row) == end) {
-                single_source &= row.source == same[0].source;
-                same.push(row);
-            }
-            if single_source {
-                blocks.extend(same.iter().map(|row| row.source.1));
-                segments.extend(same.into_iter().map(|row| Segment::Encoded(row.chunk)));
+        let mut part = Part { exemplars, ..Part::default() };
+        for rows in rows.chunk_by(|a, b| day(a) == day(b)) {
+            let chunks = || rows.iter().map(|row| &row.chunk);
+            let is_one_row = is_week
+                && chunks().all(|chunk| chunk.kind == ChunkKind::Float)
+                && chunks().map(|chunk| chunk.count as usize).sum::<usize>() <= MAX_DAY_ROW_SAMPLES;
+            if is_one_row && rows.len() == 1 {
+                part.copy(rows);
+            } else if is_one_row || chunks().any(EncodedChunk::spans_windows) {
+                self.combine(rows, day(&rows[0]), &mut part)?;
             } else {
-                let merged =
-                    self.merger.merge(same.iter().map(|r| &r.chunk), TimeRange::window(end));
-                let rows = same.iter().map(|r| (r.source.1, &r.chunk));
-                let (floats, histograms) = merged.map_err(|error| attribute_error(rows, error))?;
-                blocks.push(same[0].source.1);
-                segments.push(Segment::Columns(floats, histograms));
+                for rows in rows.chunk_by(|a, b| window(a) == window(b)) {
+                    if rows.iter().all(|row| row.source == rows[0].source) {
+                        part.copy(rows);
+                    } else {
+                        self.combine(rows, TimeRange::window(window(&rows[0])), &mut part)?;
+                    }
+                }
             }
         }
-        Ok(Part { segments, blocks, exemplars })
+        Ok(part)
+    }
+
+    /// Decodes `rows`, which are within `range`, and appends their samples to `part`.
+    fn combine(
+        &mut self,
+        rows: &[SourceRow],
+        range: TimeRange,
+        part: &mut Part,
+    ) -> Result<(), CompactError> {
+        let merged = self.merger.merge(rows.iter().map(|row| &row.chunk), range);
+        let (floats, histograms) = merged
+            .map_err(|error| attribute_error(rows.iter().map(|r| (r.source.1, &r.chunk)), error))?;
+        part.blocks.push(rows[0].source.1);
+        part.segments.push(Segment::Columns(floats, histograms));
+        Ok(())
     }
 }
 
@@ -161,6 +184,12 @@ impl Part {
         };
         segments.retain(|segment| !segment.is_empty());
         Self { segments, ..Self::default() }
+    }
+
+    /// Appends `rows` without decoding them.
+    fn copy(&mut self, rows: &[SourceRow]) {
+        self.blocks.extend(rows.iter().map(|row| row.source.1));
+        self.segments.extend(rows.iter().map(|row| Segment::Encoded(row.chunk.clone())));
     }
 
     /// Returns whether the series has no samples and no exemplars.

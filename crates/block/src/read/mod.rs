@@ -10,6 +10,7 @@
 mod batching;
 mod budget;
 mod column;
+mod days;
 mod deletions;
 mod extras;
 mod hash_filter;
@@ -40,7 +41,8 @@ use std::sync::{Arc, OnceLock};
 use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{
-    Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
+    DAY_MS, Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges,
+    WINDOW_MS,
 };
 
 use self::batching::batched;
@@ -89,6 +91,8 @@ pub struct BlockReader {
     /// The series that selects return.
     hash_range: HashRange,
     digests: Option<Arc<Digests>>,
+    /// The days whose series lookups return, unless these are all days of the block.
+    days: Option<TimeRange>,
 }
 
 struct Inner {
@@ -116,7 +120,8 @@ impl BlockReader {
         let gate = ScanGate::open(Arc::clone(&pool.budget));
         let digests = entry.digests.clone().map(Arc::new);
         let inner = Arc::new(Inner::new(pool, entry, files));
-        Self { inner, deletions: Arc::default(), gate, hash_range: HashRange::ALL, digests }
+        let (deletions, hash_range) = (Arc::default(), HashRange::ALL);
+        Self { inner, deletions, gate, hash_range, digests, days: None }
     }
 
     /// Restricts the reader's selects and estimates to the series in `hash_range`.
@@ -229,7 +234,13 @@ impl BlockReader {
         let bytes = files.map(|file| file.size).sum();
         let span = (entry.min_time, entry.max_time);
         for range in times.as_slice() {
-            estimate.add_spread(span, share(entry.samples), share(bytes), *range);
+            estimate.add_spread(span, share(entry.samples), 0, *range);
+        }
+        // A select fetches whole rows, which cover a day in a week block.
+        let row_ms = if entry.is_raw_week() { DAY_MS } else { 1 };
+        let fetched: TimeRanges = times.as_slice().iter().map(|t| t.whole(row_ms)).collect();
+        for range in fetched.as_slice() {
+            estimate.add_spread(span, 0, share(bytes), *range);
         }
         Ok(estimate)
     }
@@ -247,15 +258,16 @@ impl BlockReader {
         let reader = self.clone();
         let open = async move {
             let series = reader.inner.require(SERIES).await?;
-            let matched = scan(series, &reader.gate, matchers, LabelProjection::Labels);
-            let matched = matched.and_then(move |matched| {
-                let reader = reader.clone();
-                async move {
-                    reader
-                        .drop_deleted_series(matched.into_iter().map(|f| f.labels).collect())
-                        .await
-                }
-            });
+            let projection =
+                if reader.hides_days() { LabelProjection::All } else { LabelProjection::Labels };
+            let matched = scan(series, &reader.gate, matchers, projection);
+            let matched =
+                matched.and_then(move |matched| {
+                    let reader = reader.clone();
+                    async move {
+                        reader.drop_deleted_series(reader.labels_in_days(matched).await?).await
+                    }
+                });
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let labels = matched.map_ok(move |mut labels| {
                 labels.truncate(left);
@@ -306,7 +318,7 @@ impl BlockReader {
         matchers: Vec<Matcher>,
         page: &mut PageBuilder,
     ) -> Result<()> {
-        if self.has_deletions() {
+        if self.has_deletions() || (self.hides_days() && !matchers.is_empty()) {
             let mut series = self.series(matchers, 0);
             while let Some(batch) = series.try_next().await? {
                 for labels in &batch {

@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use varve_model::{Exemplar, Labels, TimeRange, window_end};
+use varve_model::{DAY_MS, Exemplar, Labels, TimeRange, WINDOW_MS};
 
 use super::deletions::Deletions;
 use super::extras::exemplar_rows;
@@ -178,12 +178,14 @@ impl SequentialReader {
         Err(BlockError::corrupt(SERIES, detail))
     }
 
-    /// Checks that a row is within one two-hour window, the block's time range and the sample
+    /// Checks that a row is within its two-hour window or day, the block's time range and the sample
     /// limit. Compaction copies rows without decoding them, so the writer relies on these checks.
     fn check_row(&self, row: &EncodedChunk) -> Result<()> {
         let (min, max, range) = (row.min_time, row.max_time, self.entry.range);
-        let detail = if window_end(min) != window_end(max) || min > max {
-            format!("row with timestamps {min} to {max} is not within one two-hour window")
+        let (length, span) =
+            if self.entry.is_raw_week() { (DAY_MS, "day") } else { (WINDOW_MS, "two-hour window") };
+        let detail = if TimeRange::aligned(min, length).end < max || min > max {
+            format!("row with timestamps {min} to {max} is not within one {span}")
         } else if !range.contains(min) || !range.contains(max) {
             format!(
                 "row with timestamps {min} to {max} is outside the block's range ({}, {}]",

@@ -22,8 +22,8 @@ use crate::{BlockError, Result};
 
 /// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 1024;
-/// The maximum size in bytes of one vector cache.
-const MAX_CACHE_BYTES: usize = 1 << 20;
+/// The maximum size in bytes of one vector cache: about 1 MiB for each day of a week block.
+const MAX_CACHE_BYTES: usize = 8 << 20;
 
 /// A map from vector ID to the vector's number of elements and its encoded bytes.
 pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;

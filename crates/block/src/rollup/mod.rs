@@ -42,7 +42,7 @@ pub(crate) fn all_parts(resolution: Resolution, lacks_moments: bool) -> RollupNe
 /// cover.
 ///
 /// A span is two hours for raw samples, a day for five-minute windows and a week for one-hour
-/// windows.
+/// windows. The floats of a week block may also have one row per day.
 pub(crate) fn row_span(resolution: Resolution, time: i64) -> TimeRange {
     let windows = match resolution {
         Resolution::Raw => 1,

@@ -231,7 +231,7 @@ impl BlockWriter {
         let mut written = Vec::new();
         let mut times = self.vectors.finish()?;
         written.extend(times.write(&self.dir, TIMESTAMPS, layout)?);
-        written.push(self.samples.write(&self.dir, layout, &mut times)?);
+        written.push(self.samples.write(&self.dir, layout, &mut times, self.spec.is_raw_week())?);
         drop(times);
         if let Some(rollup) = self.rollup {
             written.extend(rollup.write(layout)?);

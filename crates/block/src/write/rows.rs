@@ -2,17 +2,18 @@
 //!
 //! A row holds either the floats or the histograms of one aligned time range, called a *span* (see
 //! `row_span`). In a rollup block, the first row of each span also gets the span's per-window
-//! aggregates.
+//! aggregates. In a week block, the floats of a day share one row, unless they are very dense or
+//! the series also has histograms on that day.
 
 use std::ops::Range;
 
 use varve_model::rollup::{Rollup, Windows};
-use varve_model::{FloatSamples, HistogramSamples, TimeRange};
+use varve_model::{DAY_MS, FloatSamples, HistogramSamples, TimeRange};
 
 use super::samples::{Row, TimeMask};
 use super::{BlockWriter, Segment};
 use crate::rollup::{WindowColumns, row_span};
-use crate::schema::MAX_ROW_SAMPLES;
+use crate::schema::{MAX_DAY_ROW_SAMPLES, MAX_ROW_SAMPLES};
 use crate::{BlockError, ChunkKind, EncodedChunk, Result, chunk};
 
 /// The maximum encoded size of one row's values in bytes.
@@ -61,16 +62,39 @@ impl BlockWriter {
             }
             span = next;
             if float_first {
-                f = self.add_floats(series, floats, f)?;
+                let end = self.day_row_end(floats, histograms, span).unwrap_or(span.end);
+                f = self.add_floats(series, floats, part(&floats.times, f, end))?;
             } else {
-                h = self.add_histograms(series, histograms, h)?;
+                h =
+                    self.add_histograms(series, histograms, part(&histograms.times, h, span.end))?;
             }
         }
         Ok(())
     }
 
-    fn add_floats(&mut self, series: i64, column: &FloatSamples, from: usize) -> Result<usize> {
-        let part = self.part(&column.times, from);
+    /// Returns the end of the day that contains `span`, if the floats of that day share one row.
+    fn day_row_end(
+        &self,
+        floats: &FloatSamples,
+        histograms: &HistogramSamples,
+        span: TimeRange,
+    ) -> Option<i64> {
+        let day = span.whole(DAY_MS);
+        let count = |times: &[i64]| {
+            times.partition_point(|t| *t <= day.end) - times.partition_point(|t| *t <= day.start)
+        };
+        let is_one_row = self.spec.is_raw_week()
+            && count(&histograms.times) == 0
+            && count(&floats.times) <= MAX_DAY_ROW_SAMPLES;
+        is_one_row.then_some(day.end)
+    }
+
+    fn add_floats(
+        &mut self,
+        series: i64,
+        column: &FloatSamples,
+        part: Range<usize>,
+    ) -> Result<usize> {
         self.encoded.clear();
         chunk::encode_floats(&column.values[part.clone()], &mut self.encoded);
         self.add_row(series, ChunkKind::Float, &column.times, &column.starts, part)
@@ -80,9 +104,8 @@ impl BlockWriter {
         &mut self,
         series: i64,
         column: &HistogramSamples,
-        from: usize,
+        part: Range<usize>,
     ) -> Result<usize> {
-        let part = self.part(&column.times, from);
         self.encoded.clear();
         chunk::encode_histograms(&column.values[part.clone()], &mut self.encoded);
         self.add_row(series, ChunkKind::Histogram, &column.times, &column.starts, part)
@@ -111,7 +134,7 @@ impl BlockWriter {
         let time_mask = self.build_time_mask(times)?;
         let (min_time, max_time) = (times[0], times[times.len() - 1]);
         let (count, times) = (times.len() as u32, self.vectors.add(times)?);
-        let window = row_span(self.spec.resolution, min_time).end;
+        let window = row_span(self.spec.resolution, max_time).end;
         self.samples.add(&Row {
             series,
             window,
@@ -171,7 +194,7 @@ impl BlockWriter {
         let times = self.vectors.add_encoded(chunk)?;
         self.samples.add(&Row {
             series,
-            window: row_span(self.spec.resolution, min_time).end,
+            window: row_span(self.spec.resolution, max_time).end,
             kind,
             count,
             min_time,
@@ -195,12 +218,10 @@ impl BlockWriter {
         }
         self.times = (self.times.0.min(times.0), self.times.1.max(times.1));
     }
+}
 
-    /// Returns the index range of the samples for the next row. The row starts at index `from`, and
-    /// ends at the end of its aligned time span or after `MAX_ROW_SAMPLES` samples.
-    fn part(&self, times: &[i64], from: usize) -> Range<usize> {
-        let end = row_span(self.spec.resolution, times[from]).end;
-        let rest = &times[from..];
-        from..from + rest.partition_point(|t| *t <= end).min(MAX_ROW_SAMPLES)
-    }
+/// Returns the index range of the samples for the next row. The row starts at index `from`, and
+/// ends at the time `end` or after `MAX_ROW_SAMPLES` samples.
+fn part(times: &[i64], from: usize, end: i64) -> Range<usize> {
+    from..from + times[from..].partition_point(|t| *t <= end).min(MAX_ROW_SAMPLES)
 }

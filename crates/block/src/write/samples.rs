@@ -29,6 +29,8 @@ const CHUNK_LEVEL: i32 = 6;
 const PAGE_BYTES: usize = 32 << 10;
 /// The maximum number of rows encoded between checks of the page limits.
 const WRITE_BATCH: usize = 16;
+/// The same number for a week block, whose rows are twelve times as large.
+const WEEK_WRITE_BATCH: usize = 2;
 /// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
 const BATCH_BYTES: usize = 8 << 20;
@@ -37,7 +39,7 @@ const BATCH_BYTES: usize = 8 << 20;
 /// inline or in a shared vector.
 pub(super) struct Row<'a> {
     pub(super) series: i64,
-    /// The end of the aligned time range that contains the row. See `row_span`.
+    /// The end of the aligned time range that contains the row's last sample. See `row_span`.
     pub(super) window: i64,
     pub(super) kind: ChunkKind,
     pub(super) count: u32,
@@ -99,14 +101,16 @@ impl SamplesSpool {
         dir: &Path,
         layout: Layout,
         times: &mut Times,
+        is_week: bool,
     ) -> Result<(String, FileMeta)> {
+        let write_batch = if is_week { WEEK_WRITE_BATCH } else { WRITE_BATCH };
         let integers = ["series", "window", "min_time", "max_time", "ts_id", "ts_first"];
         let p = delta(properties(layout)?, &integers)
             .set_column_compression(path("chunk"), zstd(CHUNK_LEVEL)?)
             .set_column_dictionary_enabled(path("kind"), true)
             .set_column_dictionary_enabled(path("count"), true)
             .set_data_page_size_limit(layout.page_bytes.clamp(1, PAGE_BYTES))
-            .set_write_batch_size(layout.page_rows.clamp(1, WRITE_BATCH));
+            .set_write_batch_size(layout.page_rows.clamp(1, write_batch));
         let mut file = FileWriter::create(dir, schema::SAMPLES, schema::samples(), p.build())?;
         let mut spool = self.spool.read_back(BUFFER)?;
         let mut batch = Batch::default();

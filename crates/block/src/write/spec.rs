@@ -83,6 +83,11 @@ impl BlockSpec {
             provenance: Provenance::default(),
         }
     }
+
+    /// Returns whether the block is a week block. See [`crate::BlockEntry::is_raw_week`].
+    pub(super) fn is_raw_week(&self) -> bool {
+        self.resolution == Resolution::Raw && self.range.is_week()
+    }
 }
 
 /// Page and row group sizes. The defaults suit blocks of any size. Tests use small values to

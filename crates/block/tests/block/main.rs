@@ -10,3 +10,4 @@ mod open_formats;
 mod reads;
 mod rollups;
 mod round_trip;
+mod weeks;
