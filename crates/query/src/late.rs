@@ -30,7 +30,10 @@ impl LateSeries {
         let replaced = &plan.replaced;
         let (mut hashes, mut times) = (Vec::new(), Vec::new());
         for one in series {
-            let spans = one.chunks.iter().map(|c| TimeRange::between(c.min_time, c.max_time));
+            // A day row of a week block may reach into a period that uses rollups. Its samples are
+            // never late, because a week block with late samples disables the rollups of its week.
+            let chunks = one.chunks.iter().filter(|chunk| !chunk.spans_windows());
+            let spans = chunks.map(|c| TimeRange::between(c.min_time, c.max_time));
             let before = times.len();
             times.extend(spans.filter(|span| replaced.overlaps(*span)).map(whole_rows));
             if times.len() > before {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use ulid::Ulid;
 use varve_block::{BlockEntry, BlockReader};
-use varve_model::{Error, TenantId, window_end};
+use varve_model::{Error, TenantId, TimeRanges, window_end};
 
 use super::error::{CatalogError, Result};
 use super::format::{self, FORMAT, MAX_BYTES};
@@ -109,9 +109,11 @@ impl Catalog {
         reason: &str,
     ) -> Result<CommitOutcome> {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
-        let covers = |b: &BlockEntry| b.resolution != 0 && b.source_version >= block.data_version;
+        let covers = |b: &&BlockEntry| b.resolution != 0 && b.source_version >= block.data_version;
+        let covered: TimeRanges = others.iter().filter(covers).map(|b| b.range).collect();
         // A rollup without moments may be rebuilt during the quarantine.
-        let rolled_up = others.iter().any(covers) && !others.iter().any(|b| b.lacks_moments);
+        let rolled_up = TimeRanges::from(block.span()).without(&covered).is_empty()
+            && !others.iter().any(|b| b.lacks_moments);
         let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };
         let (id, change) = (block.id, Change::quarantine(&block, reason));
         let note = format::encode(&QuarantineNote { format: FORMAT, block, rolled_up })?;

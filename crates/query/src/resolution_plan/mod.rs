@@ -1,7 +1,7 @@
 //! Chooses whether a selector reads raw samples or rollups (downsampled data) for each part of its
 //! time range.
 //!
-//! Blocks store the raw samples of a series in rows of two hours each, so the resolution is chosen
+//! Most blocks store the raw samples of a series in rows of two hours, so the resolution is chosen
 //! for each two-hour period. A rollup is usable if no range of the query starts or ends inside one
 //! of the rollup's windows. Each period uses the coarsest usable rollup, or raw samples if no
 //! rollup is usable. Where raw samples have expired, the finest rollup with the needed columns is
@@ -42,8 +42,8 @@ pub(crate) struct ResolutionPlan {
     pub(crate) needs: RollupNeeds,
 }
 
-/// Expands `range` to whole two-hour periods, aligned to UTC. Blocks store the raw samples of a
-/// series in one row per period.
+/// Expands `range` to whole two-hour periods, aligned to UTC. Except for week blocks, blocks store
+/// the raw samples of a series in one row per period.
 pub(crate) fn whole_rows(range: TimeRange) -> TimeRange {
     let first = TimeRange::aligned(range.start.saturating_add(1), WINDOW_MS);
     TimeRange::new(first.start, window_end(range.end))
