@@ -25,7 +25,9 @@ impl Gateway {
         let matchers = read_matchers(&request.matchers)?;
         let scope = self.open(request.scope, &[&matchers]).await?;
         let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
+        let range = scope.range;
         let mut batches = read_concurrently(scope.untimed(), move |reader, send| {
+            let reader = reader.during(range);
             let new = covered.insert(reader.digests().map(|d| d.series));
             let matchers = matchers.clone();
             async move {
@@ -115,11 +117,13 @@ impl Gateway {
     ) -> Result<v1::LabelsResponse, Status> {
         let scope = self.open(scope, &[&matchers]).await?;
         let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
+        let range = scope.range;
         let pages = read_concurrently(scope.untimed(), move |reader, send| {
             let (label, matchers) = (label.clone(), matchers.clone());
             let (page, covered) = (page.clone(), Arc::clone(&covered));
             async move {
                 let label = label.as_deref();
+                let reader = if matchers.is_empty() { reader } else { reader.during(range) };
                 let digests = reader.digests();
                 let strings = digests.and_then(|d| d.strings(label));
                 let selects = !matchers.is_empty();

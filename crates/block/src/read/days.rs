@@ -24,7 +24,7 @@ impl BlockReader {
     }
 
     /// Returns whether [`Self::during`] hides some days of the block.
-    pub fn hides_days(&self) -> bool {
+    pub(super) fn hides_days(&self) -> bool {
         self.days.is_some()
     }
 

@@ -142,9 +142,9 @@ impl BlockReader {
     }
 
     /// Returns the hashes of the block's series, label names and label values. Returns `None` if
-    /// the block has no digests, or if deletions may have invalidated them.
+    /// the block has no digests, or if deletions or hidden days may have invalidated them.
     pub fn digests(&self) -> Option<&Digests> {
-        self.digests.as_deref().filter(|_| !self.has_deletions())
+        self.digests.as_deref().filter(|_| !self.has_deletions() && !self.hides_days())
     }
 
     /// Streams the series that satisfy all matchers, with their chunks that overlap `times`.
