@@ -1,7 +1,7 @@
 //! Tests that every block format version stays readable.
 //!
-//! The blocks `block-v1`, `block-v2`, `rollup-v2` and `rollup-v3` in `testdata` were each written
-//! when their version was current. There is no `block-v3`, because version 3 changed only rollups.
+//! The blocks in `testdata` were each written when their version was current. There is no
+//! `block-v3`, because version 3 changed only rollups. `block-v4` is a week block.
 //! Setting `VARVE_BLESS=1` regenerates the block of the newest version. Do this only if that
 //! version has not been released.
 
@@ -17,9 +17,10 @@ use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{Exemplar, FloatSamples, Matcher, PageBuilder, TimeRange, WINDOW_MS, stale_nan};
 
 use crate::common::{
-    Input, floats, histogram, labels, naive, query, run, spec, without_hints, write,
+    Input, floats, histogram, labels, naive, query, run, select, spec, without_hints, write,
 };
 use crate::rollups::{ALL, normalize};
+use crate::weeks::WEEK;
 
 /// Returns the contents of the golden block for a format version.
 fn inputs(version: u32) -> Vec<Input> {
@@ -35,6 +36,9 @@ fn inputs(version: u32) -> Vec<Input> {
         // Since format version 2, a row can refer to a slice of a shared timestamp vector.
         let first = if version > 1 && i % 9 == 4 { 12 } else { 1 };
         let times: Vec<i64> = (first..60).map(|t| t * 240_000 + i % 2 * 17).collect();
+        // Since format version 4, a block can cover a week.
+        let later = times.iter().filter(|_| version > 3).map(|t| t + 6 * DAY.end);
+        let times: Vec<i64> = times.iter().copied().chain(later).collect();
         let mut input = floats(labels.clone(), &times, |t| match (i, t) {
             (0, _) => 1.0,
             (1, 240_017) => stale_nan(),
@@ -68,7 +72,8 @@ fn check(dir: &Path, version: u32) {
     let mut inputs = inputs(version);
     inputs.sort_by(|a, b| varve_block::block_order(&a.labels, &b.labels));
     assert_eq!(meta.counts.series, 60);
-    assert_eq!((meta.range, meta.term, meta.index), (RANGE, 3, 41));
+    let range = if version > 3 { WEEK } else { RANGE };
+    assert_eq!((meta.range, meta.term, meta.index), (range, 3, 41));
     let reader = BlockReader::new(BlockEntry::new(&meta), Arc::new(files));
     for matchers in [
         Vec::new(),
@@ -76,9 +81,11 @@ fn check(dir: &Path, version: u32) {
         vec![Matcher::equal("Instance", "7")],
         vec![Matcher::equal("ünïcode", "")],
     ] {
-        let actual = query(&reader, &matchers, RANGE).expect("query");
-        assert_eq!(without_hints(actual), without_hints(naive(&inputs, &matchers, RANGE)));
+        let actual = query(&reader, &matchers, range).expect("query");
+        assert_eq!(without_hints(actual), without_hints(naive(&inputs, &matchers, range)));
     }
+    let series = select(&reader, &[], range).expect("select");
+    assert_eq!(series[0].chunks[0].spans_windows(), version > 3);
     assert_eq!(meta.files.contains_key("labels.parquet"), version == 1);
     let mut jobs = PageBuilder::default();
     run(reader.label_values("job", Vec::new(), &mut jobs)).expect("values");
@@ -107,9 +114,20 @@ fn version_2_block_is_readable() {
 }
 
 #[test]
+fn version_4_block_is_readable() {
+    let (version, dir) = (4, golden(4));
+    if version == BLOCK_VERSION && std::env::var_os("VARVE_BLESS").is_some() {
+        let _ = std::fs::remove_dir_all(&dir);
+        std::fs::create_dir_all(&dir).expect("create");
+        write(&dir, WEEK, &mut inputs(version));
+    }
+    check(&dir, version);
+}
+
+#[test]
 fn current_block_format_round_trips() {
     let dir = tempfile::tempdir().expect("dir");
-    write(dir.path(), RANGE, &mut inputs(BLOCK_VERSION));
+    write(dir.path(), WEEK, &mut inputs(BLOCK_VERSION));
     check(dir.path(), BLOCK_VERSION);
 }
 
@@ -200,4 +218,9 @@ fn version_2_rollup_is_readable() {
 #[test]
 fn version_3_rollup_is_readable() {
     check_rollups(3);
+}
+
+#[test]
+fn version_4_rollup_is_readable() {
+    check_rollups(4);
 }
