@@ -179,7 +179,14 @@ impl EarlierSamples {
                 .with_deletions(snapshot.deletions().iter().map(|listed| &listed.deletion));
             let mut batches =
                 reader.select_by_hashes(matchers.clone(), range.into(), Arc::clone(&hashes));
-            while let Some(batch) = batches.try_next().await? {
+            while let Some(mut batch) = batches.try_next().await? {
+                // Deduplication decodes a chunk for each new sample, so shorten the day rows of
+                // week blocks.
+                let is_long = |s: &&mut EncodedSeries| s.chunks.iter().any(|c| c.spans_windows());
+                for series in batch.iter_mut().filter(is_long) {
+                    let (floats, histograms) = series.decode(range.whole(WINDOW_MS))?;
+                    *series = EncodedSeries::encode(series.labels.clone(), &floats, &histograms);
+                }
                 bytes += batch.iter().map(EncodedSeries::memory).sum::<usize>();
                 if bytes > MAX_READ_BYTES {
                     return Err(format!("the chunks exceed {MAX_READ_BYTES} bytes").into());
