@@ -245,6 +245,7 @@ impl Compactor {
         self.catalog.recover(tenant).await?;
         let released = self.release_intact(tenant, run.is_forced()).await;
         let split = self.split_rollups_at_cutoffs(tenant, &mut run).await;
+        let split = split.and(self.split_expiring_weeks(tenant, &mut run).await);
         run.summary.expired = self.expire(tenant).await?;
         let compacted = self.compact_days(tenant, &mut days, &mut run).await;
         let mut rolled = self.erase_and_roll_up(tenant, false, &mut run).await;
@@ -252,6 +253,12 @@ impl Compactor {
             let erased = self.erase_and_roll_up(tenant, true, &mut run).await;
             let compacted = self.compact_days(tenant, &mut days, &mut run).await;
             rolled = rolled.and(erased).and(compacted);
+        }
+        match self.merge_weeks(tenant, &mut run).await {
+            Ok(false) => {}
+            // The rollups of a merged week are outdated if the merge has included late samples.
+            Ok(true) => rolled = rolled.and(self.erase_and_roll_up(tenant, false, &mut run).await),
+            Err(error) => rolled = rolled.and(Err(error)),
         }
         self.report_failed_jobs(tenant, run.failed.take());
         let expired = self.expire_by_resolution(tenant, &mut run.summary).await;

@@ -18,10 +18,14 @@ pub struct Config {
     /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
     /// ship them first. Blocks that arrive after this delay are merged by a later compaction.
     pub compaction_delay: HumanDuration,
+    /// Time after the end of a week before its raw blocks are merged into blocks that cover the
+    /// whole week. Such blocks are smaller, and long queries read fewer of them. Weeks end on
+    /// Thursday at 00:00 UTC. 0 disables the merging.
+    pub merge_weeks_after: HumanDuration,
     /// Maximum time between a deletion and the rewriting of the affected blocks. Deletions
     /// requested during this time are applied together, so that the blocks are rewritten only once.
     pub erase_delay: HumanDuration,
-    /// Maximum size of a compacted block. A day with more data is split into several blocks by
+    /// Maximum size of a compacted block. A day or week with more data is split into several blocks by
     /// series hash. A higher value produces fewer blocks, but each takes longer to write. Use the
     /// same value on all compactors, so that they plan the same jobs.
     pub max_block_size: ByteSize,
@@ -38,6 +42,7 @@ impl Default for Config {
             tenant_concurrency: 4,
             compaction_concurrency: 1,
             compaction_delay: HumanDuration::from_secs(60 * 60),
+            merge_weeks_after: HumanDuration::from_secs(24 * 60 * 60),
             erase_delay: HumanDuration::from_secs(6 * 60 * 60),
             max_block_size: ByteSize(4 << 30),
             max_bucket_size: ByteSize(0),

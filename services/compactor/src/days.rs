@@ -99,7 +99,8 @@ impl Compactor {
         loop {
             blocks.retain(|b| (b.level > 0 || initial.contains(&b.id)) && !skipped.contains(&b.id));
             let planner = MergePlanner { limits: self.limits()?, force: run.is_forced() };
-            let mut jobs = planner.jobs(blocks.iter().filter(|block| block.resolution == 0));
+            let mut jobs =
+                planner.jobs(blocks.iter().filter(|b| b.resolution == 0 && !b.is_raw_week()));
             // A request runs the jobs of other compactors last, because they may be running
             // already.
             let membership = self.ownership.membership();
@@ -170,12 +171,14 @@ impl Compactor {
         Ok(None)
     }
 
-    /// Returns the day's raw blocks and the rollups that end in it, from the latest catalog
-    /// version. Quarantined blocks are omitted.
+    /// Returns the day's raw blocks, and the week blocks and rollups that end in it, from the latest
+    /// catalog version. Quarantined blocks are omitted.
     async fn blocks_of(&self, tenant: &TenantId, day: i64) -> Result<Vec<BlockEntry>, Error> {
         let newest = self.catalog.refresh(tenant).await?;
         let mut blocks = newest.blocks(TimeRange::new(day - DAY_MS, day)).await?;
-        let is_within = |b: &BlockEntry| b.resolution != 0 || plan::day_of(b.range) == Some(day);
+        let is_within = |b: &BlockEntry| {
+            b.resolution != 0 || b.is_raw_week() || plan::day_of(b.range) == Some(day)
+        };
         blocks.retain(|b| {
             b.quarantine_reason.is_none() && plan::day_end(b.range.end) == day && is_within(b)
         });

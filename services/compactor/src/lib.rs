@@ -3,17 +3,18 @@
 //!
 //! At every interval, the compactor runs these steps for each tenant:
 //!
-//! 1. Remove the blocks that are past their retention.
+//! 1. Split the blocks whose samples have begun to expire, and remove the expired blocks.
 //! 2. Merge the blocks of each day. `plan` selects the blocks, and `varve_block::compact` merges
 //!    them.
 //! 3. Rewrite the blocks that contain deleted samples.
 //! 4. Build rollups.
-//! 5. Delete the objects that no remaining catalog version references.
+//! 5. Merge the raw blocks of old weeks.
+//! 6. Delete the objects that no remaining catalog version references.
 //!
 //! Only the last step deletes objects from the bucket. The other steps take effect through ordinary
 //! catalog commits. Any number of compactors may therefore run concurrently: if two changes
 //! conflict, only one of them is committed. To avoid such conflicts, the compactors divide the jobs
-//! of steps 2 to 4 among themselves (`ownership`).
+//! of steps 1 to 5 among themselves (`ownership`).
 
 mod agreement;
 mod compaction;
@@ -35,6 +36,7 @@ mod size_limit;
 mod stranded;
 mod tenant_locks;
 mod tenant_run;
+mod weeks;
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! Removes the oldest blocks when `compactor.max_bucket_size` is exceeded.
 //!
+//! The week in which the removal ends is first split into days.
+//!
 //! A rollup outlives the raw blocks that it summarizes, and then needs its second moments. The
 //! moments are added one week at a time, before the first raw block of that week is removed. If
 //! that fails, the space must still be freed, so the rollup is removed with the raw blocks. Its
@@ -9,10 +11,9 @@ use std::collections::{BTreeMap, HashSet};
 
 use varve_block::BlockEntry;
 use varve_bucket::catalog::{BlockKey, Cause, Change};
-use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges};
+use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
 use crate::plan::day_end;
-use crate::rollups::WEEK_MS;
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor};
 
@@ -51,9 +52,18 @@ impl Compactor {
         if limit == 0 {
             return Ok(());
         }
-        let mut attempted = HashSet::new();
+        let (mut split, mut attempted) = (HashSet::new(), HashSet::new());
         let evictions = loop {
             let evictions = self.plan_evictions(tenants, limit).await?;
+            let last = evictions.iter().flat_map(|e| &e.oldest).map(|block| block.max_time).max();
+            if let Some(week) = last.map(|time| TimeRange::aligned(time, WEEK_MS))
+                && split.insert(week)
+            {
+                for tenant in tenants {
+                    add_changes(summaries, tenant, self.split_week(tenant, week).await?);
+                }
+                continue;
+            }
             let weeks = evictions.iter().filter_map(|e| Some((e.tenant, e.incomplete_week()?)));
             let weeks: Vec<(&TenantId, TimeRange)> =
                 weeks.filter(|(tenant, week)| attempted.insert((*tenant, week.end))).collect();
@@ -61,13 +71,7 @@ impl Compactor {
                 break evictions;
             }
             for (tenant, week) in weeks {
-                let added = self.add_moments(tenant, week).await;
-                if added != CompactionSummary::default() {
-                    let summary = summaries.entry(tenant.clone()).or_default();
-                    summary.replaced.extend(added.replaced);
-                    summary.created.extend(added.created);
-                    summary.quarantined.extend(added.quarantined);
-                }
+                add_changes(summaries, tenant, self.add_moments(tenant, week).await);
             }
         };
         for eviction in evictions {
@@ -120,6 +124,22 @@ impl Compactor {
         Ok(evictions.into_values().filter(|eviction| !eviction.oldest.is_empty()).collect())
     }
 
+    /// Splits the week blocks of `week` into days. A failed split is only logged, because the space
+    /// must still be freed.
+    async fn split_week(
+        &self,
+        tenant: &TenantId,
+        week: TimeRange,
+    ) -> Result<CompactionSummary, Error> {
+        let _lock = self.tenant_locks.lock(tenant).await;
+        let mut run = TenantRun::new(Trigger::Request { force: false });
+        let blocks = self.catalog.refresh(tenant).await?.blocks(week).await?;
+        if let Err(error) = self.split_weeks(tenant, blocks, &mut run).await {
+            tracing::warn!(%tenant, %error, "failed to split a week block, all of its days may be removed together");
+        }
+        Ok(run.summary)
+    }
+
     /// Rolls up the days of `week` again, with their moments. A failure is only logged.
     async fn add_moments(&self, tenant: &TenantId, week: TimeRange) -> CompactionSummary {
         let _lock = self.tenant_locks.lock(tenant).await;
@@ -130,6 +150,20 @@ impl Compactor {
             tracing::warn!(%tenant, %error, "failed to complete rollups, they may be removed with their raw blocks");
         }
         run.summary
+    }
+}
+
+/// Adds the compactions in `added` to the tenant's summary.
+fn add_changes(
+    summaries: &mut BTreeMap<TenantId, CompactionSummary>,
+    tenant: &TenantId,
+    added: CompactionSummary,
+) {
+    if added != CompactionSummary::default() {
+        let summary = summaries.entry(tenant.clone()).or_default();
+        summary.replaced.extend(added.replaced);
+        summary.created.extend(added.created);
+        summary.quarantined.extend(added.quarantined);
     }
 }
 

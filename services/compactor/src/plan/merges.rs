@@ -34,13 +34,13 @@ use super::passes::scratch_needed;
 use super::{Job, Limits, MAX_SIZE_RATIO, aligned_range, size, within};
 
 /// Maximum size of the sources of a job, as a multiple of `compactor.max_block_size`.
-const MAX_JOB_BLOCKS: u64 = 4;
+pub(super) const MAX_JOB_BLOCKS: u64 = 4;
 /// Blocks of different hash ranges are merged only up to `compactor.max_block_size` divided by this
 /// number. Larger blocks keep the ranges of their partitions, which query shards also use.
-const SMALL_RANGE_DIVISOR: u64 = 4;
+pub(super) const SMALL_RANGE_DIVISOR: u64 = 4;
 /// Number of series above which the output of a merge is split, however small it is in bytes. A
 /// query shard reads the labels of whole blocks. The value exceeds the size of a full partition.
-const MAX_BLOCK_SERIES: u64 = 2_000_000;
+pub(super) const MAX_BLOCK_SERIES: u64 = 2_000_000;
 /// A split counts as started while the remaining wide blocks are at most this many times as large
 /// as the compacted narrow blocks. The first of twelve windows is enough, but a few stray samples
 /// are not.
@@ -200,7 +200,7 @@ impl<'a> Group<'a> {
 }
 
 /// Separates the blocks that need all of `range` from the blocks that fit into one half.
-fn by_width<'a>(
+pub(super) fn by_width<'a>(
     range: HashRange,
     blocks: &[&'a BlockEntry],
 ) -> (Vec<&'a BlockEntry>, Vec<&'a BlockEntry>) {
@@ -219,12 +219,12 @@ fn min_series(range: HashRange, blocks: &[&BlockEntry]) -> u64 {
 }
 
 /// Rounds a number of output blocks up to a power of two that one pass can write.
-fn round_parts(count: u64) -> u32 {
+pub(super) fn round_parts(count: u64) -> u32 {
     count.clamp(1, MAX_OUTPUTS_PER_PASS as u64).next_power_of_two() as u32
 }
 
 /// Returns a job for the smallest aligned range that contains `blocks`.
-fn job(blocks: &[&BlockEntry]) -> Job {
+pub(super) fn job(blocks: &[&BlockEntry]) -> Job {
     let first = blocks.iter().map(|block| block.min_hash).min().unwrap_or(0);
     let last = blocks.iter().map(|block| block.max_hash).max().unwrap_or(u64::MAX);
     let range = HashRange::covering(first, last);

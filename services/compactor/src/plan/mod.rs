@@ -2,12 +2,14 @@
 //! series hash.
 //!
 //! - `merges` selects the raw blocks of a day to merge or split.
+//! - `weeks` selects the raw blocks of a week to merge.
 //! - `joins` divides the joining of rollups into jobs.
 //! - `passes` divides a job so that it fits on the local disk.
 
 mod joins;
 mod merges;
 mod passes;
+mod weeks;
 
 use std::ops::RangeInclusive;
 
@@ -17,6 +19,7 @@ use varve_model::{DAY_MS, HashRange, TimeRange};
 pub(crate) use self::joins::{join_jobs, needs_join};
 pub(crate) use self::merges::MergePlanner;
 pub(crate) use self::passes::{Pass, PassError, passes};
+pub(crate) use self::weeks::WeekPlanner;
 
 /// Maximum ratio between the size of an already compacted block and the total size of the other
 /// blocks that it is merged with.
@@ -79,6 +82,22 @@ pub(crate) fn day_of(range: TimeRange) -> Option<i64> {
 pub(crate) fn day_end(time: i64) -> i64 {
     let days = time.div_euclid(DAY_MS) + i64::from(time.rem_euclid(DAY_MS) > 0);
     days.saturating_mul(DAY_MS)
+}
+
+/// Returns whether `range` has a part before `time` and a part after it.
+pub(crate) fn is_inside(time: i64, range: TimeRange) -> bool {
+    range.start < time && time < range.end
+}
+
+/// Splits `range` at the multiples of `length` milliseconds.
+pub(crate) fn cut(range: TimeRange, length: i64) -> Vec<TimeRange> {
+    let (mut parts, mut start) = (Vec::new(), range.start);
+    while start < range.end {
+        let end = TimeRange::aligned(start + 1, length).end.min(range.end);
+        parts.push(TimeRange::new(start, end));
+        start = end;
+    }
+    parts
 }
 
 /// Returns the total size of the blocks, in bytes.

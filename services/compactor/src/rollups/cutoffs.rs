@@ -4,12 +4,12 @@
 //! is past the series' retention. A joined rollup would therefore return samples for weeks after
 //! their raw samples were removed. After the split, the rollups expire day by day.
 
-use varve_model::{Error, TenantId, TimeRange};
+use varve_model::{DAY_MS, Error, TenantId, TimeRange};
 
 use super::RollupPass;
-use super::plan::{DueDays, is_inside};
+use super::plan::DueDays;
 use crate::Compactor;
-use crate::plan::{day_end, day_of};
+use crate::plan::{day_of, is_inside};
 use crate::tenant_run::TenantRun;
 
 impl Compactor {
@@ -36,7 +36,8 @@ impl Compactor {
                     && day_of(block.range).is_none()
                     && is_inside(cutoff, block.range)
             });
-            let result = pass.split(&DueDays { days: vec![day_end(next)], joined }).await;
+            let result =
+                pass.split(&DueDays { days: vec![TimeRange::aligned(next, DAY_MS)], joined }).await;
             pass.ok_or_log(result);
         }
         pass.first_error.map_or(Ok(()), Err)

@@ -14,7 +14,7 @@ use crate::{CompactionSummary, Compactor, Retention};
 
 /// Extra time for which raw samples are kept after their retention ends. Writes to their time range
 /// are no longer accepted at that point, but ingesters may still have to ship the last samples.
-const SHIPPING_GRACE_MS: i64 = DAY_MS;
+pub(crate) const SHIPPING_GRACE_MS: i64 = DAY_MS;
 
 impl Compactor {
     /// Removes the blocks that are past the retention period of their resolution, provided that the

@@ -1,5 +1,5 @@
 //! Builds rollups (downsampled blocks) for days that are old enough, and joins the daily rollups
-//! into blocks of one week and 13 weeks.
+//! into blocks of one or several weeks.
 //!
 //! A day is rolled up from all of its raw blocks in one job, so rollups of one resolution never
 //! overlap. Samples that arrive after that are *late*, and queries read them from raw blocks until
@@ -18,19 +18,20 @@ mod cutoffs;
 mod expire;
 mod plan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, Error, HashRange, SeriesFilter, TenantId, TimeRange};
+use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange};
 
+pub(crate) use self::expire::SHIPPING_GRACE_MS;
+pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
-pub(crate) use self::plan::{WEEK_MS, without_days};
 use crate::compaction::{OutputSpec, target_like};
-use crate::plan::{Job, day_of, join_jobs};
+use crate::plan::{Job, join_jobs};
 use crate::tenant_run::TenantRun;
 use crate::{Compactor, Retention};
 
@@ -85,13 +86,15 @@ impl RollupPass<'_> {
     /// Rolls up all due days, to both resolutions at once if both are due. Returns the catalog
     /// version from which the rollups were built.
     async fn build_due(&mut self) -> Result<u64, Error> {
-        let mut due: BTreeMap<i64, Vec<Resolution>> = BTreeMap::new();
+        let mut due: BTreeMap<i64, BTreeSet<Resolution>> = BTreeMap::new();
         for resolution in self.resolutions() {
             let (_, days) = self.days(resolution).await?;
             for batch in days.due(resolution) {
                 let split_result = self.split(&batch).await;
                 self.ok_or_log(split_result);
-                batch.days.iter().for_each(|end| due.entry(*end).or_default().push(resolution));
+                for day in &batch.days {
+                    due.entry(day.end).or_default().insert(resolution);
+                }
             }
         }
         let (newest, days) = self.days(Resolution::Raw).await?;
@@ -107,8 +110,8 @@ impl RollupPass<'_> {
     /// if all of its days can be rebuilt from raw samples.
     async fn split(&mut self, due: &DueDays) -> Result<(), Error> {
         for block in &due.joined {
-            let range = plan::whole_days(block.range);
-            let days: Vec<i64> = due.days.iter().copied().filter(|d| range.contains(*d)).collect();
+            let days = due.days.iter().filter(|day| day.overlaps(&block.range));
+            let days: Vec<i64> = days.map(|day| day.end).collect();
             let job = Job::rewrite(block.clone());
             if days.is_empty() || !self.claims(&job) {
                 days.into_iter().for_each(|day| self.run.await_day(day));
@@ -126,12 +129,12 @@ impl RollupPass<'_> {
         Ok(())
     }
 
-    /// Builds the rollups of one day, replacing any that exist.
+    /// Builds the rollups of one day or merged week, replacing any that exist.
     async fn roll_up(
         &mut self,
         end: i64,
         days: &Days,
-        resolutions: &[Resolution],
+        resolutions: &BTreeSet<Resolution>,
         source_version: u64,
     ) -> Result<(), Error> {
         let (tenant, Some(day)) = (self.tenant, days.get(end)) else { return Ok(()) };
@@ -139,7 +142,7 @@ impl RollupPass<'_> {
         for &resolution in resolutions {
             let blocks: Vec<&BlockEntry> = day.rollups_of(resolution).map(Arc::as_ref).collect();
             // Skip the resolution if its joined rollup could not be split.
-            if blocks.iter().all(|block| day_of(block.range).is_some()) {
+            if blocks.iter().all(|block| day.contains(block)) {
                 // Record the old rollups in `replaces`, so that a rebuilt catalog lists only the
                 // new rollup.
                 targets.push(CompactTarget {
@@ -159,7 +162,7 @@ impl RollupPass<'_> {
         // The job covers all hashes even if the raw blocks do not, because queries use only rollups
         // that cover all series.
         let job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
-        if self.run.awaits(TimeRange::aligned(end, DAY_MS)) || !self.claims(&job) {
+        if self.run.awaits(day.range) || !self.claims(&job) {
             self.run.await_day(end);
             return Ok(());
         }

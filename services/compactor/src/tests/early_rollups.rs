@@ -22,13 +22,13 @@ fn period_after(days: i64) -> i64 {
 
 impl Fixture {
     /// Creates [`DAYS`] days of samples, with one joined rollup.
-    async fn with_early_rollups() -> Self {
+    async fn with_early_rollups(config: Config) -> Self {
         let fixture = Self::new();
         fixture.clock.advance(Duration::from_millis(((TODAY - 1) * DAY_MS) as u64));
         for day in 0..DAYS {
             fixture.ship(day * DAY_MS + WINDOW_MS).await;
         }
-        fixture.settle(early(), Config::default()).await;
+        fixture.settle(early(), config).await;
         assert_eq!(fixture.hour_days(true).await, [(0, DAYS)]);
         assert_eq!(fixture.blocks().await.iter().filter(|b| b.resolution != 0).count(), 1);
         fixture
@@ -71,7 +71,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn moments_are_added_before_raw_samples_expire() {
-    let fixture = Fixture::with_early_rollups().await;
+    let fixture = Fixture::with_early_rollups(Config::default()).await;
     rebuild_catalog(&fixture.catalog(), &TenantId::anonymous()).await.unwrap();
     assert_eq!(fixture.hour_days(true).await, [(0, DAYS)]);
 
@@ -89,7 +89,7 @@ async fn moments_are_added_before_raw_samples_expire() {
 #[tokio::test]
 async fn moments_are_added_before_the_size_limit_removes_raw_samples() {
     for can_roll_up in [true, false] {
-        let fixture = Fixture::with_early_rollups().await;
+        let fixture = Fixture::with_early_rollups(without_weeks()).await;
         let size: u64 = fixture.blocks().await.iter().map(BlockEntry::size).sum();
         let config = Config { max_bucket_size: ByteSize(size - 1), ..Config::default() };
         fixture.settle(if can_roll_up { early() } else { Retention::default() }, config).await;
@@ -107,7 +107,7 @@ async fn moments_are_added_before_the_size_limit_removes_raw_samples() {
 
 #[tokio::test]
 async fn joined_rollups_expire_on_the_same_day_as_raw_samples() {
-    let fixture = Fixture::with_early_rollups().await;
+    let fixture = Fixture::with_early_rollups(Config::default()).await;
     let rules = vec![(vec![Matcher::equal("env", "dev")], period_after(9))];
     let retention = Retention { rules, others: period_after(2), ..early() };
     fixture.settle(retention, Config::default()).await;

@@ -22,7 +22,7 @@ impl Fixture {
     /// Returns a configuration under which `count` of the current blocks fill one compacted block.
     async fn config_for(&self, count: u64) -> Config {
         let size = self.blocks().await.iter().map(BlockEntry::size).max().unwrap();
-        Config { max_block_size: ByteSize(size * count), ..Config::default() }
+        Config { max_block_size: ByteSize(size * count), ..without_weeks() }
     }
 
     /// Returns the blocks of a resolution, sorted by time and hash range.

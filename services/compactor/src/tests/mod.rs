@@ -2,6 +2,7 @@
 
 mod early_rollups;
 mod fleet;
+mod weeks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +35,11 @@ impl RetentionSource for Retention {
 
 fn up(env: &str) -> Labels {
     Labels::from_pairs([("__name__", "up"), ("env", env)]).unwrap()
+}
+
+/// Returns a configuration under which raw blocks stay in days.
+fn without_weeks() -> Config {
+    Config { merge_weeks_after: HumanDuration::default(), ..Config::default() }
 }
 
 struct Fixture {

@@ -1,10 +1,13 @@
 //! Decides from the catalog which days to roll up, which rollups to join, and which joined rollups
 //! to split.
 //!
-//! Rollups are built per day and later *joined* into blocks that cover longer periods. 5-minute
-//! rollups are joined into weeks, and 1-hour rollups into weeks and then 13 weeks. Periods are
-//! aligned to the epoch and joined once all of their days are rolled up. Each rollup is therefore
-//! written once and rewritten once or twice.
+//! Rollups are built per day and later *joined* into blocks that cover longer periods. All
+//! rollups are joined into weeks, and then 5-minute rollups into 4 weeks and 1-hour rollups into 13
+//! weeks. Periods are aligned to the epoch and joined once all of their days are rolled up. Each
+//! rollup is therefore written once and rewritten once or twice.
+//!
+//! Once the raw blocks of a week have been merged, the catalog cannot tell which of its days have
+//! new samples. The whole week then takes the place of a day.
 //!
 //! If late samples arrive, their day must be rolled up again. Until then, queries read the raw
 //! samples of that day. If the day is part of a joined block, that block is first split into weeks,
@@ -24,23 +27,22 @@
 //! have none.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use ulid::Ulid;
 use varve_block::{BlockEntry, MAX_SOURCES};
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, TimeRange, TimeRanges};
+use varve_model::{DAY_MS, TimeRange, TimeRanges, WEEK_MS};
 
-use crate::plan::{self, MAX_SIZE_RATIO, day_end, size};
-
-pub(crate) const WEEK_MS: i64 = 7 * DAY_MS;
+use crate::plan::{self, MAX_SIZE_RATIO, cut, is_inside, size};
 
 /// Returns the lengths of the periods into which rollups are joined, longest first, in
 /// milliseconds.
 fn periods(resolution: Resolution) -> &'static [i64] {
     match resolution {
         Resolution::Raw => &[],
-        Resolution::FiveMinutes => &[WEEK_MS],
+        Resolution::FiveMinutes => &[4 * WEEK_MS, WEEK_MS],
         Resolution::Hour => &[13 * WEEK_MS, WEEK_MS],
     }
 }
@@ -71,14 +73,15 @@ pub(super) struct Days {
     cutoffs: Vec<i64>,
 }
 
-/// The blocks of one day.
-#[derive(Debug, Default)]
+/// The blocks of one day, or of one week if that week has a week block.
+#[derive(Debug)]
 pub(super) struct Day {
+    pub(super) range: TimeRange,
     pub(super) raw: Vec<BlockEntry>,
     /// The rollups that contain this day. Joined rollups also contain other days.
     rollups: Vec<Arc<BlockEntry>>,
-    /// Whether a raw block spans this day and another. Such a day gets no rollups and keeps its raw
-    /// samples.
+    /// Whether a raw block spans this day and another, such as a week block that begins before the
+    /// raw horizon. Until that block is split, the day gets no rollups and keeps its raw samples.
     has_spanning_block: bool,
     /// Whether the day's raw samples are about to be removed, so that its rollups must be complete.
     pub(super) is_expiring: bool,
@@ -87,8 +90,8 @@ pub(super) struct Day {
 /// Days that need to be rolled up.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct DueDays {
-    /// The end of each day.
-    pub(super) days: Vec<i64>,
+    /// The range of each [`Day`].
+    pub(super) days: Vec<TimeRange>,
     /// The joined rollups that contain these days and must be split first.
     pub(super) joined: Vec<BlockEntry>,
 }
@@ -98,7 +101,7 @@ pub(super) struct DueDays {
 pub(super) struct Join {
     /// The range from the first to the last day of the rollups.
     days: TimeRange,
-    /// The week or the 13 weeks that contain `days`.
+    /// The aligned period that contains `days`.
     pub(super) period: TimeRange,
     pub(super) blocks: Vec<BlockEntry>,
 }
@@ -124,18 +127,24 @@ struct Span {
 impl Days {
     /// Groups `blocks` by day, keeping the days that are old enough for rollups.
     pub(super) fn new(blocks: Vec<BlockEntry>, raw_horizon: i64, deadlines: Deadlines) -> Self {
+        let is_readable = |block: &BlockEntry| block.quarantine_reason.is_none();
+        let weeks = blocks.iter().filter(|block| block.is_raw_week() && is_readable(block));
+        let weeks: HashSet<TimeRange> =
+            weeks.map(|block| block.range).filter(|week| week.start >= raw_horizon).collect();
+        let widen = |day: TimeRange| weeks.get(&day.whole(WEEK_MS)).copied().unwrap_or(day);
         let mut days: BTreeMap<i64, Day> = BTreeMap::new();
-        for block in blocks {
-            if block.resolution != Resolution::Raw.ms() {
-                let block = Arc::new(block);
-                for day in cut(whole_days(block.range), DAY_MS) {
-                    days.entry(day.end).or_default().rollups.push(Arc::clone(&block));
-                }
-            } else if let Some(end) = plan::day_of(block.range) {
-                days.entry(end).or_default().raw.push(block);
-            } else {
-                for day in cut(whole_days(block.range), DAY_MS) {
-                    days.entry(day.end).or_default().has_spanning_block = true;
+        for block in blocks.into_iter().map(Arc::new) {
+            let mut ranges: Vec<TimeRange> =
+                cut(whole_days(block.range), DAY_MS).into_iter().map(widen).collect();
+            ranges.dedup();
+            for range in &ranges {
+                let day = days.entry(range.end).or_insert_with(|| Day::new(*range));
+                if block.resolution != Resolution::Raw.ms() {
+                    day.rollups.push(Arc::clone(&block));
+                } else if ranges.len() == 1 || !is_readable(&block) {
+                    day.raw.push(BlockEntry::clone(&block));
+                } else {
+                    day.has_spanning_block = true;
                 }
             }
         }
@@ -157,18 +166,19 @@ impl Days {
         self.avoid_cutoffs([range.end]);
     }
 
+    /// Returns the day that ends at `end`, unless one of its raw blocks belongs to several days.
     pub(super) fn get(&self, end: i64) -> Option<&Day> {
-        self.days.get(&end)
+        self.days.get(&end).filter(|day| !day.has_spanning_block)
     }
 
-    /// Returns the days in `range` that can be rolled up from raw samples.
+    /// Returns the days that overlap `range` and can be rolled up from raw samples.
     ///
     /// A day is omitted if its raw samples have expired and it has rollups. Raw blocks that arrive
     /// for such a day are handled by a [`Backfill`].
     pub(super) fn open(&self, range: TimeRange) -> impl Iterator<Item = (i64, &Day)> {
-        let days = self.days.iter().map(|(end, day)| (*end, day));
-        days.skip_while(move |(end, _)| *end <= range.start)
-            .take_while(move |(end, _)| *end <= range.end)
+        let days = self.days.range((Bound::Excluded(range.start), Bound::Unbounded));
+        days.map(|(end, day)| (*end, day))
+            .take_while(move |(_, day)| day.range.start < range.end)
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
     }
 
@@ -214,13 +224,14 @@ impl Days {
         let rolled_up: TimeRanges = spans.iter().map(|span| span.days).collect();
         let others = self.open(TimeRange::new(self.deadlines.rollups_expired, i64::MAX));
         let others =
-            others.filter(|(end, day)| !rolled_up.contains(*end) && day.is_due(resolution));
+            others.filter(|(_, day)| !rolled_up.overlaps(day.range) && day.is_due(resolution));
         let Deadlines { closed, min_density, .. } = self.deadlines;
         let others = others.filter(|(end, day)| {
             resolution == Resolution::Hour || *end <= closed || day.density() >= min_density
         });
-        let mut due: Vec<DueDays> =
-            others.map(|(end, _)| DueDays { days: vec![end], ..DueDays::default() }).collect();
+        let mut due: Vec<DueDays> = others
+            .map(|(_, day)| DueDays { days: vec![day.range], ..DueDays::default() })
+            .collect();
         due.extend(
             spans.iter().filter_map(|span| {
                 self.due_days(span, resolution, about_to_join.overlaps(span.days))
@@ -245,14 +256,16 @@ impl Days {
             TimeRange::new(span.days.start.max(self.deadlines.rollups_expired), span.days.end);
         let stale = self.open(retained).filter(|(_, day)| day.is_due(resolution));
         let stale: Vec<(i64, &Day)> = stale.collect();
-        let joined = span.blocks.iter().filter(|block| plan::day_of(block.range).is_none());
+        let joined = span.blocks.iter().filter(|block| {
+            plan::day_of(block.range).is_none() && !stale.iter().any(|(_, day)| day.contains(block))
+        });
         let joined: Vec<BlockEntry> = joined.map(|block| BlockEntry::clone(block)).collect();
         if joined.iter().any(|block| block.quarantine_reason.is_some()) {
             // A quarantined rollup cannot be split. Replace it only if raw samples cover all of its
             // days.
-            let is_whole = stale.len() as i64 * DAY_MS == span.days.end - span.days.start;
-            return is_whole
-                .then(|| DueDays { days: stale.iter().map(|(end, _)| *end).collect(), joined });
+            let days: Vec<TimeRange> = stale.iter().map(|(_, day)| day.range).collect();
+            let missing = TimeRanges::from(span.days).without(&days.iter().copied().collect());
+            return missing.is_empty().then_some(DueDays { days, joined });
         }
         let is_last_chance = is_last_chance || stale.iter().any(|(_, day)| day.is_expiring);
         let late = |day: &Day| !day.includes_most(resolution);
@@ -260,8 +273,8 @@ impl Days {
             stale.iter().filter(|(_, day)| late(day)).map(|(_, day)| day.raw_size()).sum();
         let is_worth_it = bytes.saturating_mul(MAX_SIZE_RATIO) >= size(&joined);
         let is_selected = |day: &Day| is_last_chance || (is_worth_it && late(day));
-        let days: Vec<i64> =
-            stale.iter().filter(|(_, day)| is_selected(day)).map(|(end, _)| *end).collect();
+        let days: Vec<TimeRange> =
+            stale.iter().filter(|(_, day)| is_selected(day)).map(|(_, day)| day.range).collect();
         (!days.is_empty()).then_some(DueDays { days, joined })
     }
 
@@ -309,21 +322,19 @@ impl Days {
 
     /// Returns the rollups of `resolution` in time order, grouped by overlap.
     fn spans(&self, resolution: Resolution) -> Vec<Span> {
+        let all = self.days.values().flat_map(|day| day.rollups_of(resolution));
+        let mut blocks: Vec<&Arc<BlockEntry>> = all.collect();
+        blocks.sort_by_key(|block| (block.range.start, block.id));
+        blocks.dedup_by_key(|block| block.id);
         let mut spans: Vec<Span> = Vec::new();
-        for (end, day) in &self.days {
-            for block in day.rollups_of(resolution) {
-                let days = whole_days(block.range);
-                if days.start + DAY_MS != *end {
-                    // The block was already added at its first day.
-                    continue;
+        for block in blocks {
+            let days = whole_days(block.range);
+            match spans.last_mut().filter(|last| days.start < last.days.end) {
+                Some(last) => {
+                    last.days.end = last.days.end.max(days.end);
+                    last.blocks.push(Arc::clone(block));
                 }
-                match spans.last_mut().filter(|last| days.start < last.days.end) {
-                    Some(last) => {
-                        last.days.end = last.days.end.max(days.end);
-                        last.blocks.push(Arc::clone(block));
-                    }
-                    None => spans.push(Span { days, blocks: vec![Arc::clone(block)] }),
-                }
+                None => spans.push(Span { days, blocks: vec![Arc::clone(block)] }),
             }
         }
         spans
@@ -341,6 +352,16 @@ impl Span {
 }
 
 impl Day {
+    fn new(range: TimeRange) -> Self {
+        let (raw, rollups) = Default::default();
+        Self { range, raw, rollups, has_spanning_block: false, is_expiring: false }
+    }
+
+    /// Returns whether `block` covers no other day.
+    pub(super) fn contains(&self, block: &BlockEntry) -> bool {
+        self.range.start <= block.range.start && block.range.end <= self.range.end
+    }
+
     /// Returns the raw blocks that have samples and are not quarantined.
     pub(super) fn readable(&self) -> impl Iterator<Item = &BlockEntry> {
         self.raw.iter().filter(|block| block.quarantine_reason.is_none() && block.samples > 0)
@@ -389,22 +410,28 @@ impl Day {
                 && block.source_version >= data_version
                 && !(self.is_expiring && block.lacks_moments)
         };
-        let mut hashes: Vec<(u64, u64)> =
-            self.rollups_of(resolution).map(|block| (block.min_hash, block.max_hash)).collect();
-        hashes.sort_unstable();
-        // A deletion or retention may have removed the rollup of only one hash range.
-        let has_rollups = |raw: &BlockEntry| {
+        self.rollups_of(resolution).next().is_some()
+            && self.rollups_of(resolution).all(includes)
+            && self.readable().all(|raw| self.has_rollups_for(resolution, raw))
+    }
+
+    /// Returns whether rollups of `resolution` exist for all days and hashes of `raw`. A deletion or
+    /// retention may have removed the rollup of only one day or hash range.
+    fn has_rollups_for(&self, resolution: Resolution, raw: &BlockEntry) -> bool {
+        let mut days = cut(whole_days(raw.range), DAY_MS);
+        days.retain(|day| !raw.is_raw_week() || raw.overlaps(day));
+        days.iter().all(|day| {
+            let rollups = self.rollups_of(resolution).filter(|block| block.range.overlaps(day));
+            let mut hashes: Vec<(u64, u64)> = rollups.map(|b| (b.min_hash, b.max_hash)).collect();
+            hashes.sort_unstable();
             let mut next = u128::from(raw.min_hash);
-            for (min, max) in &hashes {
-                if u128::from(*min) <= next {
-                    next = next.max(u128::from(*max) + 1);
+            for (min, max) in hashes {
+                if u128::from(min) <= next {
+                    next = next.max(u128::from(max) + 1);
                 }
             }
             next > u128::from(raw.max_hash)
-        };
-        !hashes.is_empty()
-            && self.rollups_of(resolution).all(includes)
-            && self.readable().all(has_rollups)
+        })
     }
 
     /// Returns whether the rollups of `resolution` include the day's large raw blocks. Small blocks
@@ -453,11 +480,11 @@ fn push_worthwhile_joins(run: &[Span], period: TimeRange, joins: &mut Vec<Join>)
     }
 }
 
-/// Returns the time ranges into which a joined rollup is split, so that the days that end at the
-/// times in `days` can be rolled up again. Weeks that contain one of these days are split into
-/// single days. Other weeks stay whole.
-pub(super) fn parts(range: TimeRange, days: &[i64]) -> Vec<TimeRange> {
-    let has_some = |week: &TimeRange| days.iter().any(|day| week.contains(*day));
+/// Returns the time ranges into which a joined rollup is split, so that `days` can be rolled up
+/// again. Each element of `days` is a day or a week. Only weeks that contain one of the single days
+/// are split into days.
+pub(super) fn parts(range: TimeRange, days: &[TimeRange]) -> Vec<TimeRange> {
+    let has_some = |week: &TimeRange| days.iter().any(|day| !day.is_week() && week.overlaps(day));
     let weeks = cut(whole_days(range), WEEK_MS).into_iter();
     weeks.flat_map(|week| if has_some(&week) { cut(week, DAY_MS) } else { vec![week] }).collect()
 }
@@ -465,32 +492,16 @@ pub(super) fn parts(range: TimeRange, days: &[i64]) -> Vec<TimeRange> {
 /// Returns the time ranges that are left of `range` after removing each day that overlaps
 /// `removed`.
 pub(crate) fn without_days(range: TimeRange, removed: &TimeRanges) -> Vec<TimeRange> {
-    let days = cut(whole_days(range), DAY_MS).into_iter().filter(|day| removed.overlaps(*day));
-    let days: Vec<i64> = days.map(|day| day.end).collect();
+    let mut days = cut(whole_days(range), DAY_MS);
+    days.retain(|day| removed.overlaps(*day));
     let mut parts = parts(range, &days);
-    parts.retain(|part| !days.iter().any(|day| part.contains(*day)));
+    parts.retain(|part| !days.contains(part));
     parts
-}
-
-/// Returns whether `range` has a part before `time` and a part after it.
-pub(super) fn is_inside(time: i64, range: TimeRange) -> bool {
-    range.start < time && time < range.end
 }
 
 /// Extends `range` to whole days.
 pub(super) fn whole_days(range: TimeRange) -> TimeRange {
-    TimeRange::new(day_end(range.start.saturating_add(1)) - DAY_MS, day_end(range.end))
-}
-
-/// Splits `range` at the multiples of `length` milliseconds.
-fn cut(range: TimeRange, length: i64) -> Vec<TimeRange> {
-    let (mut parts, mut start) = (Vec::new(), range.start);
-    while start < range.end {
-        let end = TimeRange::aligned(start + 1, length).end.min(range.end);
-        parts.push(TimeRange::new(start, end));
-        start = end;
-    }
-    parts
+    range.whole(DAY_MS)
 }
 
 #[cfg(test)]

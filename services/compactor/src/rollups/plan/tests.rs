@@ -61,12 +61,29 @@ impl History {
 
     /// Compacts the raw blocks of a day.
     fn compact(&mut self, day: i64) {
-        let all = self.blocks.iter().filter(|b| b.resolution == 0 && b.range.end == day * DAY_MS);
+        let all = self
+            .blocks
+            .iter()
+            .filter(|b| b.resolution == 0 && plan::day_of(b.range) == Some(day * DAY_MS));
         let all: Vec<BlockEntry> = all.cloned().collect();
         if let (Some(data_version), 2..) = (all.iter().map(|b| b.data_version).max(), all.len()) {
             let entry =
                 BlockEntry { range: all[0].range, data_version, ..block(0, 0, 1, size(&all), ALL) };
             self.replace(&all, entry);
+        }
+    }
+
+    /// Merges the raw blocks of the week that contains `day`, if that week has ended and its raw
+    /// samples are kept forever.
+    fn merge_week(&mut self, day: i64) {
+        let range = TimeRange::aligned(day * DAY_MS, WEEK_MS);
+        let all = self.blocks.iter().filter(|b| b.resolution == 0 && b.range.overlaps(&range));
+        let all: Vec<BlockEntry> = all.take(MAX_SOURCES).cloned().collect();
+        if self.keep_raw == 0 && range.end < self.today * DAY_MS {
+            let data_version = all.iter().map(|b| b.data_version).max().unwrap_or_default();
+            let (min_time, max_time) = (range.start + 1, range.end);
+            let merged = block(0, 0, 2, size(&all), ALL);
+            self.replace(&all, BlockEntry { range, min_time, max_time, data_version, ..merged });
         }
     }
 
@@ -108,15 +125,15 @@ impl History {
             }
         }
         let (days, source_version) = (self.days(), self.version);
-        for end in due.iter().flat_map(|due| &due.days) {
-            let day = days.get(*end).expect("the due day exists");
+        for range in due.iter().flat_map(|due| due.days.clone()).collect::<BTreeSet<_>>() {
+            let day = days.get(range.end).expect("the due day exists");
             let raw: Vec<BlockEntry> = day.readable().cloned().collect();
             let old: Vec<BlockEntry> =
                 day.rollups_of(resolution).map(|b| BlockEntry::clone(b)).collect();
-            assert!(old.iter().all(|b| b.range.end - b.range.start == DAY_MS), "{old:?}");
+            assert!(old.iter().all(|b| day.contains(b)), "{old:?}");
             let samples = raw.iter().flat_map(|b| self.samples[&b.id].clone()).collect();
             let entry = BlockEntry {
-                range: raw[0].range,
+                range,
                 resolution: resolution.ms(),
                 source_version,
                 ..block(0, 0, 1, size(&raw) / 4, ALL)
@@ -177,8 +194,9 @@ impl History {
                 self.blocks.iter().filter(|b| b.resolution == 0 && b.range.end > self.raw_horizon);
             for raw in raw.filter(overlaps).filter(|raw| raw.data_version <= rollup.source_version)
             {
+                let is_within = |(day, _): &&(i64, u64)| rollup.range.contains(day * DAY_MS);
                 assert!(
-                    self.samples[&raw.id].is_subset(contained),
+                    self.samples[&raw.id].iter().filter(is_within).all(|s| contained.contains(s)),
                     "{rollup:?} lacks samples of {raw:?}"
                 );
             }
@@ -204,6 +222,7 @@ fn joined(resolution: Resolution, days: std::ops::RangeInclusive<i64>, keep_raw:
 fn daily_rollups_are_joined_into_weeks_and_quarters() {
     use Resolution::{FiveMinutes, Hour};
     assert_eq!(joined(FiveMinutes, 1..=16, 0), [7, 7, 1, 1]);
+    assert_eq!(joined(FiveMinutes, 1..=36, 0), [28, 7, 1]);
     assert_eq!(joined(Hour, 1..=16, 0), [7, 7, 1, 1]);
     assert_eq!(joined(Hour, 1..=100, 0), [91, 7, 1, 1]);
     assert_eq!(joined(Hour, 1..=365, 0), [91, 91, 91, 91, 1]);
@@ -211,7 +230,7 @@ fn daily_rollups_are_joined_into_weeks_and_quarters() {
     let expiring = [7, 7, 1, 1, 1, 1, 1, 1, 1, 7, 1, 1];
     assert_eq!(joined(FiveMinutes, 1..=30, 10), expiring);
     // Weeks are aligned to the Unix epoch, even for days before the epoch.
-    assert_eq!(joined(FiveMinutes, -8..=1, 0), [2, 7, 1]);
+    assert_eq!(joined(FiveMinutes, -8..=1, 0), [9, 1]);
 }
 
 #[test]
@@ -231,7 +250,7 @@ fn removing_days_splits_rollup_into_weeks_and_days() {
     );
     assert_eq!(without((7, 8), (7, 7)), []);
     let days = |all, due: &[i64]| {
-        days(parts(range(all), &due.iter().map(|day| day * DAY_MS).collect::<Vec<_>>()))
+        days(parts(range(all), &due.iter().map(|day| range((day - 1, *day))).collect::<Vec<_>>()))
     };
     assert_eq!(days((7, 10), &[8]), [(7, 8), (8, 9), (9, 10)]);
     assert_eq!(days((0, 28), &[]), [(0, 7), (7, 14), (14, 21), (21, 28)]);
@@ -309,10 +328,10 @@ proptest! {
     fn rollups_contain_all_samples_that_they_cover(
         keep_raw in prop::sample::select(vec![0, 3, 12, 40]),
         resolution in prop::sample::select(vec![Resolution::FiveMinutes, Resolution::Hour]),
-        steps in prop::collection::vec((0..4i64, 0..60i64, any::<[bool; 3]>(), 1..200 * LATE), 1..80),
+        steps in prop::collection::vec((0..4i64, 0..60i64, any::<[bool; 4]>(), 1..200 * LATE), 1..80),
     ) {
         let mut history = History { keep_raw, today: 1, ..History::default() };
-        for (pass, ago, [compacts, rolls, is_late], size) in steps {
+        for (pass, ago, [compacts, merges, rolls, is_late], size) in steps {
             history.today += pass;
             // Samples older than the raw retention are refused.
             let ago = if keep_raw == 0 { ago } else { ago % keep_raw };
@@ -320,6 +339,9 @@ proptest! {
             history.ship(day, size);
             if compacts {
                 history.compact(day);
+            }
+            if merges {
+                history.merge_week(day);
             }
             if rolls {
                 history.round(resolution, is_late.then_some(day));
