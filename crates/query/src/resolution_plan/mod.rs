@@ -20,7 +20,7 @@ mod coverage;
 
 use varve_block::BlockEntry;
 use varve_model::rollup::{Resolution, RollupNeeds};
-use varve_model::{Deletion, TimeRange, TimeRanges, WINDOW_MS, window_end};
+use varve_model::{DAY_MS, Deletion, TimeRange, TimeRanges, WINDOW_MS, window_end};
 use varve_promql::source::Rollups;
 
 use self::coverage::Coverage;
@@ -92,6 +92,13 @@ impl ResolutionPlan {
             let fits = available.without(&cut.map(whole_rows).collect());
             plan.assign(resolution, &fits, &mut left);
         }
+        // A row of a week block covers a day. Once that row is decoded, rollups only add work.
+        let weeks: TimeRanges =
+            blocks.iter().filter(|b| b.is_raw_week()).map(|b| b.range).collect();
+        let rows = left.intersection(&weeks).without(&expired);
+        let days: TimeRanges = rows.as_slice().iter().map(|time| time.whole(DAY_MS)).collect();
+        plan.hour = plan.hour.without(&days);
+        plan.five_minutes = plan.five_minutes.without(&days);
         // Where raw samples have expired, use a rollup even if the result is approximate. Prefer
         // rollups that cover all series, then rollups with the needed columns, then the finer
         // resolution.

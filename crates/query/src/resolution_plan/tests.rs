@@ -112,6 +112,15 @@ fn unaligned_range_edges_are_read_raw() {
 }
 
 #[test]
+fn week_block_is_read_for_whole_days() {
+    let blocks = [raw((0, 168), 5), rollup(Resolution::Hour, (0, 168), 5)].map(TestBlock::entry);
+    let (range, allowed) = ranges(100 * 60 + 10, 0, 1, 70 * 60);
+    let plan = ResolutionPlan::new(&blocks, &[], 0, range, &allowed);
+    assert_eq!(hours(&plan.hour), [(48, 96)]);
+    assert_eq!(hours(&plan.times(&blocks[0], range)), [(30, 48), (96, 100)]);
+}
+
+#[test]
 fn samples_newer_than_the_rollup_are_read_raw() {
     let (range, allowed) = ranges(48 * 60, 0, 1, 46 * 60);
     let plan = |shapes: &[TestBlock]| {
