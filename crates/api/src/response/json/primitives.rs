@@ -102,7 +102,9 @@ pub(super) fn push_plain(out: &mut String, v: f64) -> bool {
         return false;
     };
     out.push('"');
-    out.push_str(text.strip_suffix(".0").unwrap_or(text));
+    // `strip_suffix` would call `memcmp` for every value.
+    let is_whole = matches!(text.as_bytes(), [.., b'.', b'0']);
+    out.push_str(if is_whole { &text[..text.len() - 2] } else { text });
     out.push('"');
     true
 }
