@@ -48,7 +48,8 @@ def ship_day(binary, root, partitions, series):
     random.seed(1)
     root.mkdir()
     config = {"limits": {"inline": {"defaults": {"partitions": partitions}}}}
-    names, day_ms = [labels(n) for n in range(series)], (now_ms() // DAY_MS - 3) * DAY_MS
+    # The day is yesterday, because an older day may also be merged into its week.
+    names, day_ms = [labels(n) for n in range(series)], (now_ms() // DAY_MS - 1) * DAY_MS
     with cluster(binary, 1, config, "distributor,ingester", root) as (node,):
         for start_ms in range(day_ms, day_ms + DAY_MS, WINDOW_MS):
             counters = [counter(start_ms) for _ in range(DISTINCT_COUNTERS)]
@@ -81,7 +82,8 @@ def cpu_until_idle(nodes):
 def compact(binary, day, count):
     """Returns the CPU seconds of `count` compactors, and the bytes that they fetch and write."""
     size = sum(file.stat().st_size for file in day.glob("blocks/*/*.parquet"))
-    config = {"compactor": {"interval": "2s", "max_block_size": size // 7}}
+    compactor = {"interval": "2s", "compaction_delay": "1s", "max_block_size": size // 7}
+    config = {"compactor": compactor}
     with tempfile.TemporaryDirectory() as root:
         copy = shutil.copytree(day, f"{root}/copy")
         with cluster(binary, count, config, "compactor", root) as nodes:

@@ -14,6 +14,8 @@ use crate::process::{Process, free_port, wait_for};
 
 /// The configuration section that disables the default rollups, for tests that count blocks or jobs.
 pub const NO_ROLLUPS: &str = "limits: {inline: {defaults: {rollups_1h_after: 0}}}\n";
+/// The configuration section that keeps raw blocks in days, for tests that count blocks or jobs.
+pub const NO_WEEKS: &str = "compactor: {merge_weeks_after: 0}\n";
 
 /// A Varve process that can be killed and restarted with the same data directory.
 pub struct Varve {

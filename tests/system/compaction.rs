@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::Value;
 use varve_tests::http::{Response, get};
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::{NO_ROLLUPS, Varve};
+use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
 
 use crate::BINARY;
 
@@ -22,7 +22,8 @@ const STEP: i64 = 600_000;
 /// Starts a process and ships three days of samples as two-hour blocks.
 fn start_with_blocks(dir: &std::path::Path, config: &str) -> Varve {
     let config = format!(
-        "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n{NO_ROLLUPS}{config}"
+        "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
+         {NO_ROLLUPS}{NO_WEEKS}{config}"
     );
     let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
     for day in 0..DAYS {
@@ -64,7 +65,7 @@ fn concurrent_compaction_into_days_preserves_results() {
         Varve::new(BINARY, name, dir.path())
             .roles("compactor")
             .bucket(&bucket.to_string_lossy())
-            .config(NO_ROLLUPS)
+            .config(&format!("{NO_ROLLUPS}{NO_WEEKS}"))
     };
 
     // One compactor exits after uploading its output, before the commit.

@@ -7,7 +7,7 @@ use varve_tests::http::get;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::tmpfs::Tmpfs;
-use varve_tests::varve::{NO_ROLLUPS, Varve, status};
+use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve, status};
 
 use crate::BINARY;
 
@@ -71,7 +71,7 @@ fn jobs(compactor: &Varve, outcome: &str) -> u64 {
 fn compactors_divide_jobs_and_take_over_from_a_dead_one() {
     let dir = tempfile::tempdir().expect("create a directory");
     let writer = start_writer(dir.path());
-    let config = &format!("compactor: {{interval: 1s}}\n{NO_ROLLUPS}");
+    let config = &format!("compactor: {{interval: 1s, merge_weeks_after: 0}}\n{NO_ROLLUPS}");
     let mut compactors =
         ["a", "b", "c"].map(|name| compactor(dir.path(), name, &writer, config).started());
     for compactor in &compactors {
@@ -102,7 +102,7 @@ fn compactor_takes_over_jobs_from_a_live_one_that_never_runs() {
     let dir = tempfile::tempdir().expect("create a directory");
     let writer = start_writer(dir.path());
     let stuck = compactor(dir.path(), "stuck", &writer, "compactor: {interval: 1d}\n").started();
-    let config = format!("compactor: {{interval: 100ms}}\n{NO_ROLLUPS}");
+    let config = format!("compactor: {{interval: 100ms, merge_weeks_after: 0}}\n{NO_ROLLUPS}");
     let active = compactor(dir.path(), "active", &writer, &config).started();
     wait_for("all nodes have joined", TIMEOUT, || {
         status(&active).filter(|status| status.nodes.len() == 3)
@@ -126,7 +126,7 @@ fn job_is_reported_on_a_full_disk_and_runs_in_passes_on_a_small_one() {
     write_day(&writer, 0, 200, 1000);
     write_day(&writer, 1, 3, 10);
     writer.ship();
-    let config = "limits: {inline: {defaults: {rollups_after: 1d}}}\n";
+    let config = &format!("{NO_WEEKS}limits: {{inline: {{defaults: {{rollups_after: 1d}}}}}}\n");
     let mut small = compactor(dir.path(), "small", &writer, config);
     let Some(disk) = Tmpfs::mount(&small.data_dir(), 4) else { return };
     let filler = small.data_dir().join("filler");

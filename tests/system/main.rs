@@ -71,6 +71,7 @@ mod tenants;
 mod thanos;
 mod unhealthy_nodes;
 mod usage;
+mod weeks;
 mod workload;
 
 /// Path of the Varve binary that Cargo built for this test program.

@@ -246,11 +246,11 @@ fn merging_rollups_into_weeks_preserves_results() {
     server.varve.ship();
     let results =
         |server: &Server| LONG_RANGE_QUERIES.map(|text| server.instant_query(text, WEEKS_END).0);
-    // Expect one block for the quarter, one per week, and one per day that has raw samples.
-    let assert_merged = |server: &Server, raw: i64| assert_eq!(server.blocks(), 1 + WEEKS + raw);
+    // Expect one block for each rollup resolution, and one per week of raw samples.
+    let assert_merged = |server: &Server| assert_eq!(server.blocks(), 2 + WEEKS);
     let before = results(&server);
     server.varve.compact(&[]);
-    assert_merged(&server, WEEKS * 7);
+    assert_merged(&server);
     assert_eq!(results(&server), before);
     assert_eq!(server.instant_query(LONG_RANGE_QUERIES[0], WEEKS_END).2, "1h");
 
@@ -261,18 +261,17 @@ fn merging_rollups_into_weeks_preserves_results() {
         let before = results(&server);
         assert_eq!(before[0].as_array().map(Vec::len), Some(i as usize + 1));
         server.varve.compact(&[("force", "true")]);
-        assert_merged(&server, WEEKS * 7);
+        assert_merged(&server);
         assert_eq!(results(&server), before);
     }
     let before = results(&server);
     server.expire_raw(WEEKS_END);
     server.varve.compact(&[]);
-    assert_merged(&server, 0);
-    assert_eq!(results(&server), before);
+    // The one-hour rollups were rebuilt by week, and their quarter has not expired completely.
+    assert_eq!((server.blocks(), results(&server)), (1 + WEEKS, before.clone()));
 
     server.varve.rebuild_catalog();
-    assert_merged(&server, 0);
-    assert_eq!(results(&server), before);
+    assert_eq!((server.blocks(), results(&server)), (1 + WEEKS, before));
 }
 
 /// Imported history that is older than the raw retention period must be kept as rollups. The
@@ -332,5 +331,5 @@ fn merged_rollups_lose_only_deleted_samples() {
     });
     assert_eq!(count(), "83");
     assert_eq!(post(&server.varve.url("/api/v1/admin/tsdb/clean_tombstones"), &[]).status, 204);
-    assert_eq!((count(), server.blocks()), ("83".into(), 7 + 1));
+    assert_eq!((count(), server.blocks()), ("83".into(), 2));
 }

@@ -5,7 +5,7 @@ use std::fs;
 
 use varve_testkit::Fault;
 use varve_tests::process::wait_for;
-use varve_tests::varve::{NO_ROLLUPS, Varve};
+use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
 
 use super::{
     FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, copy_dir, count_and_warnings, days_ago,
@@ -19,7 +19,7 @@ use crate::unhealthy_nodes::flip_bit;
 fn one_bad_response_per_file_fails_no_query_and_quarantines_no_block() {
     for fault in [Fault::FlipBit, Fault::Status(404)] {
         let (dir, bucket) = (temp_dir(), FaultyBucket::start());
-        let config = format!("{RELEASE_SOON}{NO_ROLLUPS}{}", bucket.config(""));
+        let config = format!("{RELEASE_SOON}{NO_ROLLUPS}{NO_WEEKS}{}", bucket.config(""));
         let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
         for hour in [0, 3] {
             write(&varve, "m", days_ago(3) + hour * 3_600_000);

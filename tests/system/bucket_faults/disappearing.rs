@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
-use varve_tests::varve::{NO_ROLLUPS, Varve, status};
+use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve, status};
 
 use super::{
     ADMIN_API, RELEASE_SOON, TENANT, TIMEOUT, assert_count, copy_dir, count_and_warnings, days_ago,
@@ -144,7 +144,7 @@ fn shipped_block_that_was_never_committed_is_kept_until_its_series_are_deleted()
     let dir = temp_dir();
     let (bucket, path) = local_bucket(dir.path());
     let config = format!(
-        "{bucket}{ADMIN_API}{NO_ROLLUPS}catalog: {{max_staleness: 10ms, max_pin_duration: 500ms, deletion_delay: 1s, orphan_min_age: 4s}}\n"
+        "{bucket}{ADMIN_API}{NO_ROLLUPS}{NO_WEEKS}catalog: {{max_staleness: 10ms, max_pin_duration: 500ms, deletion_delay: 1s, orphan_min_age: 4s}}\n"
     );
     let mut first =
         Varve::new(BINARY, "first", dir.path()).config(&config).with_failpoint_file().started();
