@@ -12,6 +12,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{Labels, Matcher, TimeRanges};
 
 use super::rows::LabelProjection;
+use super::sample_table::SampleRow;
 use super::scan::scan;
 use super::source::Source;
 use super::{BlockReader, until_error};
@@ -46,15 +47,11 @@ impl BlockReader {
                     for located in rows.iter().filter(|located| located.row.overlaps(&times)) {
                         let (row, estimate) = (&located.row, &mut all[located.at].1);
                         estimate.series = 1;
-                        let samples = u64::try_from(row.count).unwrap_or(0);
                         let bytes = sizes.size_of_row(located.number);
                         for range in times.as_slice() {
-                            estimate.add_spread(
-                                (row.min_time, row.max_time),
-                                samples,
-                                bytes,
-                                *range,
-                            );
+                            estimate.samples +=
+                                samples_until(row, range.end) - samples_until(row, range.start);
+                            estimate.add_spread((row.min_time, row.max_time), 0, bytes, *range);
                         }
                     }
                     all.retain(|(_, estimate)| estimate.series > 0);
@@ -82,6 +79,18 @@ impl BlockReader {
         let remains = |(labels, _): &(Labels, Estimate)| remaining.next_if_eq(labels).is_some();
         Ok(all.into_iter().filter(remains).collect())
     }
+}
+
+/// Returns the number of samples of `row` up to `time`, assuming that they are evenly spaced.
+fn samples_until(row: &SampleRow, time: i64) -> u64 {
+    let count = u64::try_from(row.count).unwrap_or(0);
+    if time >= row.max_time {
+        return count;
+    } else if time < row.min_time || count == 0 {
+        return 0;
+    }
+    let (passed, all) = (time.abs_diff(row.min_time), row.max_time.abs_diff(row.min_time));
+    (u128::from(passed) * u128::from(count - 1) / u128::from(all)) as u64 + 1
 }
 
 /// The estimated row sizes of `samples.parquet`. Each (first row, size in bytes) entry applies to
