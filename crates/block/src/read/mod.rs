@@ -41,8 +41,7 @@ use std::sync::{Arc, OnceLock};
 use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{
-    DAY_MS, Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges,
-    WINDOW_MS,
+    Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
 use self::batching::batched;
@@ -236,9 +235,11 @@ impl BlockReader {
         for range in times.as_slice() {
             estimate.add_spread(span, share(entry.samples), 0, *range);
         }
-        // A select fetches whole rows, which cover a day in a week block.
-        let row_ms = if entry.is_raw_week() { DAY_MS } else { 1 };
-        let fetched: TimeRanges = times.as_slice().iter().map(|t| t.whole(row_ms)).collect();
+        // A row of a week block covers a day.
+        let rows_of = |range: &TimeRange| {
+            if entry.is_raw_week() { trim::returned_range(*range) } else { *range }
+        };
+        let fetched: TimeRanges = times.as_slice().iter().map(rows_of).collect();
         for range in fetched.as_slice() {
             estimate.add_spread(span, 0, share(bytes), *range);
         }

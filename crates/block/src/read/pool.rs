@@ -36,7 +36,9 @@ struct Sets {
 
 impl Default for ReaderPool {
     fn default() -> Self {
-        Self { pages: None, ..Self::new(DEFAULT_LIMIT) }
+        let mut pool = Self::new(DEFAULT_LIMIT);
+        pool.pages = None;
+        pool
     }
 }
 

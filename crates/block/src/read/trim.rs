@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use varve_model::{TimeRange, TimeRanges, WINDOW_MS};
+use varve_model::{DAY_MS, TimeRange, TimeRanges, WINDOW_MS};
 
 use crate::merge::Merger;
 use crate::{ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
@@ -48,10 +48,23 @@ pub(super) fn trim(series: &mut [EncodedSeries], times: &TimeRanges) -> Result<(
     Ok(())
 }
 
+/// Returns the time range of the samples that a select of `range` returns from day-long rows.
+pub(super) fn returned_range(range: TimeRange) -> TimeRange {
+    let days = range.whole(DAY_MS);
+    let is_trimmed = |start: i64, end: i64| end.saturating_sub(start) <= DAY_MS / MIN_REDUCTION;
+    let first_end = range.end.min(days.start.saturating_add(DAY_MS));
+    let last_start = range.start.max(days.end.saturating_sub(DAY_MS));
+    TimeRange::new(
+        if is_trimmed(range.start, first_end) { range.start } else { days.start },
+        if is_trimmed(last_start, range.end) { range.end } else { days.end },
+    )
+}
+
 /// Returns the time range that covers the needed samples of a chunk, if the chunk should be trimmed.
 fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
     let duration = chunk.max_time.saturating_sub(chunk.min_time);
-    if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !chunk.starts.is_empty() {
+    let is_plain = chunk.starts.is_empty() && chunk.time_mask.is_empty();
+    if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !is_plain {
         return None;
     }
     let first = times.get(times.partition_point(|range| range.end < chunk.min_time))?;
@@ -62,7 +75,7 @@ fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
 
 #[cfg(test)]
 mod tests {
-    use varve_model::{Column, DAY_MS, FloatSamples, HistogramSamples, Labels};
+    use varve_model::{Column, FloatSamples, HistogramSamples, Labels};
 
     use super::*;
 

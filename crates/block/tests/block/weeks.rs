@@ -115,6 +115,8 @@ fn estimate_of_a_short_select_counts_the_bytes_of_whole_rows() {
     let estimate = |range| run(reader.estimate(Vec::new(), range)).expect("estimate");
     let (short, whole) = (estimate(TimeRange::window(3 * DAY_MS)), estimate(day(2)));
     assert_eq!((short.bytes, short.samples, whole.samples), (whole.bytes, 8, 96));
+    let trimmed = estimate(TimeRange::new(3 * DAY_MS - 3_600_000, 3 * DAY_MS));
+    assert!(trimmed.bytes < whole.bytes / 16, "{trimmed:?} {whole:?}");
 }
 
 /// Moves the samples and exemplars of `inputs` to the given day, and removes duplicate series.
