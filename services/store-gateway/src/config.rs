@@ -12,7 +12,8 @@ pub struct Config {
     pub cache: CacheConfig,
     /// Maximum memory for parsed data of blocks: file footers, the decoded pages that queries have
     /// needed, the labels of returned series, and the label dictionaries of running scans. When it is
-    /// full, queries cache no further pages, and each request scans one block at a time.
+    /// full, queries cache no further pages, and each request scans one block at a time. Up to a
+    /// quarter of it holds decompressed samples, which the shards of a query share.
     pub reader_cache_size: ByteSize,
     /// Maximum estimated memory of the blocks that all requests read at a time. One request gets at
     /// most half, and one tenant two thirds. A request can always read one block. Higher values

@@ -18,8 +18,9 @@ pub struct ShardingConfig {
     /// `querier.reads.max_memory_per_query`. A query that reads less than the target is not
     /// sharded. With several queriers, this threshold is a quarter of the target.
     pub shard_size: ByteSize,
-    /// Interval at whose multiples a large range query is split by time. Compacted blocks cover one
-    /// day, so other values are mainly useful for tests.
+    /// Interval at whose multiples a large range query is split by time. One-hour rollups are split
+    /// at seven times this interval. The defaults match the rows of blocks, so other values are
+    /// mainly useful for tests.
     pub split_interval: HumanDuration,
     /// Number of shards for every query that can be sharded, regardless of its size. This is meant
     /// for tests, and must be a power of two. 0 means that the size determines the number.
