@@ -3,6 +3,7 @@
 //! Each fragment is an ordinary range query. Except for the first fragment, it starts one step
 //! early and that step is discarded. Its remaining steps then have the same values and sample
 //! counts as in the whole query, because only the first step of a query is treated specially.
+//! The early step reads the previous day, so it is omitted if it would make no difference.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::eval::context::{Context, Environment, MemoryGuard};
 use crate::eval::result;
 use crate::eval::row::Row;
 use crate::eval::sample_stats::Counts;
-use crate::plan::{Grid, NodeId, Op, Plan, ScopeKind, plan};
+use crate::plan::{Grid, Node, NodeId, Op, Plan, RangeFn, ScopeKind, plan};
 use crate::source::{ShardPlan, ShardTask, Sharder};
 use crate::value::QueryValue;
 
@@ -39,6 +40,8 @@ pub(crate) struct Days<'a> {
     starts: Vec<usize>,
     /// Minimum number of days in a fragment.
     min_days: usize,
+    /// Whether fragments must start one step early.
+    starts_early: bool,
 }
 
 /// A range query that is divided into at least two fragments.
@@ -71,7 +74,8 @@ impl<'a> Days<'a> {
         let day_of = |step: usize| grid.time(step).saturating_sub(1).div_euclid(day);
         let later = (2..grid.steps).filter(|step| day_of(*step) != day_of(step - 1));
         let starts: Vec<usize> = [0].into_iter().chain(later).collect();
-        (starts.len() > min_days).then_some(Self { query, expr, plan, sharder, starts, min_days })
+        let (is_long, starts_early) = (starts.len() > min_days, !reads_only_disjoint_rates(plan));
+        is_long.then_some(Self { query, expr, plan, sharder, starts, min_days, starts_early })
     }
 
     /// Groups the days into about as many fragments as `shards` requests. Returns `None` if there
@@ -100,11 +104,13 @@ impl<'a> Days<'a> {
         (fragments.len() > 1).then_some(Split { days: self, fragments, shards })
     }
 
-    /// Returns the query that evaluates the given steps and the step before them.
+    /// Returns the query that evaluates the given steps, and the step before them if necessary.
     fn query_for(&self, steps: &Range<usize>) -> Query {
         let grid = self.plan.root.grid;
+        // A query with one step would be evaluated as an instant query.
+        let early = usize::from(self.starts_early || steps.len() == 1);
         let (start_ms, end_ms) =
-            (grid.time(steps.start.saturating_sub(1)), grid.time(steps.end - 1));
+            (grid.time(steps.start.saturating_sub(early)), grid.time(steps.end - 1));
         Query { start_ms, end_ms, ..self.query.clone() }
     }
 }
@@ -129,6 +135,22 @@ fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
     has_dense_subqueries
         && !(is_delayed && has_or)
         && plan.operators().into_iter().all(|node| is_independent(&node.op))
+}
+
+/// Returns whether all selectors are arguments of `rate`, `increase` or `delta`, with ranges that do
+/// not overlap. Neither the result nor the statistics of a step then depend on earlier samples.
+///
+/// Other functions can use the reset hint of a range's first histogram, which does depend on them.
+fn reads_only_disjoint_rates(plan: &Plan) -> bool {
+    let is_disjoint_rate = |node: &&Node| {
+        let Op::Range(call) = &node.op else { return false };
+        matches!(call.func, RangeFn::Rate | RangeFn::Increase | RangeFn::Delta)
+            && call.source.extended.is_none()
+            && call.source.range <= node.grid.step
+    };
+    let has_subqueries = plan.scopes.iter().any(|s| matches!(s.kind, ScopeKind::Subquery { .. }));
+    !has_subqueries
+        && plan.operators().into_iter().filter(is_disjoint_rate).count() == plan.leaves().len()
 }
 
 impl Split<'_> {

@@ -191,6 +191,20 @@ fn range_query_is_split_only_if_its_steps_are_independent() {
 }
 
 #[test]
+fn rates_over_disjoint_ranges_do_not_read_the_previous_day() {
+    let fleet = kubernetes().with_shards(3).with_split_interval(20 * MINUTE);
+    for (text, start_minute) in [
+        ("sum(rate(cpu_total[4m]))", 21),
+        ("histogram_count(increase(native[5m]))", 20),
+        ("rate(cpu_total[6m])", 14),
+        ("sum_over_time(native[4m])", 16),
+    ] {
+        let run = check(&fleet, &Query::range(text, 5 * MINUTE, 60 * MINUTE, 5 * MINUTE));
+        assert_eq!(run.selected[1], TimeRange::new(start_minute * MINUTE, 40 * MINUTE), "{text}");
+    }
+}
+
+#[test]
 fn rollups_are_split_by_week_and_raw_samples_by_day() {
     // A week has 14 minutes, and the query has the days from minute 4 to minute 60.
     let mut fleet = kubernetes().with_shards(64).with_split_interval(2 * MINUTE);

@@ -96,7 +96,7 @@ pub(super) struct Fleet {
     pub(super) rolled_up: Option<TimeRange>,
     /// The memory limit that the coordinator and its shards share.
     pub(super) memory_limit: usize,
-    tasks: Arc<Mutex<Vec<HashRange>>>,
+    tasks: Arc<Mutex<Vec<ShardTask>>>,
 }
 
 /// The result of a query, and the way in which it was evaluated.
@@ -104,6 +104,8 @@ pub(super) struct Run {
     pub(super) result: Result<QueryOutput, Error>,
     /// The hash range of each shard.
     pub(super) tasks: Vec<HashRange>,
+    /// The time ranges that the shards select.
+    pub(super) selected: Vec<TimeRange>,
     /// The metric names that the coordinator read itself, sorted and without duplicates.
     pub(super) read_by_coordinator: Vec<String>,
     pub(super) peak_memory: usize,
@@ -151,7 +153,15 @@ impl Fleet {
         read_by_coordinator.sort();
         read_by_coordinator.dedup();
         let tasks = std::mem::take(&mut *self.tasks.lock().expect("not poisoned"));
-        Run { result, tasks, read_by_coordinator, peak_memory: budget.peak.load(Ordering::SeqCst) }
+        let selected = tasks.iter().flat_map(|task| &task.selections).map(|s| s.range).collect();
+        let tasks = tasks.iter().map(|task| task.range).collect();
+        Run {
+            result,
+            tasks,
+            selected,
+            read_by_coordinator,
+            peak_memory: budget.peak.load(Ordering::SeqCst),
+        }
     }
 }
 
@@ -166,7 +176,7 @@ impl Sharder for Fleet {
         task: ShardTask,
         budget: Arc<dyn MemoryBudget>,
     ) -> BoxFuture<'static, Result<ShardOutput, Error>> {
-        self.tasks.lock().expect("not poisoned").push(task.range);
+        self.tasks.lock().expect("not poisoned").push(task.clone());
         let (engine, source) = (self.executor.clone(), Store::new(&self.series, task.range));
         async move { engine.run_shard(task.request, source, budget, Cancel::default()).await }
             .boxed()
