@@ -205,7 +205,6 @@ fn default_rollups_change_no_results_before_and_after_raw_samples_expire() {
     check(&server, None);
     assert_eq!(server.instant_query("sum_over_time(load_total[10m])", END).2, "raw");
     server.varve.rebuild_catalog();
-    server.varve.compact(&[]);
     check(&server, None);
     server.expire_raw(END);
     check(&server, Some("1h"));

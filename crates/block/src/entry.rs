@@ -145,7 +145,7 @@ impl BlockEntry {
             max_name: meta.max_name.clone(),
             digests: meta.digests.clone(),
             filter: meta.filter.clone(),
-            data_version: 0,
+            data_version: meta.data_version,
             quarantine_reason: None,
             source_version: meta.source_version,
             clean_version: meta.clean_version,

@@ -114,6 +114,10 @@ pub struct BlockMeta {
         skip_serializing_if = "Option::is_none"
     )]
     pub filter: Option<LabelFilter>,
+    /// The [`BlockEntry::data_version`](crate::BlockEntry::data_version) of a compacted raw block,
+    /// or 0 if it is unknown. A catalog rebuild needs it to keep the block's rollups valid.
+    #[serde(default, rename = "born", skip_serializing_if = "crate::entry::is_zero")]
+    pub data_version: u64,
     /// The catalog version that the block was built from, or 0 if it is unknown. For a block of new
     /// samples, this is the latest version at the time of writing.
     #[serde(default, rename = "seen", skip_serializing_if = "crate::entry::is_zero")]

@@ -151,8 +151,11 @@ impl Compactor {
             uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
         close_gaps(&mut uploaded, job);
+        let inherited = job.blocks.iter().map(|b| b.data_version).fold(data_version, u64::max);
+        let raw = uploaded.iter_mut().filter(|block| block.resolution == 0);
+        raw.for_each(|block| block.data_version = inherited);
         let mut new_blocks = self.upload_metadata(tenant, &uploaded).await?;
-        new_blocks.iter_mut().for_each(|block| block.data_version = data_version);
+        new_blocks.iter_mut().for_each(|b| b.data_version = b.data_version.max(data_version));
         let written = new_blocks.iter().map(BlockEntry::size).sum();
         self.metrics.bytes_read.inc_by(bytes);
         self.metrics.bytes_written.inc_by(written);

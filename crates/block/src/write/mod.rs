@@ -256,6 +256,7 @@ impl BlockWriter {
             level: spec.level,
             resolution: spec.resolution.ms(),
             lacks_moments: spec.lacks_moments,
+            data_version: 0,
             source_version: spec.source_version,
             clean_version: spec.clean_version,
             sources: spec.sources,

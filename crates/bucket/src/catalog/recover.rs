@@ -56,11 +56,15 @@ impl Candidate {
         cut_of(&self.entry)
     }
 
-    /// Returns the earliest catalog version that listed the block, according to its marks.
+    /// Returns the data version from the block's `block.json`. If it has none, returns the earliest
+    /// catalog version that listed the block, according to its marks.
     ///
     /// The result may be later than the block's original `data_version`, which is safe. At worst, a
     /// rollup that already includes the block's samples is treated as if it did not.
     fn data_version(&self) -> Option<u64> {
+        if self.entry.data_version > 0 && self.entry.quarantine_reason.is_none() {
+            return Some(self.entry.data_version);
+        }
         let listed = self.marks.iter().filter(|m| m.kind == MarkKind::Listed);
         listed.map(|m| m.version).min()
     }

@@ -86,6 +86,8 @@ async fn merging_a_week_keeps_its_rollups_valid() {
     assert_eq!(compact(&fixture.compactor_with("one", hourly(), Config::default())).await, 9);
     assert_eq!(fixture.layout(0).await, [(0, 7, 21)]);
     fixture.assert_rolled_up().await;
+    rebuild_catalog(&fixture.catalog(), &TenantId::anonymous()).await.unwrap();
+    fixture.assert_rolled_up().await;
 }
 
 #[tokio::test]

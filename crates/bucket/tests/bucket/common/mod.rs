@@ -82,6 +82,7 @@ pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
         max_name: "b".to_owned(),
         digests: None,
         filter: None,
+        data_version: 0,
         source_version: 0,
         clean_version: 0,
         provenance: Default::default(),
