@@ -51,7 +51,7 @@ type settings struct {
 	listen, dir           string
 	forward, forwardProto string
 	allFeatures           bool
-	plainChunks           bool
+	plainChunks, headOnly bool
 }
 
 func main() {
@@ -62,6 +62,7 @@ func main() {
 	flag.StringVar(&s.forwardProto, "forward-proto", "v2", "remote-write protocol: v1 or v2")
 	flag.BoolVar(&s.allFeatures, "all-features", false, "enable experimental PromQL features, delayed name removal and start timestamps in rate")
 	flag.BoolVar(&s.plainChunks, "plain-chunks", false, "use chunk encodings that Prometheus 2 can read, which drop start timestamps")
+	flag.BoolVar(&s.headOnly, "head-only", false, "never compact the head, so that series keep their creation order")
 	flag.Parse()
 	if err := run(s); err != nil {
 		fmt.Fprintln(os.Stderr, "oracle:", err)
@@ -78,6 +79,9 @@ func run(s settings) error {
 		return err
 	}
 	defer db.Close()
+	if s.headOnly {
+		db.DisableCompactions()
+	}
 
 	if s.forward != "" {
 		sender, err := startSender(s, logger, registry)

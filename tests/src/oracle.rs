@@ -24,6 +24,9 @@ pub struct OracleOptions {
     /// Whether to write chunks that Prometheus 2 can read. Such chunks do not store start
     /// timestamps.
     pub plain_chunks: bool,
+    /// Whether to keep all samples in the head. Compaction removes idle series from the head, which
+    /// changes the order of series in queries if they receive samples again.
+    pub head_only: bool,
 }
 
 /// Builds the oracle once per test process and returns its path. Returns `None` if Go is not
@@ -62,6 +65,9 @@ impl Oracle {
         }
         if options.plain_chunks {
             command.arg("-plain-chunks");
+        }
+        if options.head_only {
+            command.arg("-head-only");
         }
         let process = Process::start("oracle", dir, &mut command);
         let url = wait_for("the oracle prints its address", Duration::from_secs(30), || {

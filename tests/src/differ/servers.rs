@@ -126,7 +126,8 @@ impl<'a> ServerPair<'a> {
 
     /// Starts only the oracle, and pairs it with a running Varve process.
     pub fn with_varve(varve: Varve, dir: &'a Path, data: &'a Data, features: bool) -> Option<Self> {
-        let options = OracleOptions { all_features: features, ..OracleOptions::default() };
+        let options =
+            OracleOptions { all_features: features, head_only: true, ..OracleOptions::default() };
         let oracle = Oracle::start(dir, &options)?;
         Some(Self { dir, data, options, varve, oracle, perturbed_oracles: Mutex::default() })
     }
