@@ -315,6 +315,7 @@ impl Inner {
         }
         let snapshot = self.snapshot(tenant, written.manifest.clone());
         state.cache.lock().remember(snapshot.clone(), started_ms);
+        self.leaves.files.get().iter().for_each(|files| files.prune(&snapshot));
         Ok(Attempt::Committed(snapshot, floor))
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! A copy could hide that the bucket has lost the leaf. A tenant's files are therefore read only after
 //! they were compared with the bucket, or if the bucket is unavailable.
+//!
+//! Compaction and retention empty old windows. Their files are removed when a newer file is written.
 
 use std::collections::HashSet;
 use std::fs;
@@ -13,9 +15,10 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use varve_disk::{RealDisk, read_file};
-use varve_model::TenantId;
+use varve_model::{TenantId, TimeRange};
 use varve_runtime::spawn_blocking;
 
+use super::Snapshot;
 use super::format::LeafRef;
 
 /// The leaf files of all tenants.
@@ -23,11 +26,13 @@ pub(crate) struct LeafFiles {
     dir: PathBuf,
     /// The tenants whose files may be read.
     enabled: Mutex<HashSet<TenantId>>,
+    /// The tenants that have got a file since their last [`Self::prune`].
+    written: Mutex<HashSet<TenantId>>,
 }
 
 impl LeafFiles {
     pub(crate) fn new(dir: PathBuf) -> Self {
-        Self { dir, enabled: Mutex::default() }
+        Self { dir, enabled: Mutex::default(), written: Mutex::default() }
     }
 
     /// Allows reads of a tenant's files.
@@ -47,6 +52,7 @@ impl LeafFiles {
     /// Replaces the file for the leaf's window in the background.
     pub(crate) fn write(&self, tenant: &TenantId, leaf: &LeafRef, bytes: Bytes) {
         let (dir, name) = (self.tenant_dir(tenant), file_name(leaf));
+        self.written.lock().insert(tenant.clone());
         drop(spawn_blocking(move || {
             let written = fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join(name), bytes));
             if let Err(error) = written {
@@ -55,18 +61,35 @@ impl LeafFiles {
         }));
     }
 
+    /// Removes the files of the windows that have no blocks in `newest`, in the background. Does
+    /// nothing unless the tenant has got a file since the last call.
+    pub(crate) fn prune(&self, newest: &Snapshot) {
+        if self.written.lock().remove(newest.tenant()) {
+            drop(spawn_blocking(self.removal(newest.tenant(), newest.leaves(TimeRange::ALL))));
+        }
+    }
+
     /// Removes a tenant's files, except for the windows of `leaves`.
     pub(crate) async fn retain(&self, tenant: &TenantId, leaves: &[&LeafRef]) {
-        let names: HashSet<String> = leaves.iter().map(|leaf| file_name(leaf)).collect();
+        let remove = self.removal(tenant, leaves.iter().copied());
+        let _ = spawn_blocking(remove).await;
+    }
+
+    /// Returns a blocking function that removes a tenant's files, except for the windows of `kept`.
+    fn removal<'a>(
+        &self,
+        tenant: &TenantId,
+        kept: impl Iterator<Item = &'a LeafRef>,
+    ) -> Box<dyn FnOnce() + Send> {
+        let names: HashSet<String> = kept.map(file_name).collect();
         let dir = self.tenant_dir(tenant);
-        let remove = move || {
+        Box::new(move || {
             for file in fs::read_dir(dir).into_iter().flatten().flatten() {
                 if !file.file_name().to_str().is_some_and(|name| names.contains(name)) {
                     let _ = fs::remove_file(file.path());
                 }
             }
-        };
-        let _ = spawn_blocking(remove).await;
+        })
     }
 
     fn tenant_dir(&self, tenant: &TenantId) -> PathBuf {

@@ -90,6 +90,7 @@ impl Inner {
                     floor.version < snapshot.version() || floor.version == 0
                 };
                 if is_confirmed {
+                    self.leaves.files.get().iter().for_each(|files| files.prune(&snapshot));
                     let mut cached = state.cache.lock();
                     cached.remember(snapshot.clone(), confirmed_ms);
                     return Ok(snapshot);

@@ -11,8 +11,8 @@ use futures::future::join_all;
 use object_store::memory::InMemory;
 use tokio::time::Instant;
 use varve_block::{BlockEntry, BlockReader, BlockSpec, BlockWriter};
-use varve_bucket::catalog::LastKnown;
-use varve_bucket::{Bucket, CacheConfig, FileCache, paths};
+use varve_bucket::catalog::{Cause, LastKnown};
+use varve_bucket::{Bucket, CacheConfig, Change, FileCache, paths};
 use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
 use varve_model::{DAY_MS, FloatSamples, Labels, Matcher, TimeRange};
 use varve_runtime::config::ByteSize;
@@ -184,4 +184,30 @@ async fn leaves_on_disk_are_used_only_if_they_are_intact_and_in_the_bucket() {
         bucket.delete(&leaf.path).await.unwrap();
     }
     assert_eq!(restart(dir.path()).await.0, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaves_of_emptied_windows_do_not_accumulate_on_disk() {
+    for is_committer in [true, false] {
+        let ((_, bucket), clock, tenant) = (store_and_bucket(), clock(), tenant());
+        let (dir, writer) = (tempfile::tempdir().unwrap(), catalog(&bucket, &clock));
+        let querier = if is_committer { writer.clone() } else { catalog(&bucket, &clock) };
+        LastKnown::open(querier.clone(), dir.path().to_owned());
+        let mut previous = Vec::new();
+        for window in 0..10 {
+            let change = shipment(&bucket, &clock, cut(0, window, 0)).await;
+            let expired = std::mem::replace(&mut previous, change.add.clone());
+            writer.commit(&tenant, change).await.unwrap();
+            if window > 0 {
+                writer.commit(&tenant, Change::remove(Cause::Retention, &expired)).await.unwrap();
+            }
+            if !is_committer {
+                querier.refresh(&tenant).await.unwrap().all_blocks().await.unwrap();
+            }
+            // A paused clock advances only after the files have been written.
+            tokio::time::sleep(LATENCY).await;
+        }
+        let files = fs::read_dir(dir.path().join("team-a.leaves")).unwrap().count();
+        assert!((1..=2).contains(&files), "{files} files");
+    }
 }
