@@ -18,6 +18,19 @@ use crate::{Bucket, BucketError, paths};
 
 /// Approximate ratio of a parsed leaf's memory size to its JSON size.
 const PARSED_SIZE_FACTOR: usize = 2;
+/// The number of files that is assumed for a block whose entry has not been read.
+const USUAL_FILES: usize = 6;
+
+/// Estimates the memory of a block entry with `files` files, without its filter.
+fn entry_memory(files: usize) -> usize {
+    (1024 + 128 * files) * PARSED_SIZE_FACTOR
+}
+
+/// Estimates the memory of a leaf that has not been read. Filters are incompressible, so the size of
+/// the object stands for them.
+pub(super) fn estimate_memory(leaf: &LeafRef) -> u64 {
+    leaf.blocks.saturating_mul(entry_memory(USUAL_FILES) as u64).saturating_add(leaf.size)
+}
 
 pub(crate) struct Leaves {
     bucket: Bucket,
@@ -28,21 +41,15 @@ pub(crate) struct Leaves {
 
 impl Leaves {
     pub(crate) fn new(bucket: Bucket, capacity: usize) -> Self {
-        // Estimate a leaf's JSON size from its entries.
         let weight = |_: &paths::ObjectPath, leaf: &Arc<Leaf>| {
             let entry = |b: &varve_block::BlockEntry| {
                 let filter = b.filter.as_ref().map_or(0, varve_block::LabelFilter::size);
-                (1024 + 128 * b.files.len()) * PARSED_SIZE_FACTOR + filter
+                entry_memory(b.files.len()) + filter
             };
             256 + leaf.blocks.iter().map(entry).sum::<usize>() + leaf.cuts.len() * 24
         };
         let cache = CacheBuilder::new(capacity).with_weighter(weight).build();
         Self { bucket, cache, files: OnceLock::new() }
-    }
-
-    /// Returns whether more than half of the in-memory cache is used.
-    pub(crate) fn is_half_full(&self) -> bool {
-        self.cache.usage() > self.cache.capacity() / 2
     }
 
     /// Reads the referenced leaf. Fails with `NotFound` if the leaf was garbage collected.

@@ -6,6 +6,7 @@ use futures::future::{BoxFuture, try_join_all};
 use varve_block::BlockEntry;
 use varve_model::{TenantId, TimeRange};
 
+use super::leaves::estimate_memory;
 use super::{Catalog, LeafRef, Result};
 use crate::paths;
 
@@ -13,12 +14,21 @@ use crate::paths;
 const LEAVES_IN_FLIGHT: usize = 64;
 
 impl Catalog {
-    /// Loads the newest version and its leaves, newest first, until half of
-    /// `catalog.leaf_cache_size` is used. Returns the blocks that were found, newest first.
+    /// Returns the number of bytes that the warm-up of all tenants may load.
+    pub fn warm_up_budget(&self) -> u64 {
+        self.config().leaf_cache_size.0 / 2
+    }
+
+    /// Loads the newest version and its leaves, newest first, until about `budget` bytes of the leaf
+    /// cache are used. Returns the blocks that were found, newest first.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable or the catalog is damaged.
-    pub fn warm_up<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Vec<BlockEntry>>> {
+    pub fn warm_up<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        mut budget: u64,
+    ) -> BoxFuture<'a, Result<Vec<BlockEntry>>> {
         Box::pin(async move {
             let snapshot = self.newest(tenant).await?;
             let leaves: Vec<&LeafRef> = snapshot.leaves(TimeRange::ALL).collect();
@@ -31,11 +41,14 @@ impl Catalog {
                 files.enable(tenant);
             }
             let mut blocks: Vec<BlockEntry> = snapshot.fresh(TimeRange::ALL).cloned().collect();
-            for batch in leaves.rchunks(LEAVES_IN_FLIGHT) {
-                if self.0.leaves.is_half_full() {
-                    break;
-                }
-                let reads: Vec<_> = batch.iter().rev().map(|leaf| snapshot.leaf(leaf)).collect();
+            let mut wanted = Vec::new();
+            for leaf in leaves.into_iter().rev() {
+                let Some(left) = budget.checked_sub(estimate_memory(leaf)) else { break };
+                budget = left;
+                wanted.push(leaf);
+            }
+            for batch in wanted.chunks(LEAVES_IN_FLIGHT) {
+                let reads: Vec<_> = batch.iter().map(|leaf| snapshot.leaf(leaf)).collect();
                 for leaf in try_join_all(reads).await? {
                     blocks.extend_from_slice(&leaf.blocks);
                 }

@@ -162,7 +162,7 @@ async fn leaves_on_disk_are_used_only_if_they_are_intact_and_in_the_bucket() {
         let catalog = catalog(&bucket, &clock);
         LastKnown::open(catalog.clone(), dir.to_owned());
         store.take_log();
-        let blocks = catalog.warm_up(&tenant).await.map(|blocks| blocks.len()).ok();
+        let blocks = catalog.warm_up(&tenant, u64::MAX).await.map(|blocks| blocks.len()).ok();
         // A paused clock advances only after the files have been written.
         tokio::time::sleep(LATENCY).await;
         let is_leaf = |call: &&String| call.starts_with("get ") && call.contains("/leaf/");
@@ -210,4 +210,19 @@ async fn leaves_of_emptied_windows_do_not_accumulate_on_disk() {
         let files = fs::read_dir(dir.path().join("team-a.leaves")).unwrap().count();
         assert!((1..=2).contains(&files), "{files} files");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn warm_up_reads_only_the_newest_leaves_that_fit_its_budget() {
+    let ((store, bucket), clock, tenant) = (store_and_bucket(), clock(), tenant());
+    let (writer, mut newest_first) = (catalog(&bucket, &clock), Vec::new());
+    for window in 0..20 {
+        let change = shipment(&bucket, &clock, cut(0, window, 0)).await;
+        newest_first.push(change.add[0].id);
+        writer.commit(&tenant, change).await.unwrap();
+    }
+    store.take_log();
+    let blocks = catalog(&bucket, &clock).warm_up(&tenant, 18 << 10).await.unwrap();
+    assert_eq!(blocks.iter().map(|block| block.id).collect::<Vec<_>>(), newest_first[..4]);
+    assert_eq!(store.take_log().iter().filter(|call| call.contains("/leaf/")).count(), 4);
 }

@@ -53,14 +53,14 @@ pub(super) async fn warm_up(catalog: Catalog, cache: Option<FileCache>, max_wait
     }
 }
 
-/// Loads the catalog of one of `count` tenants, and its share of the footers.
+/// Loads the share of one of `count` tenants in the leaves and the footers.
 async fn load_tenant(
     catalog: &Catalog,
     cache: Option<FileCache>,
     tenant: &TenantId,
     count: usize,
 ) -> Result<(), Failure> {
-    let blocks = catalog.warm_up(tenant).await?;
+    let blocks = catalog.warm_up(tenant, catalog.warm_up_budget() / count as u64).await?;
     if let Some(cache) = cache {
         cache.warm_up(tenant, &blocks, cache.warm_up_budget() / count as u64).await?;
     }
