@@ -50,3 +50,23 @@ fn small_blocks_need_no_request_after_the_warm_up_and_survive_a_crash_during_an_
     let (count, warnings) = count_and_warnings(&varve, "m");
     assert!(count == 120 && warnings.contains("cannot be reached"), "{count} {warnings}");
 }
+
+#[test]
+fn process_stops_without_waiting_for_the_warm_up() {
+    let (dir, bucket) = (temp_dir(), FaultyBucket::start());
+    let client = bucket.config("timeout: 10m, first_byte_timeout: 10m");
+    let config = format!("{RELEASE_SOON}{client}server: {{warm_up_timeout: 10m}}\n");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    write(&varve, "m", days_ago(1));
+    ship_and_release(&varve);
+    varve.terminate();
+
+    let (sender, hung) = std::sync::mpsc::channel();
+    bucket.proxy.set_rule(move |request| {
+        let is_footer = request.path.contains("/t/blocks/");
+        if is_footer && sender.send(()).is_ok() { Fault::Hang } else { Fault::None }
+    });
+    varve.launch();
+    hung.recv_timeout(TIMEOUT).expect("the warm-up reads a footer");
+    varve.terminate();
+}

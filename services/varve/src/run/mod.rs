@@ -227,15 +227,19 @@ async fn serve(config: Config) -> Result<(), Failure> {
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
         store_api::start(listener, roles, grpc_connections, &shared)?;
     }
-    if shared.config.has(Role::Querier) || started.file_cache.is_some() {
-        let (catalog, max_wait) =
-            (Catalog::clone(&shared.catalog), shared.config.server.warm_up_timeout.0);
-        warm_up::warm_up(catalog, started.file_cache, max_wait).await;
-    }
-    admin.ready.store(true, Ordering::Release);
-    tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");
-
+    // The process can be stopped while it waits for the warm-up.
+    let become_ready = async {
+        if shared.config.has(Role::Querier) || started.file_cache.is_some() {
+            let (catalog, max_wait) =
+                (Catalog::clone(&shared.catalog), shared.config.server.warm_up_timeout.0);
+            warm_up::warm_up(catalog, started.file_cache, max_wait).await;
+        }
+        admin.ready.store(true, Ordering::Release);
+        tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");
+        std::future::pending::<()>().await;
+    };
     tokio::select! {
+        () = become_ready => {}
         name = signal => tracing::info!(signal = name, "stopping"),
         error = unsuitable => shared.shutdown.fail(error?),
         () = shared.shutdown.requested() => tracing::info!("stopping after an internal shutdown request"),
