@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use object_store::memory::InMemory;
 use ulid::Ulid;
+use varve_block::{BlockSpec, BlockWriter, LabelFilter};
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_bucket::catalog::{Cause, gc};
 use varve_bucket::{Bucket, Catalog, Change, CommitOutcome, paths};
-use varve_model::{TimeRange, WINDOW_MS};
+use varve_model::{FloatSamples, Labels, TimeRange, WINDOW_MS};
 use varve_runtime::ManualClock;
 use varve_testkit::FaultyStore;
 
-use crate::common::{HOUR_MS, catalog, clock, cut, listed, over, shipment, tenant};
+use crate::common::{
+    HOUR_MS, START_MS, catalog, clock, cut, listed, new_id, over, shipment, tenant,
+};
 
 struct Fixture {
     store: FaultyStore,
@@ -360,4 +363,38 @@ async fn conflict_with_a_void_manifest_rereads_the_gc_floor() {
     }
     let seen = stalled.newest(&tenant()).await.unwrap().version();
     assert!(seen >= newest, "got version {seen} as the newest, but {newest} exists");
+}
+
+/// Returns the filter of a block with 30,000 label values, which takes 60 KB.
+fn large_filter() -> Option<LabelFilter> {
+    let dir = tempfile::tempdir().unwrap();
+    let spec = BlockSpec::new(new_id(START_MS), tenant(), TimeRange::window(START_MS));
+    let mut writer = BlockWriter::create(dir.path(), spec).unwrap();
+    for series in 0..3000 {
+        let value = format!("{series:04}");
+        let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+        let labels = Labels::from_pairs(names.map(|name| (name, value.as_str()))).unwrap();
+        let mut floats = FloatSamples::default();
+        floats.push(START_MS, 1.0, 0);
+        writer.push(&labels, floats, Default::default(), &[]).unwrap();
+    }
+    writer.finish().unwrap().entry.filter
+}
+
+#[tokio::test]
+async fn large_filters_do_not_accumulate_in_the_manifest() {
+    let (rig, filter) = (rig().await, large_filter());
+    let (mut most, committers) = (0, [rig.catalog.clone(), catalog(&rig.bucket, &rig.clock)]);
+    committers[1].newest(&tenant()).await.unwrap();
+    rig.ship(3, 0).await;
+    // The committers take turns, so each commit conflicts with the previous one.
+    for (window, committer) in (1..=24).zip(committers.iter().cycle().skip(1)) {
+        let mut change = shipment(&rig.bucket, &rig.clock, cut(1, window, 0)).await;
+        change.add[0].filter.clone_from(&filter);
+        let version = committer.commit(&tenant(), change).await.unwrap().version();
+        let snapshot = committer.at(&tenant(), version).await.unwrap();
+        most = most.max(snapshot.fresh(TimeRange::ALL).filter(|b| b.filter.is_some()).count());
+    }
+    assert_eq!(most, 17);
+    assert_eq!(listed(&rig.bucket, &rig.clock).await.len(), 27);
 }

@@ -32,6 +32,9 @@ const WRITES_IN_FLIGHT: usize = 16;
 /// Maximum total number of block entries and cut keys that are stored directly in a manifest
 /// instead of in leaves.
 const MAX_FRESH: usize = 1024;
+/// Maximum total size in bytes of the label filters that are stored directly in a manifest. Every
+/// commit writes them again, and every querier reads them again.
+const MAX_FRESH_FILTER_BYTES: usize = 1 << 20;
 
 /// Where a commit stores the entries that it adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,8 +241,8 @@ impl Draft {
     }
 
     /// Returns the entries to store directly in the new manifest. Returns `None` if leaves must be
-    /// written instead, because an existing entry was removed or modified, or because there are
-    /// more than `MAX_FRESH` entries.
+    /// written instead, because an existing entry was removed or modified, or because the entries
+    /// exceed `MAX_FRESH` or `MAX_FRESH_FILTER_BYTES`.
     fn as_fresh(&self) -> Option<Vec<Leaf>> {
         let mut fresh: BTreeMap<i64, Leaf> =
             self.base.manifest().fresh.iter().map(|leaf| (leaf.window_end, leaf.clone())).collect();
@@ -250,7 +253,10 @@ impl Draft {
             fresh.entry(*end).or_insert_with(|| Leaf::empty(*end)).merge(&window.added);
         }
         let all: usize = fresh.values().map(Leaf::len).sum();
-        (all <= MAX_FRESH).then(|| fresh.into_values().collect())
+        let blocks = fresh.values().flat_map(|leaf| &leaf.blocks);
+        let filters: usize = blocks.filter_map(|b| Some(b.filter.as_ref()?.size())).sum();
+        (all <= MAX_FRESH && filters <= MAX_FRESH_FILTER_BYTES)
+            .then(|| fresh.into_values().collect())
     }
 
     /// Returns the leaves to write: one for each window that changed or has fresh entries.
