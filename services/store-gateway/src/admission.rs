@@ -13,11 +13,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::IntGauge;
-use varve_block::BlockReader;
+use varve_block::BlockEntry;
 use varve_model::{METRIC_NAME, Matcher, TenantId};
 
 /// The minimum estimate for a block, in bytes.
 const MIN_BLOCK_BYTES: u64 = 256 << 10;
+/// The estimate for one decoded series apart from its samples, in bytes. The size of a file says
+/// little about it, because labels can compress a hundredfold.
+const SERIES_BYTES: u64 = 256;
 /// The maximum estimate for a block whose matching series are adjacent: two batches of samples.
 pub(crate) const MAX_BLOCK_BYTES: u64 = 8 << 20;
 /// The maximum estimate for a block whose matching series may be scattered over many pages.
@@ -101,14 +104,27 @@ pub(crate) fn max_select_bytes(matchers: &[Matcher]) -> u64 {
 }
 
 /// Estimates the memory that a read of a block needs, up to `max` bytes.
-pub(crate) fn estimate(reader: &BlockReader, max: u64) -> u64 {
-    let sizes = reader.entry().select_files().map(|(_, file)| file.size);
-    sizes.fold(0, u64::saturating_add).clamp(MIN_BLOCK_BYTES, max)
+pub(crate) fn estimate(block: &BlockEntry, max: u64) -> u64 {
+    let sizes = block.select_files().map(|(_, file)| file.size);
+    sizes
+        .fold(block.series.saturating_mul(SERIES_BYTES), u64::saturating_add)
+        .clamp(MIN_BLOCK_BYTES, max)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_block_with_many_series_is_estimated_by_its_series() {
+        let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
+            "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
+            "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":20000,
+            "samples":20000,"min_name":"","max_name":"",
+            "files":{"series.parquet":{"size":90000,"footer_len":0,"footer_crc32c":0}}}"#;
+        let bytes = estimate(&serde_json::from_str(json).unwrap(), MAX_BLOCK_BYTES);
+        assert!((4 << 20..MAX_BLOCK_BYTES).contains(&bytes), "{bytes}");
+    }
 
     #[test]
     fn stalled_requests_leave_capacity_for_other_requests_and_tenants() {

@@ -26,8 +26,8 @@ impl Scope {
     /// Returns a queue of the readers with their requested time ranges. The read of one block needs
     /// about `max_bytes` at most.
     pub(crate) fn timed(self, max_bytes: u64) -> BlockQueue<(BlockReader, TimeRanges)> {
-        let weigh = |(reader, times)| {
-            let bytes = estimate(&reader, max_bytes);
+        let weigh = |(reader, times): (BlockReader, TimeRanges)| {
+            let bytes = estimate(reader.entry(), max_bytes);
             ((reader, times), bytes)
         };
         let blocks = self.readers.into_iter().zip(self.times).map(weigh).collect();
