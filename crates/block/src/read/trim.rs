@@ -42,6 +42,10 @@ pub(super) fn trim(series: &mut [EncodedSeries], times: &TimeRanges) -> Result<(
         };
         one.times = trimmed_times.entry(key).or_insert_with(encode_times).clone();
         encoded.clear();
+        let starts = floats.starts.get(kept.clone()).unwrap_or_default();
+        chunk::encode_starts(starts, &floats.times[kept.clone()], &mut encoded);
+        one.starts = Bytes::copy_from_slice(&encoded);
+        encoded.clear();
         chunk::encode_floats(&floats.values[kept], &mut encoded);
         one.values = Bytes::copy_from_slice(&encoded);
     }
@@ -63,8 +67,7 @@ pub(super) fn returned_range(range: TimeRange) -> TimeRange {
 /// Returns the time range that covers the needed samples of a chunk, if the chunk should be trimmed.
 fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
     let duration = chunk.max_time.saturating_sub(chunk.min_time);
-    let is_plain = chunk.starts.is_empty() && chunk.time_mask.is_empty();
-    if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !is_plain {
+    if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !chunk.time_mask.is_empty() {
         return None;
     }
     let first = times.get(times.partition_point(|range| range.end < chunk.min_time))?;
@@ -106,6 +109,26 @@ mod tests {
                 let (found, _) = one.decode(TimeRange::ALL).expect("valid chunks");
                 assert_eq!(found.within(&times), floats.clone().within(&times), "{times:?}");
             }
+        }
+    }
+
+    /// Returns a series with a sample and a start timestamp for each of `minutes`.
+    fn with_starts(minutes: std::ops::Range<i64>) -> EncodedSeries {
+        let mut floats = FloatSamples::default();
+        minutes.for_each(|n| floats.push(n * 60_000, n as f64, n / 100 * 6_000_000));
+        EncodedSeries::encode(Labels::empty(), &floats, &HistogramSamples::default())
+    }
+
+    #[test]
+    fn trimmed_row_keeps_its_start_timestamps() {
+        // The first 99 samples have no start timestamp.
+        for minute in [10, 97, 597] {
+            let range = TimeRange::new(minute * 60_000, (minute + 5) * 60_000);
+            let mut all = [with_starts(1..1441)];
+            let expected = all[0].decode(range).expect("valid chunks");
+            trim(&mut all, &range.into()).expect("valid chunks");
+            assert_eq!(all[0].chunks[0].count, 6);
+            assert_eq!(all[0].decode(range).expect("valid chunks"), expected);
         }
     }
 }
