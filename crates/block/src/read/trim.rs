@@ -20,12 +20,25 @@ const MIN_REDUCTION: i64 = 16;
 ///
 /// A trimmed chunk starts with the last sample before `times`, because the reset hint of a
 /// histogram depends on the previous sample of either kind.
+///
+/// If any chunk is trimmed, the other chunks are copied. They share their buffers with the long
+/// rows, and would keep these in memory although no query has reserved them.
 pub(super) fn trim(series: &mut [EncodedSeries], times: &TimeRanges) -> Result<()> {
+    let mut chunks = series.iter().flat_map(|series| &series.chunks);
+    if chunks.all(|one| small_part(one, times.as_slice()).is_none()) {
+        return Ok(());
+    }
     let (mut merger, mut encoded) = (Merger::default(), Vec::new());
     // The trimmed timestamps, by their original encoding and the first and last of them.
     let mut trimmed_times: HashMap<(Bytes, i64, i64), Bytes, RandomState> = HashMap::default();
     for one in series.iter_mut().flat_map(|series| &mut series.chunks) {
-        let Some(needed) = small_part(one, times.as_slice()) else { continue };
+        let Some(needed) = small_part(one, times.as_slice()) else {
+            let key = (std::mem::take(&mut one.times), i64::MIN, i64::MAX);
+            let copy = trimmed_times.entry(key).or_insert_with_key(|key| key.0.to_vec().into());
+            one.times = copy.clone();
+            (one.values, one.starts) = (one.values.to_vec().into(), one.starts.to_vec().into());
+            continue;
+        };
         let (floats, _) = merger.merge([&*one], TimeRange::ALL)?;
         let up_to = |time: i64| floats.times.partition_point(|t| *t <= time);
         let kept = up_to(needed.start).saturating_sub(1)..up_to(needed.end);
@@ -130,5 +143,20 @@ mod tests {
             assert_eq!(all[0].chunks[0].count, 6);
             assert_eq!(all[0].decode(range).expect("valid chunks"), expected);
         }
+    }
+
+    #[test]
+    fn short_row_does_not_keep_the_pages_of_trimmed_rows() {
+        let mut all = [with_starts(1..1441), with_starts(590..610)];
+        let expected = all[1].clone();
+        let short = &mut all[1].chunks[0];
+        let pages = [&mut short.times, &mut short.values, &mut short.starts].map(|column| {
+            let page = Bytes::from([&column[..], &[0; 1000]].concat());
+            *column = page.slice(..column.len());
+            page
+        });
+        trim(&mut all, &TimeRange::new(600 * 60_000, 605 * 60_000).into()).expect("valid chunks");
+        assert_eq!(all[1], expected);
+        assert!(pages.iter().all(Bytes::is_unique));
     }
 }
