@@ -87,10 +87,11 @@ impl BlockReader {
         !self.deletions.is_empty()
     }
 
-    /// Returns `candidates` without the series whose samples are all deleted. Samples are read only
-    /// if the deletions for a series cover some, but not all, of the block's time range.
+    /// Returns `candidates` without the series whose samples in the reader's days are all deleted.
+    /// Samples are read only if the deletions for a series cover some, but not all, of that time.
     pub(super) async fn drop_deleted_series(&self, candidates: Vec<Labels>) -> Result<Vec<Labels>> {
-        let span = TimeRanges::from(self.entry().span());
+        let days = TimeRanges::from(self.days.unwrap_or(TimeRange::ALL));
+        let span = days.intersection(&self.entry().span().into());
         let (mut deleted, mut partly_deleted) = (HashSet::new(), Vec::new());
         for labels in candidates.iter().filter(|_| self.has_deletions()) {
             let remaining = span.without(&self.deletions.times(labels));
@@ -101,7 +102,7 @@ impl BlockReader {
         }
         if !partly_deleted.is_empty() {
             partly_deleted.sort_unstable();
-            let mut remaining = self.nested().with_samples(partly_deleted.into());
+            let mut remaining = self.nested().with_samples(partly_deleted.into(), days);
             while let Some(series) = remaining.try_next().await? {
                 series.iter().for_each(|labels| _ = deleted.remove(labels));
             }
@@ -113,10 +114,14 @@ impl BlockReader {
     }
 
     /// Streams the label sets of the series that have one of the given hashes and still have
-    /// samples or rollup windows after deletions.
-    fn with_samples(&self, hashes: Arc<[u64]>) -> BoxStream<'static, Result<Vec<Labels>>> {
+    /// raw samples in `days` or rollup windows after deletions.
+    fn with_samples(
+        &self,
+        hashes: Arc<[u64]>,
+        days: TimeRanges,
+    ) -> BoxStream<'static, Result<Vec<Labels>>> {
         if self.entry().resolution == 0 {
-            let series = self.select_by_hashes(Vec::new(), TimeRange::ALL.into(), hashes);
+            let series = self.select_by_hashes(Vec::new(), days, hashes);
             let labels = |s: Vec<EncodedSeries>| s.into_iter().map(|s| s.labels).collect();
             return series.map_ok(labels).boxed();
         }

@@ -109,6 +109,23 @@ fn short_lookups_return_only_the_series_of_their_days() {
 }
 
 #[test]
+fn short_lookup_omits_a_series_whose_samples_of_that_day_are_deleted() {
+    let mut fixture = Fixture::new();
+    let week = week_with_daily_pods(&mut fixture);
+    let pods = |deleted: TimeRange, range: TimeRange| {
+        let selectors = vec![vec![Matcher::equal("pod", "all")]];
+        let deletion = Deletion { version: 1, selectors, range: deleted };
+        let reader = reader(&week).with_deletions([&deletion]).during(range);
+        let series: Vec<Labels> = run(reader.series(Vec::new(), 0).try_concat()).unwrap();
+        series
+    };
+    assert_eq!(pods(day(2), day(2)), [pod("2")]);
+    assert_eq!(pods(TimeRange::new(2 * DAY_MS + 1, 3 * DAY_MS), day(2)), [pod("2")]);
+    assert_eq!(pods(TimeRange::window(3 * DAY_MS), day(2)), [pod("2"), pod("all")]);
+    assert_eq!(pods(day(2), day(3)), [pod("3"), pod("all")]);
+}
+
+#[test]
 fn estimate_of_a_short_select_counts_the_bytes_of_whole_rows() {
     let mut fixture = Fixture::new();
     let reader = reader(&week_with_daily_pods(&mut fixture));
