@@ -28,7 +28,8 @@ fn request(varve: &Varve, path: &str, param: (&str, &str), start: i64, end: i64)
 #[test]
 fn merged_week_returns_the_same_responses_from_fewer_blocks() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let config = "ingester: {shipped_retention: 0}\ncatalog: {max_staleness: 0}\n";
+    let config = "ingester: {shipped_retention: 0}\ncatalog: {max_staleness: 0}\n\
+        querier: {features: [query-cost]}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     // Each day has its own pod, with samples in the first four hours.
     for day in 0..7 {
@@ -49,6 +50,15 @@ fn merged_week_returns_the_same_responses_from_fewer_blocks() {
             request(&varve, "label/pod/values", ("match[]", "load"), start, end),
         ]
     };
+    // This count decides whether a query that is split by time exceeds the series limit.
+    let counted = || {
+        let query = ("query", "count_over_time(load[10d])");
+        let ends = [2 * DAY_MS, 14 * DAY_MS];
+        ends.map(|end| {
+            request(&varve, "query_cost", query, 0, end).0["estimate"]["seriesTouched"].clone()
+        })
+    };
+    assert_eq!(counted(), [2, 3]);
     let before = responses();
     assert_eq!((before[0].1, &before[4].0), (14, &serde_json::json!(["3"])));
 
@@ -56,4 +66,5 @@ fn merged_week_returns_the_same_responses_from_fewer_blocks() {
     let after = responses();
     assert_eq!(after.each_ref().map(|one| &one.0), before.each_ref().map(|one| &one.0));
     assert_eq!(after.map(|one| one.1), [1; 5]);
+    assert_eq!(counted(), [2, 3]);
 }

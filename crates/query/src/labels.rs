@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{Either, select};
 use tokio::sync::mpsc;
-use varve_model::{Error, ErrorKind, LabelHashSet, Labels, Matcher, Page, TimeRange};
+use varve_model::{Error, ErrorKind, LabelHashSet, Labels, Matcher, Page, TimeRange, WEEK_MS};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_store_rpc::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
@@ -39,6 +39,22 @@ fn selectors_or_all(selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
     if selectors.is_empty() { vec![Vec::new()] } else { selectors.to_vec() }
 }
 
+/// Divides `range` into lookups that are exact to the day. A lookup of a week or more returns all
+/// series of each week block, so the partial weeks at its ends get their own lookups.
+fn exact_lookups(range: TimeRange) -> Vec<TimeRange> {
+    if range.end.saturating_sub(range.start) < WEEK_MS {
+        return vec![range];
+    }
+    let first = TimeRange::aligned(range.start, WEEK_MS).end;
+    let last = range.end - range.end.rem_euclid(WEEK_MS);
+    let parts = [(range.start, first), (first, last), (last, range.end)];
+    parts
+        .into_iter()
+        .filter(|(start, end)| start < end)
+        .map(|(a, b)| TimeRange::new(a, b))
+        .collect()
+}
+
 fn at_most(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
@@ -58,9 +74,20 @@ impl Session {
         limit: usize,
         to: &ResultSender<Labels>,
     ) -> Result<(), Error> {
+        let reads = selectors_or_all(selectors).into_iter().map(|one| (one, range)).collect();
+        self.distinct_series(reads, limit, to).await
+    }
+
+    /// Like [`Self::series`], but each selector has its own time range.
+    async fn distinct_series(
+        self: &Arc<Self>,
+        reads: Vec<(Vec<Matcher>, TimeRange)>,
+        limit: usize,
+        to: &ResultSender<Labels>,
+    ) -> Result<(), Error> {
         let (budget, limit): (Arc<dyn MemoryBudget>, _) = (self.budget(), at_most(limit));
         let (mut seen, mut remembered) = (LabelHashSet::default(), Reservation::new(&budget, 0)?);
-        for selector in selectors_or_all(selectors) {
+        for (selector, range) in reads {
             let (send, mut frames) = mpsc::channel(FRAMES_AHEAD);
             let call = series_call(&selector, limit, &budget, send);
             let reading = self.gather(range, &selector, Purpose::Labels(None), call);
@@ -106,8 +133,8 @@ impl Session {
         range: TimeRange,
     ) -> Result<u64, Error> {
         let (send, mut found) = mpsc::channel(FRAMES_AHEAD);
-        let selectors = [matchers];
-        let reading = async move { self.series(&selectors, range, 0, &send).await };
+        let reads = exact_lookups(range).into_iter().map(|part| (matchers.clone(), part)).collect();
+        let reading = async move { self.distinct_series(reads, 0, &send).await };
         let counting = async {
             let mut count = 0;
             while let Some((series, _charge)) = found.recv().await {
