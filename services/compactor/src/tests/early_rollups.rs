@@ -140,10 +140,14 @@ async fn day_with_a_quarantined_block_is_rolled_up_only_when_it_expires() {
         assert_eq!(fixture.hour_days(true).await.is_empty(), !has_early_rollup);
 
         fixture.clock.advance(Duration::from_secs(3 * 86_400));
-        fixture.settle(Retention { raw: DAY_MS, ..early() }, config).await;
-        assert_eq!(
-            (fixture.horizon_day().await, fixture.hour_days(false).await),
-            (1, vec![(0, 1)])
-        );
+        let compactor = fixture.compactor_with("one", Retention { raw: DAY_MS, ..early() }, config);
+        compactor.compact(None, false).await.unwrap();
+        assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
+        assert_eq!(fixture.horizon_day().await, 1);
+        // An early rollup is the only remaining copy of the damaged block's samples.
+        assert_eq!(fixture.hour_days(has_early_rollup).await, [(0, 1)]);
+        let hours = fixture.blocks().await.into_iter().filter(|b| b.resolution == HOUR_MS);
+        let first_sample = hours.map(|block| block.min_time).min().unwrap();
+        assert_eq!(first_sample <= WINDOW_MS, has_early_rollup);
     }
 }
