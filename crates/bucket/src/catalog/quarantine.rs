@@ -111,7 +111,7 @@ impl Catalog {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
         let covers = |b: &&BlockEntry| b.resolution != 0 && b.source_version >= block.data_version;
         let covered: TimeRanges = others.iter().filter(covers).map(|b| b.range).collect();
-        // A rollup without moments may be rebuilt during the quarantine.
+        // A day whose rollup lacks the moments may get a 5-minute rollup during the quarantine.
         let rolled_up = TimeRanges::from(block.span()).without(&covered).is_empty()
             && !others.iter().any(|b| b.lacks_moments);
         let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };

@@ -23,8 +23,9 @@
 //!
 //! A 1-hour rollup is first built without its second moments, which few functions read. When the
 //! raw samples of a day are about to be removed, such a rollup no longer covers the day, and the day
-//! is rolled up again. Rollups with and without moments are never joined, because the result would
-//! have none.
+//! is rolled up again. The exception is a day with a quarantined raw block, because the rollup may be
+//! the only copy of that block's samples. Rollups with and without moments are never joined, because
+//! the result would have none.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
@@ -367,6 +368,10 @@ impl Day {
         self.raw.iter().filter(|block| block.quarantine_reason.is_none() && block.samples > 0)
     }
 
+    fn has_quarantined_block(&self) -> bool {
+        self.raw.iter().any(|block| block.quarantine_reason.is_some())
+    }
+
     /// Returns the average number of samples per series in five minutes.
     fn density(&self) -> u64 {
         let window = Resolution::FiveMinutes.ms().unsigned_abs();
@@ -403,12 +408,14 @@ impl Day {
     }
 
     /// Returns whether rollups of `resolution` exist for all raw blocks, and all of them include
-    /// the data of version `data_version`. The rollups of an expiring day also need their moments.
+    /// the data of version `data_version`. The rollups of an expiring day also need their moments,
+    /// if all of its raw blocks are readable.
     fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
+        let needs_moments = self.is_expiring && !self.has_quarantined_block();
         let includes = |block: &Arc<BlockEntry>| {
             block.quarantine_reason.is_none()
                 && block.source_version >= data_version
-                && !(self.is_expiring && block.lacks_moments)
+                && !(needs_moments && block.lacks_moments)
         };
         self.rollups_of(resolution).next().is_some()
             && self.rollups_of(resolution).all(includes)
@@ -443,11 +450,12 @@ impl Day {
 
     /// Returns whether rollups can be built and would include more data than the existing ones.
     fn is_due(&self, resolution: Resolution) -> bool {
-        // A new rollup would lack the samples of a quarantined raw block, and an existing rollup
-        // may contain them. Build one only if the other raw blocks could not expire otherwise.
-        let mut existing = self.rollups_of(resolution).chain(self.rollups_of(Resolution::Hour));
-        let is_whole = self.raw.iter().all(|block| block.quarantine_reason.is_none())
-            || (self.is_expiring && existing.all(|block| block.lacks_moments));
+        // A new rollup would lack the samples of a quarantined raw block. Build one only if the
+        // other raw blocks could not expire otherwise. Never replace an existing rollup, because it
+        // may contain these samples.
+        let is_first = self.rollups_of(resolution).next().is_none()
+            && self.rollups_of(Resolution::Hour).all(|block| block.lacks_moments);
+        let is_whole = !self.has_quarantined_block() || (self.is_expiring && is_first);
         // With more overlapping sources than one pass can read, the day must be compacted first.
         let is_compacted = plan::depth(self.readable()) <= MAX_SOURCES;
         !self.has_spanning_block
