@@ -169,6 +169,23 @@ async fn size_limit_removes_single_days_of_a_week() {
 }
 
 #[tokio::test]
+async fn size_limit_removes_a_whole_week_only_if_its_split_keeps_failing() {
+    let fixture = Fixture::with_old_days([0, 6, 7]).await;
+    compact(&fixture.compactor("merging")).await;
+    let size: u64 = fixture.blocks().await.iter().map(BlockEntry::size).sum();
+    let config = Config { max_bucket_size: ByteSize(size - 1), ..Config::default() };
+    let compactor = fixture.compactor_with("one", Retention::default(), config);
+    std::fs::remove_dir_all(&compactor.scratch).unwrap();
+    for _ in 0..3 {
+        let error = compactor.compact(None, false).await.unwrap_err();
+        assert!(error.to_string().contains("compactor.max_bucket_size"), "{error}");
+        assert_eq!(fixture.layout(0).await, [(0, 7, 6), (7, 7, 3)]);
+    }
+    compactor.compact(None, false).await.unwrap();
+    assert_eq!(fixture.layout(0).await, [(7, 7, 3)]);
+}
+
+#[tokio::test]
 async fn three_compactors_share_the_hash_ranges_of_a_week() {
     let fixture = Fixture::with_old_days([]).await;
     let series: Vec<Labels> = (0..40).map(|i| up(&format!("{i:02}"))).collect();
