@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -45,6 +46,8 @@ pub struct Compactor {
     /// correct.
     pub(crate) failed_once: Mutex<HashMap<Ulid, String>>,
     pub(crate) rechecks: Mutex<HashMap<Ulid, Recheck>>,
+    /// The number of consecutive runs in which the size limit has waited for the split of a week.
+    pub(crate) postponed_evictions: AtomicU32,
 }
 
 /// The dependencies of a [`Compactor`].
@@ -115,6 +118,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         findings: Mutex::default(),
         failed_once: Mutex::default(),
         rechecks: Mutex::default(),
+        postponed_evictions: AtomicU32::new(0),
         config,
         catalog,
         clock,

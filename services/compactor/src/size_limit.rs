@@ -1,6 +1,7 @@
 //! Removes the oldest blocks when `compactor.max_bucket_size` is exceeded.
 //!
-//! The week in which the removal ends is first split into days.
+//! The week in which the removal ends is first split into days. If that fails, the removal waits for
+//! a few runs, because it would take up to six days that still fit.
 //!
 //! A rollup outlives the raw blocks that it summarizes, and then needs its second moments. The
 //! moments are added one week at a time, before the first raw block of that week is removed. If
@@ -8,6 +9,7 @@
 //! other days are rolled up again in the next run.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::Ordering;
 
 use varve_block::BlockEntry;
 use varve_bucket::catalog::{BlockKey, Cause, Change};
@@ -16,6 +18,9 @@ use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 use crate::plan::day_end;
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor};
+
+/// Maximum number of consecutive runs in which the removal waits for the split of a week.
+const MAX_POSTPONED_RUNS: u32 = 3;
 
 /// A block that may be removed to free space. Ordered from oldest to newest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +34,8 @@ struct Candidate<'a> {
     range: TimeRange,
     /// Whether the block is a rollup without moments that extends beyond the raw horizon.
     needs_moments: bool,
+    /// Whether the block is a readable week block.
+    can_be_split: bool,
     tenant: &'a TenantId,
 }
 
@@ -55,8 +62,7 @@ impl Compactor {
         let (mut split, mut attempted) = (HashSet::new(), HashSet::new());
         let evictions = loop {
             let evictions = self.plan_evictions(tenants, limit).await?;
-            let last = evictions.iter().flat_map(|e| &e.oldest).map(|block| block.max_time).max();
-            if let Some(week) = last.map(|time| TimeRange::aligned(time, WEEK_MS))
+            if let Some(week) = last_week(&evictions)
                 && split.insert(week)
             {
                 for tenant in tenants {
@@ -74,6 +80,7 @@ impl Compactor {
                 add_changes(summaries, tenant, self.add_moments(tenant, week).await);
             }
         };
+        self.wait_for_split(&evictions)?;
         for eviction in evictions {
             let (tenant, change) = (eviction.tenant, eviction.into_change());
             let ids: Vec<_> = change.remove.iter().map(|block| block.id).collect();
@@ -87,6 +94,23 @@ impl Compactor {
             self.metrics.expired.inc_by(ids.len() as u64);
             summaries.entry(tenant.clone()).or_default().expired.extend(ids);
         }
+        Ok(())
+    }
+
+    /// Fails if `evictions` end with a week block, unless they did in too many earlier runs.
+    fn wait_for_split(&self, evictions: &[Eviction<'_>]) -> Result<(), Error> {
+        let (week, mut blocks) = (last_week(evictions), evictions.iter().flat_map(|e| &e.oldest));
+        if let Some(block) = blocks.find(|block| block.can_be_split && Some(block.range) == week)
+            && self.postponed_evictions.fetch_add(1, Ordering::Relaxed) < MAX_POSTPONED_RUNS
+        {
+            let text = format!(
+                "failed to enforce compactor.max_bucket_size: week block {} of tenant {} could not \
+                 be split into days",
+                block.listed.id, block.tenant
+            );
+            return Err(Error::new(ErrorKind::Unavailable, text));
+        }
+        self.postponed_evictions.store(0, Ordering::Relaxed);
         Ok(())
     }
 
@@ -153,6 +177,12 @@ impl Compactor {
     }
 }
 
+/// Returns the week of the newest sample that `evictions` remove.
+fn last_week(evictions: &[Eviction<'_>]) -> Option<TimeRange> {
+    let last = evictions.iter().flat_map(|e| &e.oldest).map(|block| block.max_time).max();
+    last.map(|time| TimeRange::aligned(time, WEEK_MS))
+}
+
 /// Adds the compactions in `added` to the tenant's summary.
 fn add_changes(
     summaries: &mut BTreeMap<TenantId, CompactionSummary>,
@@ -190,6 +220,7 @@ fn candidates<'a>(
             listed: BlockKey::from(block),
             range: block.range,
             needs_moments: block.lacks_moments && block.range.end > raw_horizon,
+            can_be_split: block.is_raw_week() && block.quarantine_reason.is_none(),
             tenant,
         }
     };
