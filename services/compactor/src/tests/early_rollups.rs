@@ -151,3 +151,20 @@ async fn day_with_a_quarantined_block_is_rolled_up_only_when_it_expires() {
         assert_eq!(first_sample <= WINDOW_MS, has_early_rollup);
     }
 }
+
+/// The first run after an upgrade must not spend days on the rollups of a long history.
+#[tokio::test]
+async fn periodic_run_rolls_up_two_weeks_and_all_expiring_days() {
+    let fixture = Fixture::new();
+    fixture.clock.advance(Duration::from_millis(((TODAY - 1) * DAY_MS) as u64));
+    for day in (0..2).chain(21..42) {
+        fixture.ship(day * DAY_MS + WINDOW_MS).await;
+    }
+    let retention = Retention { raw: period_after(3), ..early() };
+    let compactor = fixture.compactor_with("one", retention, without_weeks());
+    for first_day in [28, 21] {
+        compactor.compact_share().await.unwrap();
+        assert_eq!(fixture.hour_days(true).await, [(first_day, 42)]);
+        assert_eq!(fixture.horizon_day().await, 2);
+    }
+}
