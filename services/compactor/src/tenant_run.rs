@@ -24,11 +24,14 @@ pub(crate) struct TenantRun {
     pub(crate) summary: CompactionSummary,
     /// Whether some work must wait until deletions have been applied.
     pub(crate) is_postponed: bool,
-    /// The end times of the days whose blocks another compactor is expected to replace.
+    /// The end times of the days whose blocks another compactor or a later run is expected to
+    /// replace.
     awaited_days: BTreeSet<i64>,
     pub(crate) failed: Option<FailedJobs>,
     /// The days whose raw samples are about to be removed to free space, if any.
     pub(crate) evicted_days: Option<TimeRange>,
+    /// The total length of the days that were rolled up before they expire, in milliseconds.
+    pub(crate) rolled_up_ms: i64,
 }
 
 impl TenantRun {
@@ -41,6 +44,7 @@ impl TenantRun {
             awaited_days,
             failed: None,
             evicted_days: None,
+            rolled_up_ms: 0,
         }
     }
 
@@ -48,13 +52,13 @@ impl TenantRun {
         self.trigger == Trigger::Request { force: true }
     }
 
-    /// Records that another compactor has work to do in the day that ends at `day`.
+    /// Records that another compactor or a later run has work to do in the day that ends at `day`.
     pub(crate) fn await_day(&mut self, day: i64) {
         self.awaited_days.insert(day);
     }
 
-    /// Returns whether another compactor has work to do in a day that ends within `range`. Work
-    /// that builds on these days would be wasted.
+    /// Returns whether work is pending in a day that ends within `range`. Work that builds on these
+    /// days would be wasted.
     pub(crate) fn awaits(&self, range: TimeRange) -> bool {
         self.awaited_days.iter().any(|day| range.contains(*day))
     }

@@ -25,18 +25,22 @@ use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
-use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange};
+use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange, WEEK_MS};
 
 pub(crate) use self::expire::SHIPPING_GRACE_MS;
 pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
 use crate::compaction::{OutputSpec, target_like};
 use crate::plan::{Job, join_jobs};
-use crate::tenant_run::TenantRun;
+use crate::tenant_run::{TenantRun, Trigger};
 use crate::{Compactor, Retention};
 
 /// The resolutions to which days are rolled up.
 const ROLLUPS: [Resolution; 2] = [Resolution::FiveMinutes, Resolution::Hour];
+
+/// Maximum total length of the days that a periodic run rolls up before they expire. Otherwise, the
+/// first rollups of a long history would delay retention, the size limit and garbage collection.
+const MAX_ROLLED_UP_MS: i64 = 2 * WEEK_MS;
 
 /// One pass over a tenant's rollups.
 struct RollupPass<'a> {
@@ -83,8 +87,8 @@ impl RollupPass<'_> {
         ROLLUPS.into_iter().filter(|r| self.retention.rollup_age(*r).is_some()).collect()
     }
 
-    /// Rolls up all due days, to both resolutions at once if both are due. Returns the catalog
-    /// version from which the rollups were built.
+    /// Rolls up the due days, newest first, to both resolutions at once if both are due. Returns the
+    /// catalog version from which the rollups were built.
     async fn build_due(&mut self) -> Result<u64, Error> {
         let mut due: BTreeMap<i64, BTreeSet<Resolution>> = BTreeMap::new();
         for resolution in self.resolutions() {
@@ -98,7 +102,7 @@ impl RollupPass<'_> {
             }
         }
         let (newest, days) = self.days(Resolution::Raw).await?;
-        for (end, resolutions) in due {
+        for (end, resolutions) in due.into_iter().rev() {
             let rolled = self.roll_up(end, &days, &resolutions, newest.version()).await;
             self.ok_or_log(rolled);
         }
@@ -162,7 +166,10 @@ impl RollupPass<'_> {
         // The job covers all hashes even if the raw blocks do not, because queries use only rollups
         // that cover all series.
         let job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
-        if self.run.awaits(day.range) || !self.claims(&job) {
+        let is_deferred = self.run.trigger == Trigger::Interval
+            && !day.is_expiring
+            && self.run.rolled_up_ms >= MAX_ROLLED_UP_MS;
+        if self.run.awaits(day.range) || !self.claims(&job) || is_deferred {
             self.run.await_day(end);
             return Ok(());
         }
@@ -175,7 +182,9 @@ impl RollupPass<'_> {
             }
             Err(outcome) => outcome,
         };
-        self.compactor.record_outcome(outcome, &old, self.run);
+        if self.compactor.record_outcome(outcome, &old, self.run) && !day.is_expiring {
+            self.run.rolled_up_ms += day.range.end - day.range.start;
+        }
         Ok(())
     }
 
