@@ -21,7 +21,6 @@ use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 
 use super::format::{self, FORMAT, MAX_BYTES, Manifest};
-use super::leaf_files::LeafFiles;
 use super::tenant::TENANT_EVICTION_THRESHOLD;
 use super::{Catalog, Result, Snapshot};
 use crate::paths;
@@ -66,13 +65,12 @@ struct Record {
 }
 
 impl LastKnown {
-    /// Creates a cache that persists the versions of `catalog` and their leaves in `dir`. If the
-    /// directory is not writable, they are kept in memory only.
+    /// Creates a cache that persists the versions of `catalog` in `dir`. If the directory is not
+    /// writable, the versions are kept in memory only.
     pub fn open(catalog: Catalog, dir: PathBuf) -> Arc<Self> {
         if let Err(error) = RealDisk.create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "failed to create directory, last known catalog versions will not be persisted");
         }
-        let _ = catalog.0.leaves.files.set(LeafFiles::new(dir.clone()));
         Arc::new(Self { catalog, dir, tenants: Mutex::default() })
     }
 

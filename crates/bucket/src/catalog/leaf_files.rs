@@ -18,8 +18,8 @@ use varve_disk::{RealDisk, read_file};
 use varve_model::{TenantId, TimeRange};
 use varve_runtime::spawn_blocking;
 
-use super::Snapshot;
 use super::format::LeafRef;
+use super::{Catalog, Snapshot};
 
 /// The leaf files of all tenants.
 pub(crate) struct LeafFiles {
@@ -30,11 +30,16 @@ pub(crate) struct LeafFiles {
     written: Mutex<HashSet<TenantId>>,
 }
 
-impl LeafFiles {
-    pub(crate) fn new(dir: PathBuf) -> Self {
-        Self { dir, enabled: Mutex::default(), written: Mutex::default() }
+impl Catalog {
+    /// Keeps a copy in `dir` of each leaf that is read or written from now on. Only the first call has
+    /// an effect.
+    pub fn keep_leaves_in(&self, dir: PathBuf) {
+        let (enabled, written) = Default::default();
+        let _ = self.0.leaves.files.set(LeafFiles { dir, enabled, written });
     }
+}
 
+impl LeafFiles {
     /// Allows reads of a tenant's files.
     pub(crate) fn enable(&self, tenant: &TenantId) {
         self.enabled.lock().insert(tenant.clone());

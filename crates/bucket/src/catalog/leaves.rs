@@ -1,5 +1,5 @@
 //! Reads *leaves* (the catalog objects that list the blocks of one window) through an in-memory
-//! cache that all tenants share. A process that runs queries also keeps them on local disk.
+//! cache that all tenants share. Queriers and store-gateways also keep them on local disk.
 //!
 //! A leaf's name includes a unique ID of the commit attempt that wrote it and a hash of its
 //! content, so a cached leaf is never stale.
