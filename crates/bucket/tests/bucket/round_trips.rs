@@ -11,7 +11,7 @@ use futures::future::join_all;
 use object_store::memory::InMemory;
 use tokio::time::Instant;
 use varve_block::{BlockEntry, BlockReader, BlockSpec, BlockWriter};
-use varve_bucket::catalog::{Cause, LastKnown};
+use varve_bucket::catalog::Cause;
 use varve_bucket::{Bucket, CacheConfig, Change, FileCache, paths};
 use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
 use varve_model::{DAY_MS, FloatSamples, Labels, Matcher, TimeRange};
@@ -160,7 +160,7 @@ async fn leaves_on_disk_are_used_only_if_they_are_intact_and_in_the_bucket() {
     // Returns the number of blocks that a new process finds, and the number of leaves that it fetches.
     let restart = async |dir: &Path| {
         let catalog = catalog(&bucket, &clock);
-        LastKnown::open(catalog.clone(), dir.to_owned());
+        catalog.keep_leaves_in(dir.to_owned());
         store.take_log();
         let blocks = catalog.warm_up(&tenant, u64::MAX).await.map(|blocks| blocks.len()).ok();
         // A paused clock advances only after the files have been written.
@@ -192,7 +192,7 @@ async fn leaves_of_emptied_windows_do_not_accumulate_on_disk() {
         let ((_, bucket), clock, tenant) = (store_and_bucket(), clock(), tenant());
         let (dir, writer) = (tempfile::tempdir().unwrap(), catalog(&bucket, &clock));
         let querier = if is_committer { writer.clone() } else { catalog(&bucket, &clock) };
-        LastKnown::open(querier.clone(), dir.path().to_owned());
+        querier.keep_leaves_in(dir.path().to_owned());
         let mut previous = Vec::new();
         for window in 0..10 {
             let change = shipment(&bucket, &clock, cut(0, window, 0)).await;
