@@ -2,6 +2,7 @@
 
 use varve_tests::client::Client;
 use varve_tests::remote_write::{body, send, series};
+use varve_tests::report::report;
 use varve_tests::varve::Varve;
 
 use super::{
@@ -11,6 +12,8 @@ use crate::BINARY;
 
 const DAYS: i64 = 24;
 const SERIES: u64 = 10_000;
+/// A selector that matches nothing, but that no label filter excludes. It reads every block.
+const NO_MATCH: &str = r#"m1{pod=~".*missing"}"#;
 
 #[test]
 fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
@@ -33,10 +36,10 @@ fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
     varve.start();
 
     let resident = || varve.metric("process_resident_memory_bytes");
-    assert_count(&varve, "m1_missing", 0);
+    assert_count(&varve, NO_MATCH, 0);
     let (before, client) = (resident(), Client::new(TENANT, TIMEOUT));
     for _ in 0..3 {
-        assert_count(&varve, "m1_missing", 0);
+        assert_count(&varve, NO_MATCH, 0);
         assert_count(&varve, r#"{pod=~".*00077"}"#, DAYS as u64);
         let matcher = [("match[]", r#"{pod=~".*00077"}"#)];
         let found = client.get(&varve.url("/api/v1/series"), &matcher).json();
@@ -44,5 +47,6 @@ fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
     }
     // The label values of all blocks take 48 MB, and twice that while they are decoded.
     let growth_mb = (resident() - before) / 1e6;
+    report(format!("resident memory grew by {growth_mb:.0} MB"));
     assert!(growth_mb < 60.0, "resident memory grew by {growth_mb} MB");
 }
