@@ -25,9 +25,9 @@ pub struct Config {
     /// Maximum time between a deletion and the rewriting of the affected blocks. Deletions
     /// requested during this time are applied together, so that the blocks are rewritten only once.
     pub erase_delay: HumanDuration,
-    /// Maximum size of a compacted block. A day or week with more data is split into several blocks by
-    /// series hash. A higher value produces fewer blocks, but each takes longer to write. Use the
-    /// same value on all compactors, so that they plan the same jobs.
+    /// Maximum size of a compacted block. A day or week with more data is split into several blocks
+    /// by series hash. A higher value produces fewer blocks, but each takes longer to write. Use
+    /// the same value on all compactors, so that they plan the same jobs.
     pub max_block_size: ByteSize,
     /// Maximum total size of the blocks of all tenants. Above it, the oldest blocks are removed
     /// regardless of retention. Intended for buckets on a local volume, which needs extra space for

@@ -18,8 +18,8 @@ use varve_model::{METRIC_NAME, Matcher, TenantId};
 
 /// The minimum estimate for a block, in bytes.
 const MIN_BLOCK_BYTES: u64 = 256 << 10;
-/// The estimate for one decoded series apart from its samples, in bytes. The size of a file says
-/// little about it, because labels can compress a hundredfold.
+/// The estimate for one decoded series apart from its samples, in bytes. The size of a file is a
+/// poor estimate, because labels can compress a hundredfold.
 const SERIES_BYTES: u64 = 256;
 /// The maximum estimate for a block whose matching series are adjacent: two batches of samples.
 pub(crate) const MAX_BLOCK_BYTES: u64 = 8 << 20;

@@ -1,6 +1,6 @@
-//! What the block readers of a process share: a memory budget, a cache of decompressed pages, and
-//! an interning pool for cached label sets. Consecutive blocks of a tenant mostly contain the same
-//! series.
+//! The shared state of a process's block readers: a memory budget, a cache of decompressed pages,
+//! and an interning pool for cached label sets. Consecutive blocks of a tenant mostly contain the
+//! same series.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -26,7 +26,7 @@ pub(crate) struct LeafFiles {
     dir: PathBuf,
     /// The tenants whose files may be read.
     enabled: Mutex<HashSet<TenantId>>,
-    /// The tenants that have got a file since their last [`Self::prune`].
+    /// The tenants for which a file was written since their last [`Self::prune`].
     written: Mutex<HashSet<TenantId>>,
 }
 
@@ -67,7 +67,7 @@ impl LeafFiles {
     }
 
     /// Removes the files of the windows that have no blocks in `newest`, in the background. Does
-    /// nothing unless the tenant has got a file since the last call.
+    /// nothing unless a file was written for the tenant since the last call.
     pub(crate) fn prune(&self, newest: &Snapshot) {
         if self.written.lock().remove(newest.tenant()) {
             drop(spawn_blocking(self.removal(newest.tenant(), newest.leaves(TimeRange::ALL))));
