@@ -129,8 +129,8 @@ limits! {
     /// How long 1-hour rollups are kept. 0 means the same as `retention`.
     rollup_1h_retention: HumanDuration = HumanDuration::from_secs(0);
     /// Time after the end of a day (UTC) at which the day gets 1-hour rollups in addition to its raw
-    /// samples. They speed up long-range queries and do not change results. 0 creates them only at
-    /// `rollups_after`, or when the raw samples expire.
+    /// samples. They speed up long-range queries, whose results differ only by rounding errors. 0
+    /// creates them only at `rollups_after`, or when the raw samples expire.
     rollups_1h_after: HumanDuration = HumanDuration::from_secs(2 * 60 * 60);
     /// Time after the end of a day (UTC) at which the day gets both 5-minute and 1-hour rollups in
     /// addition to its raw samples. 0 creates 5-minute rollups only when the raw samples expire.
