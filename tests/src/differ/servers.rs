@@ -4,7 +4,7 @@
 //! unit in the last place. Its results show how much a result can vary through rounding alone.
 
 use std::path::Path;
-use std::sync::{Mutex, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::data::Data;
@@ -98,7 +98,7 @@ pub struct ServerPair<'a> {
     options: OracleOptions,
     varve: Varve,
     oracle: Oracle,
-    perturbed_oracles: Mutex<Vec<Oracle>>,
+    perturbed_oracles: OnceLock<Vec<Oracle>>,
 }
 
 impl<'a> ServerPair<'a> {
@@ -129,7 +129,7 @@ impl<'a> ServerPair<'a> {
         let options =
             OracleOptions { all_features: features, head_only: true, ..OracleOptions::default() };
         let oracle = Oracle::start(dir, &options)?;
-        Some(Self { dir, data, options, varve, oracle, perturbed_oracles: Mutex::default() })
+        Some(Self { dir, data, options, varve, oracle, perturbed_oracles: OnceLock::new() })
     }
 
     /// Returns Varve's endpoints.
@@ -152,24 +152,20 @@ impl<'a> ServerPair<'a> {
         self.varve.ship();
     }
 
-    /// Starts the perturbed oracles, writes their data and returns their URLs. The processes are
-    /// killed when the pair is dropped.
+    /// Returns the URLs of the perturbed oracles. The first call starts them and writes their data.
+    /// The processes are killed when the pair is dropped.
     pub fn start_perturbed_oracles(&self) -> Vec<String> {
-        let mut perturbed_oracles =
-            self.perturbed_oracles.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        (0..PERTURBED_ORACLES)
-            .filter_map(|i| {
-                let dir = self.dir.join(format!("perturbed-{i}"));
-                std::fs::create_dir_all(&dir).expect("create a directory");
-                let oracle = Oracle::start(&dir, &self.options)?;
-                endpoints(&oracle)
-                    .write(&self.data.perturbed(i).requests())
-                    .expect("write to a perturbed oracle");
-                let url = oracle.url().to_owned();
-                perturbed_oracles.push(oracle);
-                Some(url)
-            })
-            .collect()
+        let start = |i| {
+            let dir = self.dir.join(format!("perturbed-{i}"));
+            std::fs::create_dir_all(&dir).expect("create a directory");
+            let oracle = Oracle::start(&dir, &self.options)?;
+            let requests = self.data.perturbed(i).requests();
+            endpoints(&oracle).write(&requests).expect("write to a perturbed oracle");
+            Some(oracle)
+        };
+        let start_all = || (0..PERTURBED_ORACLES).filter_map(start).collect();
+        let oracles = self.perturbed_oracles.get_or_init(start_all);
+        oracles.iter().map(|oracle| oracle.url().to_owned()).collect()
     }
 }
 
