@@ -593,6 +593,9 @@ paths:
       operationId: getSenders
       tags: [Ingestion]
       summary: "List senders by external labels, with their latest sample, ingestion rate and refused samples."
+      description: >-
+        `rateHistory` has the samples per second for each minute of up to one hour, and ends with
+        the current minute.
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}

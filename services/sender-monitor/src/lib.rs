@@ -17,6 +17,7 @@ mod growth;
 mod liveness;
 mod metrics;
 mod monitor;
+mod rate_history;
 mod rpc;
 mod tracker;
 

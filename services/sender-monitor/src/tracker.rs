@@ -15,6 +15,7 @@ use varve_service::LabelOrigin;
 use varve_wire::v1;
 
 use crate::metrics::Metrics;
+use crate::rate_history::RateHistory;
 use crate::{collision, growth, liveness};
 
 /// Time without samples after which a sender is no longer tracked.
@@ -66,6 +67,8 @@ struct SenderStats {
     /// Samples per second between the last two polls.
     #[serde(skip)]
     rate: f64,
+    #[serde(skip)]
+    history: RateHistory,
     /// The origin of the `cluster` label, or `None` if it is not known yet.
     #[serde(default)]
     origin: Option<LabelOrigin>,
@@ -204,12 +207,14 @@ impl Tracker {
         self.senders.values_mut().for_each(|stats| stats.rate = 0.0);
         // A counter that has decreased was reset by a restart of the distributor.
         let increase = |now: u64, before: u64| if now < before { now } else { now - before };
+        let mut recent_samples = HashMap::<SenderId, u64>::new();
         for (distributor, senders) in reports {
             for sender in senders {
                 let id = SenderId::new(&sender);
                 let refused: BTreeMap<String, u64> = sender.refused.into_iter().collect();
                 let key = (distributor.clone(), id.clone());
                 let previous = self.counters.insert(key, (sender.samples, refused.clone()));
+                let is_first_report = previous.is_none();
                 let (samples_before, refused_before) = previous.unwrap_or_default();
                 if self.forgotten.get(&id).is_some_and(|at| sender.seen_ms <= *at) {
                     continue;
@@ -222,6 +227,10 @@ impl Tracker {
                     self.metrics.samples.with_label_values(&values).inc_by(new);
                 }
                 stats.rate += new as f64 / elapsed_seconds;
+                // A first report counts all samples since the distributor started.
+                if !is_first_report {
+                    *recent_samples.entry(id.clone()).or_default() += new;
+                }
                 for (reason, count) in refused {
                     let new = increase(count, refused_before.get(&reason).copied().unwrap_or(0));
                     if new > 0 && stats.is_sender() {
@@ -244,7 +253,12 @@ impl Tracker {
             }
             is_recent
         });
-        for (id, stats) in self.senders.iter().filter(|(_, stats)| stats.is_sender()) {
+        for (id, stats) in self.senders.iter_mut().filter(|(_, stats)| stats.is_sender()) {
+            stats.history.record(
+                now,
+                recent_samples.get(id).copied().unwrap_or(0),
+                elapsed_seconds,
+            );
             let lag = (now - stats.newest_ms) as f64 / 1_000.0;
             self.metrics.lag.with_label_values(&id.label_values()).set(lag);
         }
@@ -347,6 +361,7 @@ impl Tracker {
             refused: stats.refused.clone().into_iter().collect(),
             last_refusal: stats.last_refusal.clone(),
             rate: stats.rate,
+            rate_history: stats.history.rates(),
             down: self.is_down(stats, now),
             ..id.to_proto()
         };
@@ -460,6 +475,8 @@ mod tests {
         tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], minute);
         let senders = tracker.senders(minute);
         assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
+        let history = &senders[0].rate_history;
+        assert_eq!((history.len(), history[0], history[7]), (8, 0.0, (20.0 / 420.0_f64) as f32));
         assert_eq!(firing(&mut tracker, 8), 0);
         assert_eq!(inactive_clusters(&tracker.status(minute), minute - MINUTE).stale.len(), 0);
         tracker.record_reports(vec![], 14 * MINUTE);

@@ -34,6 +34,8 @@ struct Sender {
     lag: f64,
     last_write: String,
     samples_per_second: f64,
+    /// Samples per second for each minute of up to one hour, ending with the current minute.
+    rate_history: Vec<f32>,
     samples: u64,
     /// Number of refused samples by reason.
     refused: BTreeMap<String, u64>,
@@ -57,6 +59,7 @@ pub(crate) async fn list(
         lag: (now - sender.newest_ms) as f64 / 1_000.0,
         last_write: time(sender.seen_ms),
         samples_per_second: sender.rate,
+        rate_history: sender.rate_history,
         samples: sender.samples,
         refused: sender.refused.into_iter().collect(),
         last_refusal: sender.last_refusal,
