@@ -835,6 +835,9 @@ paths:
       operationId: getStatusTsdbBlocks
       tags: [Status]
       summary: "List the tenant's blocks."
+      description: >-
+        In addition to Prometheus' fields, each block has `sizeBytes` and `resolutionMs`, which is 0
+        for raw samples. A quarantined block also has `quarantineReason`.
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}

@@ -178,6 +178,10 @@ pub struct BlockSummary {
     pub samples: u64,
     /// Number of series.
     pub series: u64,
+    /// Total size of the block's data files, in bytes.
+    pub size_bytes: u64,
+    /// Length of the rollup windows in milliseconds, or 0 for raw samples.
+    pub resolution_ms: i64,
     /// Compaction level. 0 means that an ingester shipped the block.
     pub level: u32,
     /// IDs of the blocks from which this block was compacted.

@@ -365,6 +365,8 @@ impl Querier for Service {
                 max_time: b.max_time,
                 samples: b.samples,
                 series: b.series,
+                size_bytes: b.size(),
+                resolution_ms: b.resolution,
                 level: b.level,
                 sources: b.sources.iter().map(ToString::to_string).collect(),
                 quarantine_reason: b.quarantine_reason,

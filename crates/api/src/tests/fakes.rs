@@ -407,6 +407,8 @@ impl Querier for Fake {
             max_time,
             samples,
             series,
+            size_bytes: 4_096,
+            resolution_ms: 300_000,
             level,
             sources,
             quarantine_reason,

@@ -60,7 +60,7 @@ async fn usage_route_requests_the_time_range_and_a_comparison_range() {
 }
 
 #[tokio::test]
-async fn blocks_include_their_quarantine_reason() {
+async fn blocks_include_their_size_resolution_and_quarantine_reason() {
     let (router, _) = fixture();
     let got = get(&router, "/api/v1/status/tsdb/blocks").await.body;
     let block: Value = serde_json::from_str(&got).unwrap();
@@ -69,6 +69,7 @@ async fn blocks_include_their_quarantine_reason() {
         (&block["version"], &block["quarantineReason"]),
         (&json!(1), &json!("it is \"odd\""))
     );
+    assert_eq!((&block["sizeBytes"], &block["resolutionMs"]), (&json!(4_096), &json!(300_000)));
 }
 
 /// Linters parse these values, so they must use Prometheus' formats.

@@ -104,7 +104,8 @@ pub(crate) async fn runtime_info(
     })
 }
 
-/// Lists the tenant's blocks in Prometheus' format.
+/// Lists the tenant's blocks in Prometheus' format, with their size, resolution and quarantine
+/// reason as additional fields.
 pub(crate) async fn blocks(state: QueryState, Tenant(tenant): Tenant) -> Reply {
     let result = state.querier.blocks(tenant).await?;
     Ok(query_success(result, |out, blocks| {
@@ -122,7 +123,10 @@ pub(crate) async fn blocks(state: QueryState, Tenant(tenant): Tenant) -> Reply {
             ));
             out.push_str(&format!(",\"compaction\":{{\"level\":{},\"sources\":", b.level + 1));
             push_list(out, &b.sources, |out, id| push_string(out, id));
-            out.push_str("},\"version\":1");
+            out.push_str(&format!(
+                "}},\"version\":1,\"sizeBytes\":{},\"resolutionMs\":{}",
+                b.size_bytes, b.resolution_ms
+            ));
             if let Some(reason) = &b.quarantine_reason {
                 out.push_str(",\"quarantineReason\":");
                 push_string(out, reason);
