@@ -13,15 +13,18 @@ use super::{TestResponse, example_path, send};
 use crate::routes::routes;
 
 /// All paths that are served without authentication.
-const PUBLIC_PATHS: [&str; 12] = [
+const PUBLIC_PATHS: [&str; 15] = [
     "/",
     "/-/healthy",
     "/-/ready",
+    "/activity",
     "/alerts",
+    "/blocks",
     "/graph",
     "/health",
     "/query",
     "/series",
+    "/tenants",
     "/ui/app.css",
     "/ui/app.js",
     "/ui/icon.svg",
