@@ -1,0 +1,1 @@
+//! Export of traces over OTLP, and CPU profiles.
