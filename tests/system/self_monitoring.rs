@@ -39,6 +39,18 @@ fn every_alert_has_a_runbook() {
 }
 
 #[test]
+fn every_alert_links_to_its_runbook() {
+    const PAGE: &str = "https://docs.example.org/varve/operations/runbooks.html";
+    let file: Value = varve_runtime::config::parse(CHART_ALERTS).expect("YAML");
+    let groups = file["groups"].as_array().expect("groups");
+    for rule in groups.iter().flat_map(|group| group["rules"].as_array().expect("rules")) {
+        let name = rule["alert"].as_str().expect("an alert name");
+        let expected = format!("{PAGE}#{}", name.to_lowercase());
+        assert_eq!(rule["annotations"]["runbook_url"], expected, "runbook_url of {name}");
+    }
+}
+
+#[test]
 fn alerts_fire_only_when_a_node_is_down() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let bucket = dir.path().join("bucket").display().to_string();
