@@ -5,6 +5,8 @@ use std::cell::Cell;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use crate::trace::Span;
+
 thread_local! {
     /// Whether this thread is running a future spawned by [`spawn_on_own_thread`].
     static HAS_OWN_THREAD: Cell<bool> = const { Cell::new(false) };
@@ -16,8 +18,9 @@ thread_local! {
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    let span = Span::current();
     // Boxing compiles Tokio's task machinery once per result type instead of once per closure.
-    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(move || span.in_scope(work));
     #[cfg(feature = "failpoints")]
     if let Some(scheduler) = crate::simulation::SimScheduler::current() {
         return scheduler.spawn_blocking(work);
@@ -36,10 +39,11 @@ pub fn spawn_on_own_thread<T: Send + 'static>(
             HAS_OWN_THREAD.set(false);
         }
     }
-    tokio::task::spawn_blocking(|| {
+    let span = Span::current();
+    tokio::task::spawn_blocking(move || {
         let _guard = FlagGuard;
         HAS_OWN_THREAD.set(true);
-        Handle::current().block_on(work())
+        span.in_scope(|| Handle::current().block_on(work()))
     })
 }
 

@@ -1,9 +1,10 @@
 //! The process environment, behind interfaces that tests can replace: clock, randomness, shutdown,
-//! configuration, logging and failpoints. This crate opens no network connections.
+//! configuration, logging, tracing and failpoints. This crate opens no network connections.
 //!
 //! Only this crate reads the wall clock and environment variables.
 
 pub mod config;
+pub mod trace;
 
 mod backoff;
 mod blocking;
