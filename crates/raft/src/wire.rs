@@ -74,6 +74,7 @@ pub(crate) fn encode_entries(request: AppendEntriesRequest<Types>) -> Option<v1:
         previous: encode_position(request.prev_log_id),
         entries: entries.collect::<Option<_>>()?,
         committed: encode_position(request.leader_commit),
+        traceparents: Vec::new(),
     })
 }
 
