@@ -7,6 +7,7 @@ mod listen_address;
 mod suggestion;
 mod tracking;
 mod units;
+mod variables;
 mod yaml;
 
 pub use deprecation::{Conversion, DeprecatedKey};
@@ -14,6 +15,8 @@ pub use environment::environment;
 pub use listen_address::ListenAddress;
 pub use suggestion::nearest;
 pub use units::{ByteSize, HumanDuration};
+pub use variables::Variables;
 pub use yaml::{
-    ConfigError, Settings, from_yaml, parse, parse_first_document, parse_settings, to_yaml,
+    ConfigError, Settings, from_yaml, parse, parse_expanded_settings, parse_first_document,
+    parse_settings, to_yaml,
 };

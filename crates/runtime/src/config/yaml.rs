@@ -5,10 +5,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::DeprecatedKey;
 use super::document::{Document, ParseFailure, deserialize};
 use super::suggestion::{all_keys, join, nearest, parse_unknown_field, suggest};
 use super::tracking::{KeyPath, Tracker};
+use super::{DeprecatedKey, Variables};
 
 /// Maximum number of keys suggested for an unknown key.
 const MAX_SUGGESTIONS: usize = 4;
@@ -70,15 +70,28 @@ pub fn parse_settings<T: DeserializeOwned + Default>(
     yaml: &str,
     deprecated_keys: &[DeprecatedKey],
 ) -> Result<Settings<T>, ConfigError> {
+    parse_expanded_settings(yaml, deprecated_keys, &mut Variables::default())
+}
+
+/// Parses a settings file like [`parse_settings`], after expanding `variables` in its values.
+///
+/// # Errors
+/// Also fails if a variable is not set. The message never contains the value of a variable.
+pub fn parse_expanded_settings<T: DeserializeOwned + Default>(
+    yaml: &str,
+    deprecated_keys: &[DeprecatedKey],
+    variables: &mut Variables,
+) -> Result<Settings<T>, ConfigError> {
     let error_for = |document: Value| {
         let mut deserializer = <dyn erased_serde::Deserializer<'_>>::erase(document);
         erased_serde::deserialize::<T>(&mut deserializer).err().map(|e| e.to_string())
     };
     let mut config = None;
-    let warnings = read_settings(yaml, deprecated_keys, &error_for, &mut |deserializer| {
-        config = Some(erased_serde::deserialize(deserializer)?);
-        Ok(())
-    })?;
+    let warnings =
+        read_settings(yaml, deprecated_keys, variables, &error_for, &mut |deserializer| {
+            config = Some(erased_serde::deserialize(deserializer)?);
+            Ok(())
+        })?;
     Ok(Settings { value: config.unwrap_or_default(), warnings })
 }
 
@@ -140,11 +153,13 @@ fn describe(failure: ParseFailure) -> ConfigError {
 fn read_settings(
     yaml: &str,
     deprecated_keys: &[DeprecatedKey],
+    variables: &mut Variables,
     error_for: &dyn Fn(Value) -> Option<String>,
     consume: Consumer<'_>,
 ) -> Result<Vec<String>, ConfigError> {
     let tracker = Tracker::new(deprecated_keys);
-    let document = single_document(yaml).map_err(describe)?;
+    let mut document = single_document(yaml).map_err(describe)?;
+    variables.expand_document(&mut document).map_err(describe)?;
     let result = deserialize(&document, &mut |deserializer| {
         let tracked = tracker.track(deserializer, KeyPath::default());
         consume(&mut <dyn erased_serde::Deserializer<'_>>::erase(tracked))
@@ -159,8 +174,8 @@ fn read_settings(
             let hint = unknown_key_hint(&path, key, &expected, &all_keys(error_for));
             format!("unknown key `{}`{location} ({hint})", join(&path.concrete, key))
         }
-        None if path.concrete.is_empty() => format!("{cause}{location}"),
-        None => format!("{}: {cause}{location}", path.concrete),
+        None if path.concrete.is_empty() => format!("{}{location}", variables.redact(&cause)),
+        None => format!("{}: {}{location}", path.concrete, variables.redact(&cause)),
     };
     Err(ConfigError(message))
 }

@@ -10,6 +10,7 @@
 mod deserializer;
 mod dialect;
 mod events;
+mod rewrite;
 mod scalar;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ mod tree;
 use std::fmt;
 
 pub(super) use deserializer::deserialize;
+pub(super) use rewrite::replace_values;
 pub(super) use scalar::integer;
 pub(super) use tree::Document;
 

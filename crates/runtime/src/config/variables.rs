@@ -1,0 +1,193 @@
+//! Expansion of `${NAME}` in settings files.
+//!
+//! Variables are expanded in the values of the parsed document, so their content cannot change its
+//! structure. Any variable may hold a secret. Each substitution is therefore recorded, and is
+//! reverted in error messages and in the printed configuration.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::ConfigError;
+use super::document::{Document, ParseFailure, replace_values};
+
+/// Minimum length of a value that is hidden. Shorter values, such as `1`, cannot be secrets, and
+/// would match unrelated text.
+const MIN_SECRET_LEN: usize = 4;
+
+/// The variables that settings files may refer to. By default, expansion is disabled.
+#[derive(Clone, Default)]
+pub struct Variables {
+    /// Returns the value of a variable. `None` disables expansion.
+    lookup: Option<fn(&str) -> Option<String>>,
+    /// The text as it was written in a file, by expanded text.
+    substitutions: BTreeMap<String, String>,
+}
+
+impl Variables {
+    /// Enables the expansion of environment variables.
+    pub fn from_environment() -> Self {
+        let lookup = |name: &str| std::env::var_os(name)?.into_string().ok();
+        Self { lookup: Some(lookup), substitutions: BTreeMap::new() }
+    }
+
+    /// Returns `message` with each expanded value replaced by its `${NAME}`.
+    pub fn redact(&self, message: &str) -> String {
+        let forms = self.substitutions.iter().flat_map(|(value, written)| {
+            let quoted = format!("{value:?}");
+            let escaped = quoted[1..quoted.len() - 1].to_owned();
+            [escaped, value.trim().to_owned()].map(|form| (form, written))
+        });
+        let mut forms: Vec<_> = forms.collect();
+        forms.sort_by_key(|(form, _)| Reverse(form.len()));
+        forms.iter().fold(message.to_owned(), |message, (form, to)| message.replace(form, to))
+    }
+
+    /// Returns `yaml` with each expanded value as it was written in its file.
+    ///
+    /// # Errors
+    /// Fails if `yaml` is invalid.
+    pub fn redact_yaml(&self, yaml: &str) -> Result<String, ConfigError> {
+        if self.substitutions.is_empty() {
+            return Ok(yaml.to_owned());
+        }
+        replace_values(yaml, &|value| self.substitutions.get(value).cloned())
+            .map_err(|failure| ConfigError(failure.cause))
+    }
+
+    /// Expands the values of `document`, if expansion is enabled.
+    pub(super) fn expand_document(&mut self, document: &mut Document) -> Result<(), ParseFailure> {
+        let Some(lookup) = self.lookup else { return Ok(()) };
+        document.rewrite(&mut |text| self.expand(text, lookup))
+    }
+
+    fn expand(&mut self, text: &str, lookup: fn(&str) -> Option<String>) -> Result<String, String> {
+        let (mut expanded, mut rest, mut has_variable) = (String::new(), text, false);
+        while let Some((before, after)) = rest.split_once("${") {
+            expanded.push_str(before);
+            rest = after;
+            if !after.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
+                // A numbered group of a regular expression, such as `${1}`.
+                expanded.push_str("${");
+                continue;
+            }
+            if before.ends_with('$') {
+                expanded.push('{');
+                continue;
+            }
+            let (name, default, tail) = parse_reference(after)
+                .ok_or("invalid variable reference: expected ${NAME} or ${NAME:-default}")?;
+            rest = tail;
+            match (lookup(name).filter(|value| default.is_none() || !value.is_empty()), default) {
+                (Some(value), _) => {
+                    self.record(&value, &format!("${{{name}}}"));
+                    expanded.push_str(&value);
+                    has_variable = true;
+                }
+                (None, Some(default)) => expanded.push_str(default),
+                (None, None) => {
+                    return Err(format!(
+                        "environment variable {name} is not set (write $${{{name}}} to keep the \
+                         text unexpanded)"
+                    ));
+                }
+            }
+        }
+        expanded.push_str(rest);
+        if has_variable {
+            self.record(&expanded, text);
+        }
+        Ok(expanded)
+    }
+
+    fn record(&mut self, value: &str, written: &str) {
+        if value.trim().len() >= MIN_SECRET_LEN && !matches!(value, "true" | "false") {
+            self.substitutions.insert(value.to_owned(), written.to_owned());
+        }
+    }
+}
+
+/// Parses the text after `${`. Returns the name, the default value and the remaining text.
+fn parse_reference(text: &str) -> Option<(&str, Option<&str>, &str)> {
+    let (inner, rest) = text.split_once('}')?;
+    let (name, default) = inner.split_once(":-").map_or((inner, None), |(n, d)| (n, Some(d)));
+    let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_name.then_some((name, default, rest))
+}
+
+impl fmt::Debug for Variables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.substitutions.values()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::config::{HumanDuration, parse, parse_expanded_settings, to_yaml};
+
+    const SECRET: &str = "hu\"sh: #ü\n- ${PORT}\n";
+
+    #[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
+    #[serde(deny_unknown_fields, default)]
+    struct Example {
+        text: String,
+        list: Vec<String>,
+        port: u16,
+        timeout: HumanDuration,
+    }
+
+    fn read(yaml: &str) -> Result<(Example, Variables), ConfigError> {
+        let lookup = |name: &str| {
+            let all = [("SECRET", SECRET), ("PORT", "80"), ("EMPTY", ""), ("KEY", "port")];
+            all.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
+        };
+        let mut variables = Variables { lookup: Some(lookup), ..Variables::default() };
+        Ok((parse_expanded_settings(yaml, &[], &mut variables)?.value, variables))
+    }
+
+    #[test]
+    fn only_named_references_in_values_are_expanded() {
+        for (written, expected) in [
+            ("${SECRET}", SECRET),
+            ("a:${PORT}/${PORT}${EMPTY}", "a:80/80"),
+            ("${UNSET:-a b}${EMPTY:-c}${PORT:-1}", "a bc80"),
+            (
+                "$1 ${1}:${PORT} $${2} {{ $labels.job }} ^a$",
+                "$1 ${1}:80 $${2} {{ $labels.job }} ^a$",
+            ),
+            ("$${group} $PORT", "${group} $PORT"),
+        ] {
+            let yaml = format!("# ${{UNSET}}\ntext: '{written}'\nport: ${{PORT}}");
+            let (example, _) = read(&yaml).expect(written);
+            assert_eq!((example.text.as_str(), example.port), (expected, 80));
+        }
+        let disabled = parse_expanded_settings("text: ${PATH}", &[], &mut Variables::default());
+        assert_eq!(disabled.map(|s| s.value).map(|e: Example| e.text), Ok("${PATH}".to_owned()));
+    }
+
+    #[test]
+    fn errors_name_the_variable_but_not_its_value() {
+        for (yaml, expected) in [
+            ("port: 1\ntext: ${UNSET}", "variable UNSET is not set"),
+            ("port: 1\ntext: ${UNSET}", "at line 2"),
+            ("text: ${PORT", "invalid variable reference"),
+            ("text: ${PORT:1}", "invalid variable reference"),
+            ("timeout: 1${SECRET}", "timeout: invalid duration \"1${SECRET}\""),
+        ] {
+            let error = read(yaml).expect_err(yaml).to_string();
+            assert!(error.contains(expected) && !error.contains("sh: #"), "{yaml}: {error}");
+        }
+    }
+
+    #[test]
+    fn printed_settings_show_references_instead_of_values() {
+        let yaml = "text: ${SECRET}\nlist: [ü, 'a${SECRET}', '${KEY}', b]\nport: 80";
+        let (example, variables) = read(yaml).expect("valid");
+        let printed = variables.redact_yaml(&to_yaml(&example).expect("YAML")).expect("YAML");
+        assert_eq!(parse::<Example>(&printed), parse::<Example>(yaml), "{printed}");
+        assert!(!format!("{variables:?}").contains("sh: #"));
+    }
+}
