@@ -44,7 +44,10 @@ pub fn parse_log_filter(filter: &str) -> Result<EnvFilter, String> {
     // openraft logs every election step and failed call of every replica group. Varve logs
     // elections and failures itself, so openraft is silent unless the filter names it.
     let openraft = if filter.contains("openraft") { "" } else { "openraft=off," };
-    EnvFilter::try_new(format!("{openraft}{filter}"))
+    // The same applies to each retry of object_store, because Varve logs a summary of retries.
+    let retries =
+        if filter.contains("object_store") { "" } else { "object_store::client::retry=off," };
+    EnvFilter::try_new(format!("{openraft}{retries}{filter}"))
         .map_err(|e| format!("invalid log filter {filter:?}: {e}"))
 }
 
