@@ -4,13 +4,35 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
-    let varve_protos =
-        ["cluster", "execute", "ingest", "raft", "ruler", "shard", "store", "tenants"]
-            .map(|name| format!("varve/v1/{name}.proto"));
+    let varve_protos = [
+        "cluster",
+        "diagnostics",
+        "execute",
+        "ingest",
+        "raft",
+        "ruler",
+        "shard",
+        "store",
+        "tenants",
+    ]
+    .map(|name| format!("varve/v1/{name}.proto"));
     let varve_protos = protox::compile(varve_protos, [root])?;
     // These messages are also served as JSON.
     let serde_attributes = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = \"camelCase\")]";
-    let json_messages = ["ClusterStatus", "NodeStatus", "ClusterProblem", "TenantUsage"];
+    let json_messages = [
+        "ClusterStatus",
+        "NodeStatus",
+        "ClusterProblem",
+        "QueryActivity",
+        "QueryRecord",
+        "QueryCost",
+        "QueryLoad",
+        "UnreachableNode",
+        "ClusterResources",
+        "NodeResources",
+        "CompactionProgress",
+        "TenantUsage",
+    ];
     json_messages
         .iter()
         .fold(tonic_prost_build::configure(), |build, message| {

@@ -19,7 +19,7 @@ impl Session {
             resolutions: coverage.resolutions.iter().map(|resolution| resolution.ms()).collect(),
             quarantined: coverage.quarantined.into_iter().collect(),
             lost: coverage.lost.into_iter().map(loss).collect(),
-            replaced_leaders: false,
+            ..v1::ShardReport::default()
         }
     }
 
