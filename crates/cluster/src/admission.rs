@@ -63,6 +63,8 @@ pub(crate) fn decide(
             predecessor.label(),
             predecessor.number
         ),
+        group: "processes cannot join".to_owned(),
+        ..Default::default()
     })
 }
 

@@ -50,6 +50,8 @@ impl Member {
                 .to_owned(),
             remedy: "check the node's network access, DNS resolution and bucket credentials"
                 .to_owned(),
+            group: "nodes cannot reach the bucket".to_owned(),
+            ..Default::default()
         })
     }
 

@@ -36,6 +36,7 @@ mod ownership;
 mod peers;
 mod placement;
 mod pool;
+mod problem_groups;
 mod problems;
 mod ranges;
 mod reach;

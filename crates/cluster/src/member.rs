@@ -18,6 +18,7 @@ use crate::data_dir::DataDir;
 use crate::delta::Deltas;
 use crate::lease::LeaseWatch;
 use crate::peers::Peers;
+use crate::problem_groups::group_problems;
 use crate::problems::problem;
 use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
@@ -291,6 +292,7 @@ impl Member {
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
         all.splice(..0, self.blocking_problem().into_iter().chain(self.missing_table_problem()));
+        let mut all = group_problems(all);
         all.truncate(MAX_PROBLEMS);
         all
     }

@@ -8,7 +8,12 @@ use crate::Table;
 use crate::table::{INGESTER, Node, STORE_GATEWAY};
 
 pub(crate) fn problem(summary: impl Into<String>, impact: &str, remedy: &str) -> ClusterProblem {
-    ClusterProblem { summary: summary.into(), impact: impact.to_owned(), remedy: remedy.to_owned() }
+    ClusterProblem {
+        summary: summary.into(),
+        impact: impact.to_owned(),
+        remedy: remedy.to_owned(),
+        ..Default::default()
+    }
 }
 
 /// Returns the problem to report for a node that is down. `without_majority` is the number of the
@@ -26,12 +31,13 @@ pub(crate) fn node_down_problem(
         Some(cause) => format!("{label} at {address} has stopped: {cause}"),
         None => format!("{label} at {address} has been unreachable for {seconds} s"),
     };
+    let group = "nodes are down".to_owned();
     if without_majority == 0 {
         let remedy = format!(
             "restart the node (other nodes handle its work in the meantime), or if its disk is \
              lost, run: varve cluster forget {number}"
         );
-        return problem(summary, "", &remedy);
+        return ClusterProblem { group, ..problem(summary, "", &remedy) };
     }
     let impact = format!(
         "writes to {without_majority} of {partitions} partitions and queries of recent samples fail until \
@@ -39,7 +45,7 @@ pub(crate) fn node_down_problem(
     );
     let remedy =
         format!("restart the node, or if its disk is lost, run: varve cluster forget {number}");
-    problem(summary, &impact, &remedy)
+    ClusterProblem { group, ..problem(summary, &impact, &remedy) }
 }
 
 /// Returns the problems that follow from the table alone, such as missing roles.

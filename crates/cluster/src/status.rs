@@ -9,6 +9,7 @@ use crate::admission::{self, Admission};
 use crate::clocks::{clock_problem, median_offset_ms};
 use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
+use crate::problem_groups::group_problems;
 use crate::problems::{node_down_problem, problem, table_problems};
 use crate::replication::may_lose_samples;
 use crate::reports::{DOWN_AFTER, Report};
@@ -27,7 +28,7 @@ impl Member {
             // Identify this process, not the controller, as the responding node.
             status.node = table.as_ref().and_then(|table| self.number(table)).unwrap_or(0);
             // The controller may not have received this process's problems yet.
-            add_problems(&mut status.problems, &self.problems());
+            status.problems = group_problems([status.problems, self.problems()].concat());
             let waiting = self.waiting().filter(|waiting| !status.problems.contains(waiting));
             status.problems.splice(..0, waiting);
             return status;
@@ -52,7 +53,7 @@ impl Member {
             _ => self.own_status(),
         };
         ClusterHealth {
-            problems: status.problems.len(),
+            problems: status.problems.iter().map(|problem| problem.count.max(1) as usize).sum(),
             under_replicated: status.under_replicated,
             losses: table.map_or(0, |table| table.losses.len()),
             clock_offset_ms,
@@ -71,7 +72,7 @@ impl Member {
     pub(crate) fn own_status(&self) -> ClusterStatus {
         let mut status = ClusterStatus::default();
         status.problems.extend(self.waiting());
-        add_problems(&mut status.problems, &self.problems());
+        status.problems.extend(self.problems());
         let Some(table) = self.table() else { return status };
         status.cluster.clone_from(&table.cluster);
         status.version = table.version;
@@ -105,9 +106,7 @@ impl Member {
             reports.live(&table, now).map(|(node, report)| (node.number, report)).collect();
         live_reports.retain(|node, _| !state.failures.contains_key(node));
         live_reports.insert(own.node, &own);
-        live_reports
-            .values()
-            .for_each(|report| add_problems(&mut status.problems, &report.problems));
+        status.problems.extend(live_reports.values().flat_map(|report| report.problems.clone()));
         let median_offset_ms = median_offset_ms(&table, reports, now);
         for node in &table.nodes {
             let mut node_status = table_status(node, &hosted);
@@ -155,23 +154,14 @@ impl Member {
             let impact = "nodes cannot join or leave, and partitions cannot move";
             status.problems.push(problem(summary, impact, "start the nodes that are down"));
         }
+        status.problems = group_problems(status.problems);
         status.problems.sort_by_key(|problem| problem.impact.is_empty());
         status
     }
 }
 
-/// Adds a process's problems to `all`. A problem that several processes report, such as an
-/// unavailable bucket, is listed once.
-fn add_problems(all: &mut Vec<ClusterProblem>, problems: &[ClusterProblem]) {
-    for problem in problems {
-        if !all.iter().any(|known| known.summary == problem.summary) {
-            all.push(problem.clone());
-        }
-    }
-}
-
 /// Returns the part of a node's status that comes from the table.
-fn table_status(node: &Node, hosted: &BTreeMap<u64, Vec<u32>>) -> NodeStatus {
+pub(crate) fn table_status(node: &Node, hosted: &BTreeMap<u64, Vec<u32>>) -> NodeStatus {
     NodeStatus {
         node: node.number,
         name: node.info.name.clone(),

@@ -13,6 +13,8 @@ const MAX_CLOCK_LEAD_MS: i64 = 600_000;
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
+    /// The text that follows the count when similar problems are merged. Empty if they are not.
+    pub group: &'static str,
     /// The problem.
     pub summary: String,
     /// Its effect on users.
@@ -85,7 +87,7 @@ impl Compactor {
 
     /// Returns the problems that the last runs have found.
     pub fn problems(&self) -> Vec<Problem> {
-        let disagreement = self.disagreement().map(|(summary, path)| Problem {
+        let disagreement = self.disagreement().map(|(summary, path)| Problem { group: "",
             summary,
             impact: "the longest retention is applied, so the bucket may keep more data than intended",
             remedy: format!(
@@ -95,6 +97,7 @@ impl Compactor {
         });
         let (findings, node) = (self.findings.lock(), &self.node);
         let clock = findings.clock_lead_s.map(|seconds| Problem {
+            group: "compactors have inaccurate clocks",
             summary: format!(
                 "the clock of {node} is {} min ahead of the bucket's clock",
                 seconds / 60
@@ -102,7 +105,7 @@ impl Compactor {
             impact: "this node does not compact, expire or delete blocks",
             remedy: "synchronize the clocks of the node and the object store".to_owned(),
         });
-        let quarantined = findings.quarantined.iter().map(|(tenant, count)| Problem {
+        let quarantined = findings.quarantined.iter().map(|(tenant, count)| Problem { group: "tenants have quarantined blocks",
             summary: format!("tenant {tenant} has {count} quarantined block(s)"),
             impact: "queries of their time range return incomplete results with a warning",
             remedy: format!(
@@ -111,6 +114,7 @@ impl Compactor {
             ),
         });
         let stranded = findings.stranded.iter().map(|(tenant, count)| Problem {
+            group: "tenants have blocks that their catalog does not list",
             summary: format!(
                 "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
             ),
@@ -118,11 +122,13 @@ impl Compactor {
             remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
         });
         let damaged = findings.damaged_catalogs.iter().map(|(tenant, error)| Problem {
+            group: "catalogs are damaged",
             summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
             impact: "the tenant's queries of history fail, and its samples may not be shipped",
             remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
         });
         let failed = findings.failed_jobs.iter().map(|(tenant, failed)| Problem {
+            group: "compaction runs have failed jobs",
             summary: format!(
                 "{} compaction job(s) of tenant {tenant} failed on {node}: {}",
                 failed.count, failed.first_error

@@ -75,6 +75,8 @@ impl Distributor {
             remedy: "drop unneeded series, or raise distributor.reference_cache_size; see the \
                      runbook for VarveReferenceCacheFull"
                 .to_owned(),
+            group: "reference caches are too small".to_owned(),
+            ..Default::default()
         })
     }
 }

@@ -60,6 +60,8 @@ impl Ingester {
             remedy: format!(
                 "free space in the node's data directory, or drain the node; details: {cause}"
             ),
+            group: "disks are full".to_owned(),
+            ..Default::default()
         });
         let all = [self.latency_problem(node), full, self.damage_problem(node)];
         let all = all.into_iter().chain([self.open_problem(node), self.seal_problem(node)]);
@@ -68,8 +70,9 @@ impl Ingester {
 
     fn latency_problem(&self, node: &str) -> Option<ClusterProblem> {
         let disk = self.opener.raft.disk_health();
-        let (summary, impact) = if disk.is_stalled() {
+        let (group, summary, impact) = if disk.is_stalled() {
             (
+                "disks are stalled",
                 format!(
                     "the disk of {node} is stalled: a WAL write has been waiting for {} s",
                     disk.pending.as_secs()
@@ -78,6 +81,7 @@ impl Ingester {
             )
         } else {
             (
+                "disks are slow",
                 format!(
                     "the disk of {node} is slow: WAL writes take about {} ms",
                     disk.slow?.as_millis()
@@ -87,7 +91,13 @@ impl Ingester {
         };
         let remedy = "check the disk or volume and its I/O limits; if it does not recover, drain or \
                       replace the node";
-        Some(ClusterProblem { summary, impact: impact.to_owned(), remedy: remedy.to_owned() })
+        Some(ClusterProblem {
+            summary,
+            impact: impact.to_owned(),
+            remedy: remedy.to_owned(),
+            group: group.to_owned(),
+            ..Default::default()
+        })
     }
 
     fn damage_problem(&self, node: &str) -> Option<ClusterProblem> {
@@ -102,6 +112,8 @@ impl Ingester {
                      restore the file, or abandon the node's unshipped samples: restart it with an \
                      empty data directory and run `varve cluster forget`"
                 .to_owned(),
+            group: "nodes have damaged files".to_owned(),
+            ..Default::default()
         })
     }
 
@@ -114,6 +126,8 @@ impl Ingester {
             summary: format!("{count} replica(s) on {node} cannot be opened or removed: {cause}"),
             impact: "if a partition has no other replica, its writes and queries fail".to_owned(),
             remedy: "fix the cause of the error; the node retries every few seconds".to_owned(),
+            group: "nodes cannot open or remove replicas".to_owned(),
+            ..Default::default()
         })
     }
 
@@ -129,6 +143,8 @@ impl Ingester {
             summary: format!("{count} replica(s) on {node} cannot write sealed files: {cause}"),
             impact: "the node's memory usage and WAL keep growing".to_owned(),
             remedy: "fix the cause of the error; the next seal includes all samples".to_owned(),
+            group: "nodes cannot write sealed files".to_owned(),
+            ..Default::default()
         })
     }
 
@@ -141,6 +157,8 @@ impl Ingester {
                  partitions are repaired from other replicas",
                 self.quarantine.dir.display()
             ),
+            group: "nodes have quarantined files".to_owned(),
+            ..Default::default()
         })
     }
 }

@@ -7,9 +7,6 @@ use prometheus::{IntGauge, Registry};
 use varve_bucket::paths::ObjectPath;
 use varve_wire::v1::ClusterProblem;
 
-/// Maximum number of objects that are reported as problems. The metric counts all objects.
-const MAX_PROBLEMS: usize = 10;
-
 /// The unreadable objects that the last rewrite found.
 pub(crate) struct UnreadableObjects {
     causes: Mutex<BTreeMap<ObjectPath, String>>,
@@ -48,7 +45,9 @@ impl UnreadableObjects {
             summary: format!("failed to read pushed metrics from {path}: {cause}"),
             impact: "the metrics in this object are missing; other groups are not affected".into(),
             remedy: "send a PUT or DELETE request for the group, or delete the object".into(),
+            group: "objects with pushed metrics are unreadable".to_owned(),
+            ..Default::default()
         };
-        self.causes.lock().iter().take(MAX_PROBLEMS).map(problem).collect()
+        self.causes.lock().iter().map(problem).collect()
     }
 }

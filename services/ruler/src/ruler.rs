@@ -136,13 +136,16 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 impl Ruler {
     /// Returns one problem for each failing Alertmanager and each error in loading the rules.
     pub fn problems(&self) -> Vec<ClusterProblem> {
-        let problem = |summary, impact: &str, remedy: &str| ClusterProblem {
+        let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
             summary,
             impact: impact.to_owned(),
             remedy: remedy.to_owned(),
+            group: group.to_owned(),
+            ..Default::default()
         };
         let send_errors = self.shared.notifier.failing().into_iter().map(|(address, error)| {
             problem(
+                "Alertmanagers are failing",
                 format!("failed to send alerts to {address}: {error}"),
                 "this Alertmanager does not receive alerts",
                 "check that the Alertmanager is running and that its address in ruler.alerting is \
@@ -151,6 +154,7 @@ impl Ruler {
         });
         let load_errors = self.load_errors.lock().clone().into_iter().map(|summary| {
             problem(
+                "errors prevent rules from loading",
                 summary,
                 "these rules are not loaded; their last valid version, if any, stays in effect",
                 "fix the error; the rules are reloaded automatically",

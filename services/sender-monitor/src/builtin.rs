@@ -13,6 +13,8 @@ use crate::{Options, collision, growth, liveness};
 /// A built-in alert.
 pub(crate) struct BuiltinAlert {
     pub(crate) name: &'static str,
+    /// The text that follows the count when several of these alerts are merged into one problem.
+    group: &'static str,
     impact: &'static str,
     remedy: &'static str,
 }
@@ -20,22 +22,26 @@ pub(crate) struct BuiltinAlert {
 pub(crate) const ALERTS: [BuiltinAlert; 4] = [
     BuiltinAlert {
         name: liveness::DOWN_ALERT,
+        group: "senders are down",
         impact: "dashboards and alerts have no recent data from this sender",
         remedy: "check that the sender is running, and check its log for remote write errors; if \
                  it was decommissioned, remove it with the command shown on the Health page",
     },
     BuiltinAlert {
         name: liveness::BEHIND_ALERT,
+        group: "senders are behind",
         impact: "dashboards and alerts have no recent data from this sender",
         remedy: "check the Senders page for refused samples",
     },
     BuiltinAlert {
         name: collision::ALERT,
+        group: "senders have colliding labels",
         impact: "queries mix up the series of these clusters",
         remedy: "give each cluster a unique value of the external label cluster",
     },
     BuiltinAlert {
         name: growth::ALERT,
+        group: "senders have a cardinality spike",
         impact: "ingesters use more memory, and queries of these series are slower",
         remedy: "find the metric on the Series page and drop it with the write_relabel_configs \
                  limit",
@@ -117,13 +123,15 @@ pub(crate) fn rule_group(alerts: &Alerts, options: &Options) -> v1::RuleGroup {
 /// Returns one cluster problem for each of a tenant's active alerts.
 pub(crate) fn problems(tenant: &str, alerts: &Alerts) -> Vec<v1::ClusterProblem> {
     let mut problems = Vec::new();
-    for BuiltinAlert { name, impact, remedy } in ALERTS {
+    for BuiltinAlert { name, group, impact, remedy } in ALERTS {
         let conditions = alerts::active_conditions(alerts, name).into_values();
         let summaries = conditions.flat_map(|condition| condition.annotations.into_values());
         problems.extend(summaries.map(|summary| v1::ClusterProblem {
             summary,
             impact: impact.to_owned(),
             remedy: format!("{remedy} (tenant {tenant})"),
+            group: group.to_owned(),
+            ..Default::default()
         }));
     }
     problems

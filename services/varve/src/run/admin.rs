@@ -176,11 +176,14 @@ impl ProcessAdmin {
                 .to_owned(),
             remedy: "restart the process; if its data directory is empty, it replaces the old node"
                 .to_owned(),
+            group: "processes are shutting down".to_owned(),
+            ..Default::default()
         });
         let bucket = self.bucket_problem().map(|problem| ClusterProblem {
             summary: problem.summary,
             impact: problem.impact.to_owned(),
             remedy: format!("{}; last error: {}", problem.remedy, problem.error),
+            ..Default::default()
         });
         let rule_problems = self.ruler.get().map(RulerServices::problems).unwrap_or_default();
         let ingester = self.ingester.get().zip(self.cluster.get());
@@ -191,11 +194,14 @@ impl ProcessAdmin {
         let cache = distributor.and_then(|(distributor, c)| distributor.problem(&c.label()));
         let own = [failure, self.stale_address_problem(), bucket, cache];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
-        let compactor = compactor.map(|Problem { summary, impact, remedy }| ClusterProblem {
-            summary,
-            impact: impact.to_owned(),
-            remedy,
-        });
+        let compactor =
+            compactor.map(|Problem { group, summary, impact, remedy }| ClusterProblem {
+                summary,
+                impact: impact.to_owned(),
+                remedy,
+                group: group.to_owned(),
+                ..Default::default()
+            });
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
         own.into_iter()
             .flatten()
@@ -217,6 +223,8 @@ impl ProcessAdmin {
             remedy: "the other nodes learn the new address when the bucket is available; do not \
                  restart any other node until then"
                 .to_owned(),
+            group: "nodes have outdated addresses".to_owned(),
+            ..Default::default()
         })
     }
 

@@ -61,6 +61,8 @@ pub(super) fn problems(node: &str) -> Vec<ClusterProblem> {
             || "check the node's log, and restart the process if the task hangs".to_owned(),
             |error| format!("fix the cause of the last error: {error}"),
         ),
+        group: "background tasks are stalled".to_owned(),
+        ..Default::default()
     });
     problems.collect()
 }
