@@ -13,6 +13,7 @@
 mod address;
 mod admission;
 mod balance;
+mod broadcast;
 mod bucket_isolation;
 mod checkpoint;
 mod clocks;
