@@ -30,7 +30,7 @@ const GROUPING_NEXT: Context = Context::new("grouping opts", "\",\" or \")\"");
 /// have the same precedence as `*`.
 const SIGN_OPERAND: u8 = 6;
 
-fn precedence(op: BinaryOp) -> u8 {
+pub(crate) fn precedence(op: BinaryOp) -> u8 {
     match op {
         BinaryOp::Or => 1,
         BinaryOp::And | BinaryOp::Unless => 2,

@@ -21,6 +21,7 @@ mod token;
 mod tests;
 
 pub use error::{ParseError, position};
+pub(crate) use expr::precedence;
 pub use quote::{quote, quote_bytes};
 pub use series::{SequenceValue, parse_metric, parse_series_desc};
 

@@ -5,6 +5,7 @@
 
 mod duration;
 mod json;
+mod normalize;
 mod pretty;
 
 use std::fmt::{self, Display, Formatter, Write};
@@ -21,6 +22,7 @@ use crate::number;
 use crate::parse::{format_duration_ms, quote, quote_bytes};
 
 pub use json::{equivalent, json};
+pub use normalize::{normalize, normalize_selector};
 pub use pretty::pretty;
 
 impl Display for Expr {
