@@ -6,6 +6,7 @@
 pub mod annotations;
 pub mod ast;
 mod codec;
+pub mod cpu;
 pub mod engine;
 mod eval;
 pub mod explain;

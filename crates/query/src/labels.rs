@@ -93,6 +93,8 @@ impl Session {
             let reading = self.gather(range, &selector, Purpose::Labels(None), call);
             let passing = async {
                 while let Some((frame, _charge)) = frames.recv().await {
+                    self.reader.meter.add_bytes(frame.iter().map(Bytes::len).sum());
+                    self.reader.meter.add_series(frame.len());
                     let (mut fresh, mut bytes) = (Vec::new(), 0);
                     for labels in frame {
                         if seen.len() < limit && seen.insert(&labels) {
@@ -205,6 +207,7 @@ impl Session {
                 None => return Ok(()),
             }
             left -= values.len();
+            self.reader.meter.add_bytes(values.iter().map(String::len).sum());
             let reserved = Reservation::new(&budget, memory(&values))?;
             to.send((values, reserved)).await.map_err(receiver_gone)?;
             if !more || left == 0 {

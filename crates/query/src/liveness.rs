@@ -12,7 +12,7 @@ use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
 
 use crate::fan_out::{SourceCall, SourceResponse};
-use crate::{Reader, Session};
+use crate::{Meter, Reader, Session};
 
 /// Interval between liveness probes of a source with a pending call. A probe times out after twice
 /// this interval.
@@ -47,7 +47,8 @@ impl Reader {
         if !self.deprioritized.lock().insert(gateway.to_string()) {
             return;
         }
-        let (reader, gateway) = (self.clone(), gateway.clone());
+        // The task outlives the request, which ends only when all copies of its meter are dropped.
+        let (reader, gateway) = (self.clone().with_meter(Meter::default()), gateway.clone());
         tokio::spawn(async move {
             let is_listed = || reader.topology().store_gateways().contains(&gateway);
             sleep(RECOVERY_PROBE_INTERVAL).await;

@@ -13,7 +13,7 @@ use varve_wire::{convert, v1};
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
 use crate::select_result::{Extent, Order, SelectResponses, SelectResult};
-use crate::{Session, error};
+use crate::{Meter, Session, error};
 
 /// Maximum number of attempts when blocks are garbage collected during a select.
 const MAX_ATTEMPTS: usize = 3;
@@ -62,6 +62,7 @@ impl Session {
         let order = renamed.map_or(Order::Labels, Order::Renamed);
         let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
         let count = result.series_count();
+        self.reader.meter.add_series(count);
         Ok((count, stream::iter(Arc::new(result).batches(range, (1, 0), account.budget)).boxed()))
     }
 
@@ -73,7 +74,10 @@ impl Session {
         account: &Account,
     ) -> Result<SelectResult, Error> {
         let (responses, budget) = (self.fetch(selection, account).await?, &account.budget);
-        SelectResult::new(responses, selection.range, Extent::Windows, order, budget).await
+        let result =
+            SelectResult::new(responses, selection.range, Extent::Windows, order, budget).await?;
+        self.reader.meter.add_series(result.series_count());
+        Ok(result)
     }
 
     /// Fetches the responses of all sources and reserves memory for them. Also fetches the raw
@@ -87,7 +91,7 @@ impl Session {
         let range = with_start(*range);
         let mut attempt = 1;
         let responses = loop {
-            let call = select_call(selection, &[], account);
+            let call = select_call(selection, &[], account, &self.reader.meter);
             let FanOutResult { parts, blocks, .. } =
                 self.gather_with_rollups(range, matchers, rollups, call).await?;
             let mut responses = SelectResponses::new(parts, blocks.resolutions.clone());
@@ -98,7 +102,7 @@ impl Session {
             if late.is_empty() {
                 break responses;
             }
-            let call = select_call(selection, late.hashes(), account);
+            let call = select_call(selection, late.hashes(), account, &self.reader.meter);
             match self.query_planned(blocks.replaced(&late.times), &call).await {
                 Ok(read) => {
                     responses.add_late(read.parts.into_iter().map(|part| part.value), late);
@@ -129,9 +133,10 @@ fn select_call(
     selection: &Selection,
     hashes: &[u64],
     account: &Account,
+    meter: &Meter,
 ) -> SourceCall<(Vec<SelectPart>, Reservation)> {
     let (matchers, hashes) = (convert::matchers(&selection.matchers), hashes.to_vec());
-    let (newest_only, account) = (selection.newest_only, account.clone());
+    let (newest_only, account, meter) = (selection.newest_only, account.clone(), meter.clone());
     Arc::new(move |peer, scope| {
         let request = v1::SelectRequest {
             scope: Some(scope),
@@ -141,6 +146,7 @@ fn select_call(
             max_series: account.max_series,
         };
         let Account { budget, reads, .. } = account.clone();
+        let meter = meter.clone();
         Box::pin(async move {
             reads.record_request();
             let call_timeout = peer.call_timeout;
@@ -153,6 +159,7 @@ fn select_call(
                 released_at = part.released_at.max(released_at);
                 let bytes = part.memory();
                 reads.record_bytes(bytes);
+                meter.add_bytes(bytes);
                 reserved.grow(bytes)?;
                 all.push(part);
             }

@@ -16,7 +16,7 @@ use varve_store_rpc::in_process::InProcessSource;
 
 use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;
-use crate::{Coverage, Metrics, QueryConfig, error};
+use crate::{Coverage, Meter, Metrics, QueryConfig, error};
 
 /// The entry point for reading the cluster's series. Each process has one.
 #[derive(Clone)]
@@ -31,6 +31,7 @@ pub struct Reader {
     pub(crate) deprioritized: Arc<Mutex<BTreeSet<String>>>,
     /// Returns the live queriers, which evaluate shards.
     pub(crate) queriers: RoleMembersFn,
+    pub(crate) meter: Meter,
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
@@ -58,6 +59,7 @@ impl Reader {
             in_process,
             deprioritized,
             queriers: Arc::new(RoleMembers::default),
+            meter: Meter::default(),
             last_known,
             ahead,
             budgets,
@@ -82,6 +84,17 @@ impl Reader {
     #[must_use]
     pub fn with_last_known(self, dir: PathBuf) -> Self {
         Self { last_known: Some(LastKnown::open(Catalog::clone(&self.catalog), dir)), ..self }
+    }
+
+    /// Makes all sessions of this reader report their costs to `meter`.
+    #[must_use]
+    pub fn with_meter(self, meter: Meter) -> Self {
+        Self { meter, ..self }
+    }
+
+    /// Returns the meter to which this reader's sessions report their costs.
+    pub fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     /// Starts a session for one request of a tenant.

@@ -2,6 +2,7 @@
 //! engine's shared pool.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 use varve_model::Error;
 
 use futures::StreamExt;
@@ -9,6 +10,7 @@ use futures::stream::{self, BoxStream};
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
 use super::context::Context;
+use crate::cpu;
 
 /// Number of batches per thread in one round. A round is a group of batches that are processed in
 /// parallel. The maximum size of a round is never less than `MIN_BATCHES`.
@@ -78,10 +80,18 @@ fn run_parallel<T: Send, R: Send>(
         }
         done.lock().unwrap_or_else(PoisonError::into_inner).extend(own);
     };
+    let delegated = Mutex::new(Duration::ZERO);
+    let help = || {
+        let before = cpu::thread_time();
+        take();
+        let used = cpu::thread_time().saturating_sub(before);
+        *delegated.lock().unwrap_or_else(PoisonError::into_inner) += used;
+    };
     pool.in_place_scope(|scope| {
-        (1..threads).for_each(|_| scope.spawn(|_| take()));
+        (1..threads).for_each(|_| scope.spawn(|_| help()));
         take();
     });
+    cpu::add_delegated(delegated.into_inner().unwrap_or_else(PoisonError::into_inner));
     let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
     done.sort_unstable_by_key(|(index, _)| *index);
     done.into_iter().map(|(_, result)| result).collect()
@@ -100,6 +110,20 @@ mod tests {
                 assert_eq!(done, (0..items).map(|i| i * 2).collect::<Vec<_>>());
             }
         }
+    }
+
+    #[test]
+    fn cpu_time_of_pool_threads_is_charged_to_the_query() {
+        let (barrier, each) = (std::sync::Barrier::new(2), Duration::from_millis(5));
+        let work = |()| {
+            // The barrier makes each thread process one item.
+            barrier.wait();
+            let start = cpu::thread_time();
+            while cpu::thread_time() - start < each {}
+        };
+        let (workers, before) = (Workers::new(2), cpu::thread_time());
+        run_parallel(&workers, vec![(), ()], &work);
+        assert!(cpu::thread_time() - before >= 2 * each);
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! Carries the coverage of a shard to its query.
+//! Carries the coverage and the cost of a shard to its query.
+
+use std::time::Duration;
 
 use varve_cluster::Loss;
 use varve_model::rollup::Resolution;
 use varve_wire::v1;
 
-use crate::Session;
+use crate::{Cost, Session};
 
 impl Session {
     /// Returns the report for the shard that this session has read.
@@ -23,10 +25,12 @@ impl Session {
         }
     }
 
-    /// Adds the report of an accepted shard to the query's coverage.
+    /// Adds the report of an accepted shard to the query's coverage and cost.
     pub(super) async fn add_shard_report(&self, report: v1::ShardReport) {
         let loss =
             |v1::ShardLoss { node, name, from_ms, to_ms }| Loss { node, name, from_ms, to_ms };
+        let cpu = Duration::from_nanos(report.cpu_ns);
+        self.reader.meter.add(Cost { cpu, bytes: report.bytes_read, series: report.series_read });
         let replaced_leaders = report.replaced_leaders;
         self.update_coverage(|coverage| {
             coverage.shards += 1;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status, async_trait};
 use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, TenantId};
@@ -14,8 +15,8 @@ use varve_wire::v1::shards_server::{Shards, ShardsServer};
 use varve_wire::{convert, status, v1};
 
 use super::{ShardService, failed_unexpectedly};
-use crate::Session;
 use crate::leaders::Leaders;
+use crate::{Cost, CostSink, Meter, Session};
 
 /// Maximum size of the result data in one frame, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
@@ -47,12 +48,13 @@ impl ShardService {
         let leaders = session.leaders().await?;
         let cancel = CancelOnDrop(Cancel::default());
         let (engine, source, token) = (self.engine.clone(), session.source(), cancel.0.clone());
+        let meter = session.reader.meter.clone();
         let evaluation = varve_runtime::spawn_on_own_thread(async move || {
             let _permit = permit;
             varve_runtime::failpoint!("query.before-shard", |_| {
                 Err(Error::new(ErrorKind::Unavailable, "failpoint query.before-shard"))
             });
-            engine.run_shard(task, source, budget, token).await
+            meter.measure(engine.run_shard(task, source, budget, token)).await
         });
         let output = evaluation.await.map_err(|_| failed_unexpectedly())??;
         self.reader.metrics.shards.inc();
@@ -74,13 +76,18 @@ impl ShardService {
             leaders
                 .push((address.parse::<Address>().map_err(|e| invalid(e.to_string()))?, replicas));
         }
-        let session = self.reader.session(tenant).restricted(range).await;
+        let cost = Arc::new(Mutex::new(Cost::default()));
+        let meter = Meter::new(Arc::clone(&cost) as Arc<dyn CostSink>);
+        let session = self.reader.clone().with_meter(meter).session(tenant).restricted(range).await;
         let budget: Arc<dyn MemoryBudget> = session.budget();
         let _task = Reservation::new(&budget, request.task.len())?;
         // The leaders are complete only together with the coordinator's catalog version.
         session.pin_at_least(request.catalog_version).await?;
         *session.leaders.lock().await = Some(Arc::new(leaders));
-        self.run(session, request.task, budget).await
+        let (output, report) = self.run(session, request.task, budget).await?;
+        let Cost { cpu, bytes: bytes_read, series: series_read } = *cost.lock();
+        let cpu_ns = u64::try_from(cpu.as_nanos()).unwrap_or(u64::MAX);
+        Ok((output, v1::ShardReport { cpu_ns, bytes_read, series_read, ..report }))
     }
 }
 

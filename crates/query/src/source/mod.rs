@@ -173,7 +173,7 @@ impl SeriesSource for SessionSource {
         let bounded = Cap::new(limit).apply(Arc::clone(&request.budget));
         // Dropping the `JoinSet` cancels the prefetch.
         let mut early = JoinSet::new();
-        early.spawn(self.read(&request, bounded));
+        early.spawn(self.session.reader.meter.measure(self.read(&request, bounded)));
         let late = self.read(&request, Arc::clone(&request.budget));
         let read = async move {
             match early.join_next().await {
