@@ -297,7 +297,7 @@ impl Bucket {
                 return Ok(PutOutcome::Created);
             }
             Err(BucketError::Store {
-                source: StoreError::AlreadyExists { .. } | StoreError::Precondition { .. },
+                cause: StoreError::AlreadyExists { .. } | StoreError::Precondition { .. },
                 attempts,
                 ..
             }) => attempts,

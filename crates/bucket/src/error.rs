@@ -3,9 +3,10 @@
 //! Catalog errors are in `catalog/error.rs`.
 
 use tokio::task::JoinError;
-use varve_model::{Error, ErrorKind, with_causes};
+use varve_model::{Error, ErrorKind};
 
 use crate::Defect;
+use crate::cause::describe;
 use crate::paths::ObjectPath;
 
 /// The documentation page that lists the object stores that pass the check.
@@ -89,14 +90,15 @@ pub enum BucketError {
         source: std::io::Error,
     },
     /// The object store rejected the request or failed.
-    #[error("failed to {operation} {path}: {} ({attempts} attempts)", with_causes(.source))]
+    #[error("failed to {operation} {path}: {}", describe(.cause, *.attempts))]
     Store {
         /// The operation that failed.
         operation: &'static str,
         /// The object path.
         path: String,
-        /// The error returned by the store.
-        source: object_store::Error,
+        /// The error returned by the store. It is not exposed as the source of this error, because
+        /// it contains the whole response body.
+        cause: object_store::Error,
         /// Number of attempts.
         attempts: u32,
     },
@@ -105,7 +107,7 @@ pub enum BucketError {
 impl BucketError {
     /// Creates the error for a read of `path` whose task panicked or was canceled.
     pub(crate) fn task_failed(path: &ObjectPath, error: JoinError) -> Self {
-        Self::Store { operation: "read", path: path.to_string(), source: error.into(), attempts: 1 }
+        Self::Store { operation: "read", path: path.to_string(), cause: error.into(), attempts: 1 }
     }
 
     /// Returns the error's kind, which determines how a caller should handle it. If a write fails
@@ -118,7 +120,7 @@ impl BucketError {
             Self::Length { .. } | Self::TooLarge { .. } => ErrorKind::Corrupt,
             Self::Timeout { .. } => ErrorKind::Timeout,
             Self::Local { .. } | Self::Unsuitable { .. } => ErrorKind::Unavailable,
-            Self::Store { source, .. } => match source {
+            Self::Store { cause, .. } => match cause {
                 E::AlreadyExists { .. } | E::Precondition { .. } => ErrorKind::Conflict,
                 E::InvalidPath { .. } | E::UnknownConfigurationKey { .. } => ErrorKind::Invalid,
                 // The store rejected Varve's own credentials, not the credentials of an API client.
@@ -133,8 +135,8 @@ impl BucketError {
     /// Returns whether the store denied access to this process's credentials.
     pub(crate) fn is_denied(&self) -> bool {
         use object_store::Error as E;
-        let Self::Store { source, .. } = self else { return false };
-        matches!(source, E::PermissionDenied { .. } | E::Unauthenticated { .. })
+        let Self::Store { cause, .. } = self else { return false };
+        matches!(cause, E::PermissionDenied { .. } | E::Unauthenticated { .. })
     }
 
     /// Returns whether the object does not exist.

@@ -6,19 +6,21 @@
 //! only: requests to an unhealthy bucket are still attempted.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use varve_model::ErrorKind;
-use varve_runtime::Watchdog;
+use varve_runtime::{RateLimitedLog, Watchdog};
 
 use crate::bucket::Inner;
 use crate::{Bucket, BucketConfig, BucketError, paths};
 
 /// Interval between health probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum interval between log lines about retries.
+const RETRY_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A human-readable description of why the bucket is unusable. All fields except `error` are
 /// identical in every process that has the same problem.
@@ -34,9 +36,19 @@ pub struct BucketProblem {
     pub error: String,
 }
 
-/// The failures of the most recent read and the most recent write, in this order.
-#[derive(Debug, Default)]
-pub(crate) struct Health(Mutex<[Option<Failure>; 2]>);
+/// The outcome of the latest requests.
+#[derive(Debug)]
+pub(crate) struct Health {
+    /// The failures of the most recent read and the most recent write, in this order.
+    failures: Mutex<[Option<Failure>; 2]>,
+    retry_log: RateLimitedLog,
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        Self { failures: Mutex::default(), retry_log: RateLimitedLog::new(RETRY_LOG_INTERVAL) }
+    }
+}
 
 /// The details of a failed operation.
 #[derive(Clone, Debug)]
@@ -59,13 +71,21 @@ impl Health {
                 Some(Failure { error: error.to_string(), is_denied: error.is_denied() })
             }
         };
-        let mut failures = self.0.lock();
+        let mut failures = self.failures.lock();
         failures[usize::from(writes)] = failed;
         up.set(i64::from(failures.iter().all(Option::is_none)));
     }
 
+    /// Records a retry. Logs at most one line per minute, with the number of retries since the
+    /// previous line.
+    pub(crate) fn note_retry(&self, error: &BucketError) {
+        if let Some(earlier) = self.retry_log.pass(Instant::now()) {
+            tracing::info!(retries = earlier + 1, last_error = %error, "retrying bucket requests");
+        }
+    }
+
     fn problem(&self, url: &str) -> Option<BucketProblem> {
-        let failures = self.0.lock().clone();
+        let failures = self.failures.lock().clone();
         let [reads, writes] = &failures;
         let failed = writes.as_ref().or(reads.as_ref())?;
         let (summary, impact) = match reads {

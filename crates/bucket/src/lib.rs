@@ -14,6 +14,7 @@ pub mod paths;
 
 mod bucket;
 mod cache;
+mod cause;
 mod check;
 mod clock;
 mod config;

@@ -57,6 +57,7 @@ impl Bucket {
                 return Err(error);
             }
             tracing::debug!(%error, "bucket operation failed, retrying");
+            health.note_retry(&error);
             metrics.retries.with_label_values(&[operation]).inc();
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -69,8 +70,8 @@ fn is_transient(error: &BucketError) -> bool {
         BucketError::Timeout { .. } => true,
         // The client has already retried the failed page of a listing.
         BucketError::Store { operation: "list", .. } => false,
-        BucketError::Store { source, .. } => {
-            matches!(source, StoreError::Generic { .. } | StoreError::JoinError { .. })
+        BucketError::Store { cause, .. } => {
+            matches!(cause, StoreError::Generic { .. } | StoreError::JoinError { .. })
         }
         _ => false,
     }
@@ -94,6 +95,6 @@ fn classify(
         {
             BucketError::Timeout { operation, path, seconds: timeout.as_secs(), attempts }
         }
-        source => BucketError::Store { operation, path, source, attempts },
+        cause => BucketError::Store { operation, path, cause, attempts },
     }
 }

@@ -8,6 +8,7 @@ use object_store::{MultipartUpload, ObjectStoreExt};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 
+use crate::cause::describe;
 use crate::paths::ObjectPath;
 use crate::retry::within;
 use crate::{Bucket, BucketError, Result};
@@ -102,6 +103,7 @@ impl Drop for AbortOnDrop {
         let (Some(mut upload), Ok(runtime)) = (self.upload.take(), runtime) else { return };
         runtime.spawn(async move {
             if let Err(error) = within(timeout, upload.abort()).await {
+                let error = describe(&error, 1);
                 tracing::warn!(%error, %path, "failed to abort multipart upload");
             }
         });
