@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
-use object_store::{ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use object_store::{Attributes, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use prometheus::Registry;
 use tokio::sync::{Mutex, OnceCell};
 use varve_disk::Disk;
@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::open::{StorePair, is_remote, open};
 use crate::paths::ObjectPath;
 use crate::retry::within;
-use crate::{BucketConfig, BucketError, Defect, Result};
+use crate::{BucketConfig, BucketError, Defect, Result, storage_class};
 
 /// Maximum duration of one attempt to list a directory, in addition to `bucket.client.timeout`.
 const LIST_DIR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -256,10 +256,20 @@ impl Bucket {
     /// Writes an object, replacing any existing one. The object is durable on success. After an
     /// error, it may or may not have been written.
     pub async fn put(&self, path: &ObjectPath, bytes: Bytes) -> Result<()> {
+        self.put_with(path, bytes, Attributes::new()).await
+    }
+
+    /// Writes an object like [`Bucket::put`], in the storage class of block files.
+    pub(crate) async fn put_in_class(&self, path: &ObjectPath, bytes: Bytes) -> Result<()> {
+        self.put_with(path, bytes, storage_class::attributes(&self.0.config)).await
+    }
+
+    async fn put_with(&self, path: &ObjectPath, bytes: Bytes, attributes: Attributes) -> Result<()> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
         self.run("put", path, self.0.config.timeout(size), |_| {
-            store.put(path.inner(), PutPayload::from_bytes(bytes.clone()))
+            let options = PutOptions::from(attributes.clone());
+            store.put_opts(path.inner(), PutPayload::from_bytes(bytes.clone()), options)
         })
         .await?;
         self.record_bytes("put", size);

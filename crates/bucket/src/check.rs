@@ -73,7 +73,8 @@ impl Bucket {
         let dir = paths::checks()
             .join(&Ulid::from(u128::from_le_bytes(varve_runtime::random_bytes())).to_string());
         let objects: Vec<_> = (0..=RACES).map(|number| dir.join(&number.to_string())).collect();
-        self.put(&objects[0], CONTENT).await?;
+        // Test the storage class now, because the first block is uploaded hours later.
+        self.put_in_class(&objects[0], CONTENT).await?;
         let defects = async {
             let ranges = self.check_ranges(&objects[0]).await?;
             let listing = self.check_listing(&dir, &objects[0]).await?;

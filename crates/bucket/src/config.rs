@@ -38,6 +38,10 @@ pub struct BucketConfig {
     /// Part size of multipart uploads, which are used for files larger than this. A larger value
     /// needs fewer requests but more memory per upload.
     pub part_size: ByteSize,
+    /// S3 storage class of block files, such as `INTELLIGENT_TIERING` or `STANDARD_IA`. `GLACIER`
+    /// and `DEEP_ARCHIVE` are rejected, because their objects cannot be read. If empty, the
+    /// bucket's default class is used.
+    pub storage_class: String,
     /// Allows a store that lacks create-if-absent, such as Garage. Only one server may then use
     /// the bucket. A second server and tools that write are refused.
     pub single_writer: bool,
@@ -54,6 +58,7 @@ impl Default for BucketConfig {
             min_backoff: HumanDuration::from_millis(100),
             max_backoff: HumanDuration::from_secs(5),
             part_size: ByteSize(16 << 20),
+            storage_class: String::new(),
             single_writer: false,
         }
     }
@@ -77,6 +82,7 @@ impl std::fmt::Debug for BucketConfig {
             .field("min_backoff", &self.min_backoff)
             .field("max_backoff", &self.max_backoff)
             .field("part_size", &self.part_size)
+            .field("storage_class", &self.storage_class)
             .field("single_writer", &self.single_writer)
             .finish()
     }

@@ -29,6 +29,7 @@ mod metrics;
 mod open;
 mod retry;
 mod single_writer;
+mod storage_class;
 mod upload;
 
 pub use bucket::{Bucket, DirListing, ObjectInfo, PutOutcome};

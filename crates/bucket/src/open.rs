@@ -22,7 +22,7 @@ use varve_runtime::config::environment;
 
 use crate::http::Connector;
 use crate::local::LocalStore;
-use crate::{BucketConfig, BucketError, Result, google_credentials};
+use crate::{BucketConfig, BucketError, Result, google_credentials, storage_class};
 
 /// The two clients of an opened store.
 pub(crate) struct StorePair {
@@ -43,6 +43,7 @@ static MEMORY: Mutex<Option<HashMap<String, Arc<InMemory>>>> = Mutex::new(None);
 /// Opens the store at `url`.
 pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
     let fail = |detail: String| BucketError::Config { url: url.to_owned(), detail };
+    storage_class::validate(url, config).map_err(fail)?;
     let Some((scheme, rest)) = url.split_once("://") else {
         let remote = ["s3:", "s3a:", "az:", "azure:", "gs:", "gcs:", "file:", "memory:"];
         if remote.iter().any(|scheme| url.starts_with(scheme)) {
@@ -268,6 +269,23 @@ mod tests {
         check("s3://bucket", &[("aws_endpoint", "minio:9000")], Some("not a URL such as"));
         check("az://c", &[("azure_storage_endpoint", "azurite:1")], Some("not a URL such as"));
         check("", &[], Some("no path"));
+    }
+
+    #[test]
+    fn storage_class_must_be_readable_and_known() {
+        for (url, endpoint, class, expected) in [
+            ("s3://b", None, "GLACIER_IR", ""),
+            ("s3://b", Some("http://ceph"), "COLD_POOL", ""),
+            ("s3://b", None, "STANDARD-IA", "expected one of STANDARD,"),
+            ("s3://b", None, "DEEP_ARCHIVE", "cannot read archived objects"),
+            ("s3://b", Some("http://ceph"), "glacier", "cannot read archived objects"),
+            ("memory://", None, "STANDARD", "only S3 buckets"),
+        ] {
+            let options = endpoint.iter().map(|e| ("aws_endpoint".into(), (*e).into())).collect();
+            let config = BucketConfig { options, storage_class: class.into(), ..Default::default() };
+            let error = open(url, &config).err().map(|e| e.to_string()).unwrap_or_default();
+            assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{error}");
+        }
     }
 
     #[test]

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::MultipartUpload;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 
 use crate::cause::describe;
 use crate::paths::ObjectPath;
 use crate::retry::within;
-use crate::{Bucket, BucketError, Result};
+use crate::{Bucket, BucketError, Result, storage_class};
 
 /// Maximum number of parts in flight. Together with the part size, it bounds an upload's memory.
 const PARTS_IN_FLIGHT: usize = 4;
@@ -22,6 +22,8 @@ impl Bucket {
     /// Uploads a local file to `path`, replacing any existing object, and returns its size in
     /// bytes. The object appears atomically and is durable on return. A multipart upload that
     /// fails, times out or is canceled is aborted in the background.
+    ///
+    /// The object gets the storage class `bucket.client.storage_class`.
     pub async fn put_file(&self, path: &ObjectPath, file: &Path) -> Result<u64> {
         let local = |source| BucketError::Local { path: file.display().to_string(), source };
         let (name, config) = (file.to_owned(), &self.0.config);
@@ -34,14 +36,16 @@ impl Bucket {
         let (size, bytes) = begin.await.map_err(Into::into).flatten().map_err(local)?;
         if let Some(bytes) = bytes {
             let size = bytes.len() as u64;
-            self.put(path, Bytes::from(bytes)).await?;
+            self.put_in_class(path, Bytes::from(bytes)).await?;
             return Ok(size);
         }
         // S3 accepts at most 10,000 parts.
         let part = small.max(size.div_ceil(9_000));
         let upload = |_| async move {
             let timeout = config.timeout(0);
-            let started = within(timeout, self.0.retrying.put_multipart(path.inner())).await?;
+            let options = storage_class::attributes(config).into();
+            let start = self.0.retrying.put_multipart_opts(path.inner(), options);
+            let started = within(timeout, start).await?;
             let mut upload = AbortOnDrop { upload: Some(started), path: path.clone(), timeout };
             let sent =
                 upload.send(file, part, config.timeout(part * PARTS_IN_FLIGHT as u64)).await?;
