@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 use object_store::{Attributes, ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 use prometheus::Registry;
 use tokio::sync::{Mutex, OnceCell};
 use varve_disk::Disk;
@@ -264,7 +264,12 @@ impl Bucket {
         self.put_with(path, bytes, storage_class::attributes(&self.0.config)).await
     }
 
-    async fn put_with(&self, path: &ObjectPath, bytes: Bytes, attributes: Attributes) -> Result<()> {
+    async fn put_with(
+        &self,
+        path: &ObjectPath,
+        bytes: Bytes,
+        attributes: Attributes,
+    ) -> Result<()> {
         let store = &self.0.plain;
         let size = bytes.len() as u64;
         self.run("put", path, self.0.config.timeout(size), |_| {

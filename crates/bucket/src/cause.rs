@@ -56,7 +56,11 @@ fn describe_body(body: &str) -> String {
     let body = body.trim_start_matches('\u{feff}').trim();
     let parts: Vec<String> = if body.starts_with('<') {
         let element = |name: &str| between(body, &format!("<{name}>"), &format!("</{name}>"));
-        ["Code", "Message", "Details", "title"].into_iter().filter_map(element).map(unescape).collect()
+        ["Code", "Message", "Details", "title"]
+            .into_iter()
+            .filter_map(element)
+            .map(unescape)
+            .collect()
     } else if let Ok(json) = serde_json::from_str::<Value>(body) {
         let fields =
             ["/error", "/error/code", "/error/message", "/error_description", "/code", "/message"];

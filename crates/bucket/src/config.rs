@@ -9,6 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
+use crate::Connection;
+
 /// Settings for the object storage client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -16,8 +18,8 @@ pub struct BucketConfig {
     /// Provider options, using the key names of the `object_store` crate, for example
     /// `aws_endpoint`, `aws_region`, `aws_access_key_id`, `allow_http`,
     /// `azure_storage_account_name`, `azure_storage_use_emulator`, `google_service_account_key` or
-    /// `google_base_url`. An unknown key is an error when the bucket is opened. Values are treated
-    /// as secrets and are never displayed.
+    /// `google_base_url`. An unknown key is an error. Values are treated as secrets and are never
+    /// displayed.
     pub options: BTreeMap<String, String>,
     /// Timeout for one attempt of a request, after which the request is retried. An upload gets one
     /// extra second for every 256 KiB.
@@ -45,6 +47,9 @@ pub struct BucketConfig {
     /// Allows a store that lacks create-if-absent, such as Garage. Only one server may then use
     /// the bucket. A second server and tools that write are refused.
     pub single_writer: bool,
+    /// The endpoint and credentials, if they come from an objstore file.
+    #[serde(skip)]
+    pub connection: Option<Connection>,
 }
 
 impl Default for BucketConfig {
@@ -60,6 +65,7 @@ impl Default for BucketConfig {
             part_size: ByteSize(16 << 20),
             storage_class: String::new(),
             single_writer: false,
+            connection: None,
         }
     }
 }
@@ -84,6 +90,7 @@ impl std::fmt::Debug for BucketConfig {
             .field("part_size", &self.part_size)
             .field("storage_class", &self.storage_class)
             .field("single_writer", &self.single_writer)
+            .field("connection", &self.connection)
             .finish()
     }
 }

@@ -86,7 +86,7 @@ mod tests {
         };
         write(true);
         let builder = GoogleCloudStorageBuilder::new()
-            .with_http_connector(Connector)
+            .with_http_connector(Connector::default())
             .with_bucket_name("b")
             .with_service_account_path(path.to_string_lossy());
         let store = reload_on_change(builder).unwrap().build().unwrap();

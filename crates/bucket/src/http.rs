@@ -5,6 +5,7 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,25 +15,37 @@ use object_store::{ClientConfigKey as Key, ClientOptions};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, NoProxy, Proxy};
 use varve_model::with_causes;
-use varve_runtime::random_bytes;
+use varve_runtime::{Files, random_bytes};
 use varve_tls::ClientTls;
 
 /// Creates the HTTP clients of a store and its credential providers.
-#[derive(Debug)]
-pub(crate) struct Connector;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Connector {
+    /// A file of certificates that are trusted in addition to the system's.
+    pub(crate) ca_file: Option<PathBuf>,
+    /// The files of the client certificate and its key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let error = |e: String| object_store::Error::Generic { store: "HTTP", source: e.into() };
-        client(&Options(options)).map(HttpClient::new).map_err(error)
+        client(&Options(options), self).map(HttpClient::new).map_err(error)
     }
 }
 
-fn client(options: &Options<'_>) -> Result<Client, String> {
+fn client(options: &Options<'_>, files: &Connector) -> Result<Client, String> {
     let proxy_url = options.text(Key::ProxyUrl);
     let tls = match options.text(Key::ProxyCaCertificate).filter(|_| proxy_url.is_some()) {
+        Some(_) if *files != Connector::default() => {
+            let cause = "it cannot be combined with the tls_config of an objstore file";
+            return Err(invalid(Key::ProxyCaCertificate, &cause));
+        }
         Some(pem) => ClientTls::trusting(&pem, Key::ProxyCaCertificate.as_ref())?,
-        None => ClientTls::default(),
+        None => {
+            let identity = files.identity.as_ref().map(|(c, key)| (c.as_path(), key.as_path()));
+            ClientTls::read(&mut Files::default(), files.ca_file.as_deref(), identity)?
+        }
     };
     let tls = tls
         .trust_system(!options.flag(Key::NoSystemCertificates)?)
@@ -104,7 +117,7 @@ impl Options<'_> {
         match self.text(key).map(|text| text.to_ascii_lowercase()).as_deref() {
             Some("true" | "1" | "on" | "yes" | "y") => Ok(true),
             Some("false" | "0" | "off" | "no" | "n") | None => Ok(false),
-            Some(other) => Err(invalid(key, &format!("expected true or false, got {other:?}"))),
+            Some(_) => Err(invalid(key, &"expected true or false")),
         }
     }
 }

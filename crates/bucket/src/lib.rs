@@ -7,6 +7,7 @@
 //!   created with a write that fails if the version already exists.
 //! - [`FileCache`] reads block files through a memory and disk cache. [`BucketFiles`] reads them
 //!   directly.
+//! - [`Objstore`] reads the settings of a bucket from a Thanos `objstore.yml`.
 //! - [`paths`] defines every object path. `docs/formats/catalog.md` describes the layout.
 
 pub mod catalog;
@@ -26,6 +27,7 @@ mod hedge;
 mod http;
 mod local;
 mod metrics;
+mod objstore;
 mod open;
 mod retry;
 mod single_writer;
@@ -41,5 +43,6 @@ pub use error::{BucketError, Result};
 pub use files::BucketFiles;
 pub use health::BucketProblem;
 pub use metrics::Metrics;
-pub use open::endpoint;
+pub use objstore::{Connection, Objstore};
+pub use open::{endpoint, unknown_options, validate};
 pub use paths::ObjectPath;

@@ -40,8 +40,56 @@ pub(crate) fn is_remote(url: &str) -> bool {
 /// In-memory buckets by name. They live as long as the process.
 static MEMORY: Mutex<Option<HashMap<String, Arc<InMemory>>>> = Mutex::new(None);
 
+/// Prefixes of the environment variables of each provider.
+const S3_VARIABLES: &[&str] = &["AWS_"];
+const AZURE_VARIABLES: &[&str] = &["AZURE_", "MSI_ENDPOINT"];
+const GCS_VARIABLES: &[&str] = &["SERVICE_ACCOUNT", "GOOGLE_"];
+
+/// The store that a URL refers to.
+enum Target {
+    /// A local directory, which has not been accessed yet.
+    Dir(String),
+    Opened(StorePair),
+}
+
 /// Opens the store at `url`.
 pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
+    let path = match resolve(url, config)? {
+        Target::Opened(stores) => return Ok(stores),
+        Target::Dir(path) => path,
+    };
+    let store = LocalStore::open(Arc::new(RealDisk), std::path::Path::new(&path)).map_err(|e| {
+        BucketError::Config {
+            url: url.to_owned(),
+            detail: format!("failed to open directory: {e}"),
+        }
+    })?;
+    let store: Store = Arc::new(store);
+    Ok(StorePair { plain: store.clone(), retrying: store })
+}
+
+/// Checks the URL and the settings of a bucket as [`Bucket::open`](crate::Bucket::open) does, but
+/// creates no directory and makes no request. Must be called within a Tokio runtime.
+///
+/// # Errors
+/// Fails if the bucket could not be opened with these settings.
+pub fn validate(url: &str, config: &BucketConfig) -> Result<()> {
+    resolve(url, config).map(drop)
+}
+
+/// Returns the keys of `bucket.client.options` that no provider knows, if `url` is local. A local
+/// bucket ignores its options, whereas [`validate`] checks the options of a remote bucket.
+pub fn unknown_options<'a>(url: &str, config: &'a BucketConfig) -> Vec<&'a str> {
+    let is_known = |key: &str| {
+        AmazonS3ConfigKey::from_str(key).is_ok()
+            || AzureConfigKey::from_str(key).is_ok()
+            || GoogleConfigKey::from_str(key).is_ok()
+    };
+    let keys = config.options.keys().map(String::as_str);
+    keys.filter(|key| !is_remote(url) && !is_known(&key.to_ascii_lowercase())).collect()
+}
+
+fn resolve(url: &str, config: &BucketConfig) -> Result<Target> {
     let fail = |detail: String| BucketError::Config { url: url.to_owned(), detail };
     storage_class::validate(url, config).map_err(fail)?;
     let Some((scheme, rest)) = url.split_once("://") else {
@@ -51,7 +99,10 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
                 "the scheme must be followed by two slashes, as in s3://bucket".to_owned(),
             ));
         }
-        return local(url, fail);
+        if url.is_empty() {
+            return Err(fail("the URL has no path".to_owned()));
+        }
+        return Ok(Target::Dir(url.to_owned()));
     };
     let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if scheme == "file" {
@@ -59,12 +110,12 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
         if !name.is_empty() && name != "localhost" {
             return Err(fail("a file URL must have three slashes, as in file:///path".to_owned()));
         }
-        return local(&format!("/{prefix}"), fail);
+        return Ok(Target::Dir(format!("/{prefix}")));
     }
     if scheme == "memory" {
         let mut stores = MEMORY.lock();
         let store = stores.get_or_insert_default().entry(name.to_owned()).or_default().clone();
-        return prefixed(store.clone(), store, prefix, fail);
+        return prefixed(store.clone(), store, prefix, fail).map(Target::Opened);
     }
     if name.is_empty() {
         return Err(fail("the URL has no bucket name".to_owned()));
@@ -81,7 +132,7 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
             return Err(fail(detail));
         }
     };
-    prefixed(plain, retrying, prefix, fail)
+    prefixed(plain, retrying, prefix, fail).map(Target::Opened)
 }
 
 type Store = Arc<dyn ObjectStore>;
@@ -102,28 +153,44 @@ fn prefixed(
     })
 }
 
-fn local(path: &str, fail: impl Fn(String) -> BucketError) -> Result<StorePair> {
-    if path.is_empty() {
-        return Err(fail("the URL has no path".to_owned()));
-    }
-    let store = LocalStore::open(Arc::new(RealDisk), std::path::Path::new(path));
-    let store: Store = Arc::new(store.map_err(|e| fail(format!("failed to open directory: {e}")))?);
-    Ok(StorePair { plain: store.clone(), retrying: store })
-}
-
 /// Returns the custom endpoint configured for a bucket, such as `http://minio:9000`. Returns `None`
 /// for the provider's default endpoint and for a local directory.
 pub fn endpoint(url: &str, config: &BucketConfig) -> Option<String> {
-    let prefix = match url.split_once("://")?.0 {
-        "s3" | "s3a" => "AWS_",
-        "az" | "azure" => "AZURE_",
-        "gs" | "gcs" => "GOOGLE_",
+    let prefixes = match url.split_once("://")?.0 {
+        "s3" | "s3a" => S3_VARIABLES,
+        "az" | "azure" => AZURE_VARIABLES,
+        "gs" | "gcs" => GCS_VARIABLES,
         _ => return None,
     };
-    let options = config.options.iter().map(|(key, value)| (key.clone(), value.clone()));
-    let all = environment(prefix).into_iter().chain(options);
-    let mut named = all.filter(|(key, _)| is_endpoint(&key.to_ascii_lowercase()));
-    named.next_back().map(|(_, value)| value)
+    let is_for_credentials =
+        |key: &str| ["sts", "msi", "metadata", "identity"].iter().any(|part| key.contains(part));
+    let all = variables(prefixes, config).into_iter().chain(configured_options(config));
+    let endpoint = all.rev().find(|(key, _)| is_endpoint(key) && !is_for_credentials(key));
+    endpoint.map(|(_, value)| value)
+}
+
+/// Returns the environment variables with the given prefixes that apply to a bucket, with their
+/// names in lower case.
+fn variables(prefixes: &[&str], config: &BucketConfig) -> Vec<(String, String)> {
+    let applies = |name: &str| {
+        config.connection.as_ref().is_none_or(|connection| connection.environment.contains(&name))
+    };
+    let all = prefixes.iter().flat_map(|prefix| environment(prefix));
+    let applicable = all.filter(|(name, _)| applies(name));
+    applicable.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
+}
+
+/// Returns the options of the objstore file and then `bucket.client.options`, with their keys in
+/// lower case.
+fn configured_options(config: &BucketConfig) -> Vec<(String, String)> {
+    let from_file = config.connection.iter().flat_map(|connection| &connection.options);
+    let from_file = from_file.map(|(key, value)| ((*key).to_owned(), value.clone()));
+    let own = config.options.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone()));
+    from_file.chain(own).collect()
+}
+
+fn connector(config: &BucketConfig) -> Connector {
+    config.connection.as_ref().map(|connection| connection.connector.clone()).unwrap_or_default()
 }
 
 fn build_clients(
@@ -150,21 +217,16 @@ fn configure<K: FromStr, B>(
     prefixes: &[&str],
     config: &BucketConfig,
     set: impl Fn(B, K, &str) -> B,
-) -> Result<B, String>
-where
-    K::Err: std::fmt::Display,
-{
-    for (name, value) in prefixes.iter().flat_map(|prefix| environment(prefix)) {
+) -> Result<B, String> {
+    for (name, value) in variables(prefixes, config) {
         // Ignore unknown variables, which may belong to other programs.
-        let name = name.to_ascii_lowercase();
         if let Ok(key) = K::from_str(&name) {
             builder = set(builder, key, validate_option(&name, &value)?);
         }
     }
-    config.options.iter().try_fold(builder, |builder, (key, value)| {
-        let key = key.to_ascii_lowercase();
-        let parsed = K::from_str(&key).map_err(|e| format!("option {key:?}: {e}"))?;
-        Ok(set(builder, parsed, validate_option(&key, value)?))
+    configured_options(config).iter().try_fold(builder, |builder, (key, value)| {
+        let unknown = |_| format!("this provider has no option {key:?} (bucket.client.options)");
+        Ok(set(builder, K::from_str(key).map_err(unknown)?, validate_option(key, value)?))
     })
 }
 
@@ -176,10 +238,11 @@ fn validate_option<'a>(key: &str, value: &'a str) -> Result<&'a str, String> {
         return Ok(value);
     }
     let rest = value.strip_prefix("http://").or_else(|| value.strip_prefix("https://"));
-    if rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/') && !rest.contains(' ')) {
+    let has_host = rest.is_some_and(|rest| !rest.starts_with('/') && !rest.contains(' '));
+    if has_host && reqwest::Url::parse(value).is_ok() {
         Ok(value)
     } else {
-        Err(format!("option {key}: {value:?} is not a URL such as http://minio:9000"))
+        Err(format!("option {key} is not a URL such as http://minio:9000"))
     }
 }
 
@@ -200,9 +263,9 @@ fn default_client_options() -> ClientOptions {
 fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
     let builder = AmazonS3Builder::new()
         .with_client_options(default_client_options())
-        .with_http_connector(Connector);
+        .with_http_connector(connector(config));
     let set = |b: AmazonS3Builder, key: AmazonS3ConfigKey, value: &str| b.with_config(key, value);
-    let builder = configure(builder, &["AWS_"], config, set)?;
+    let builder = configure(builder, S3_VARIABLES, config, set)?;
     let built = builder.with_bucket_name(bucket).with_retry(retry).build();
     Ok(Arc::new(built.map_err(|e| e.to_string())?))
 }
@@ -210,10 +273,10 @@ fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, 
 fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
     let builder = MicrosoftAzureBuilder::new()
         .with_client_options(default_client_options())
-        .with_http_connector(Connector);
+        .with_http_connector(connector(config));
     let set =
         |b: MicrosoftAzureBuilder, key: AzureConfigKey, value: &str| b.with_config(key, value);
-    let builder = configure(builder, &["AZURE_", "MSI_ENDPOINT"], config, set)?;
+    let builder = configure(builder, AZURE_VARIABLES, config, set)?;
     let built = builder.with_container_name(container).with_retry(retry).build();
     Ok(Arc::new(built.map_err(|e| e.to_string())?))
 }
@@ -221,10 +284,10 @@ fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<S
 fn gcs(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
     let builder = GoogleCloudStorageBuilder::new()
         .with_client_options(default_client_options())
-        .with_http_connector(Connector);
+        .with_http_connector(connector(config));
     let set =
         |b: GoogleCloudStorageBuilder, key: GoogleConfigKey, value: &str| b.with_config(key, value);
-    let builder = configure(builder, &["SERVICE_ACCOUNT", "GOOGLE_"], config, set)?;
+    let builder = configure(builder, GCS_VARIABLES, config, set)?;
     let builder = builder.with_bucket_name(bucket).with_retry(retry);
     let built = google_credentials::reload_on_change(builder)?.build();
     Ok(Arc::new(built.map_err(|e| e.to_string())?))
@@ -282,7 +345,8 @@ mod tests {
             ("memory://", None, "STANDARD", "only S3 buckets"),
         ] {
             let options = endpoint.iter().map(|e| ("aws_endpoint".into(), (*e).into())).collect();
-            let config = BucketConfig { options, storage_class: class.into(), ..Default::default() };
+            let config =
+                BucketConfig { options, storage_class: class.into(), ..Default::default() };
             let error = open(url, &config).err().map(|e| e.to_string()).unwrap_or_default();
             assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{error}");
         }
