@@ -34,6 +34,7 @@ mod import_overlap;
 mod isolation;
 mod kubernetes;
 mod layouts;
+mod metric_limit;
 mod nodes;
 mod open_files;
 mod otlp;

@@ -18,8 +18,9 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
 use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples, times};
+use crate::metric_limit::{MetricCheck, MetricReservation};
 use crate::partition::Inner;
-use crate::skipped::{PositionMap, SkipReason, SkippedSeries};
+use crate::skipped::{PositionMap, RefusedSeries, SkipReason, SkippedSeries};
 use crate::tenant::DEFAULT_OUT_OF_ORDER;
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
 
@@ -91,12 +92,12 @@ struct BatchCheck {
     /// can invalidate a series reference, so the batch's references need no second check while
     /// [`crate::state::State::removals`] still has this value.
     removals: u64,
-    /// New series refused by the series limit.
+    /// New series refused by a series limit.
     skipped: SkippedSeries,
     /// Number of the tenant's series in the partition's hash range, including new series in batches
     /// that are not applied yet.
     series: u64,
-    reservation: Reservation,
+    reservations: (Reservation, MetricReservation),
 }
 
 /// Implements [`crate::Partition::append`].
@@ -148,16 +149,16 @@ pub(crate) async fn append(
         if !outcome.unknown.is_empty() {
             return Ok(AppendOutcome { unknown: outcome.unknown, ..AppendOutcome::default() });
         }
-        refuse(inner, &positions.refused, limits.max_series, checked.series, &mut outcome);
+        refuse(inner, &positions.refused, &limits, checked.series, &mut outcome);
     }
     if let Some(duplicates) = duplicates.filter(|_| outcome.unknown.is_empty()) {
         inner.shared.metrics.deduplicated.inc_by(duplicates.confirm(&mut outcome).await?);
     }
-    drop(checked.reservation);
+    drop(checked.reservations);
     Ok(outcome)
 }
 
-/// Returns the request for the series that the series limit has refused.
+/// Returns the request for the series that a series limit has refused.
 fn refused_series(batch: &WriteBatch, skipped: &SkippedSeries) -> ShippedQuery {
     let (mut series, mut first, mut last) = (HashSet::new(), i64::MAX, i64::MIN);
     for (position, sent) in batch.series.iter().enumerate() {
@@ -177,30 +178,41 @@ fn refused_series(batch: &WriteBatch, skipped: &SkippedSeries) -> ShippedQuery {
     }
 }
 
-/// Records in `outcome` the series that were refused because of the series limit. `refused` holds
-/// each such series' position in the batch and its sample count.
+/// Records in `outcome` the series that a series limit has refused. `series` is the number of the
+/// tenant's series in the partition.
 fn refuse(
     inner: &Inner,
-    refused: &[(u32, u32)],
-    max_series: u64,
+    refused: &[RefusedSeries],
+    limits: &AppendLimits,
     series: u64,
     outcome: &mut AppendOutcome,
 ) {
-    let detail = format!(
-        "series limit reached: the tenant has {series} series in this partition, and the \
-         partition's share of max_series is {max_series}"
-    );
-    let reason = RefusalReason::SeriesLimit;
-    let refusal = |(position, count): &(u32, u32)| Refusal {
-        reason,
-        series: *position,
-        timestamp: None,
-        count: *count,
-        detail: detail.clone(),
-    };
-    outcome.refusals.extend(refused.iter().map(refusal));
-    let count: u64 = refused.iter().map(|(_, count)| u64::from(*count)).sum();
-    inner.shared.metrics.refused.with_label_values(&[reason.as_str()]).inc_by(count);
+    fn metric(series: &RefusedSeries) -> Option<&str> {
+        match (&series.id, series.reason) {
+            (SeriesId::New(labels), RefusalReason::MetricSeriesLimit) => Some(labels.metric_name()),
+            _ => None,
+        }
+    }
+    for group in refused.chunk_by(|a, b| metric(a) == metric(b)) {
+        let detail = match metric(&group[0]) {
+            Some(name) => limits.per_metric.describe(name, limits.range_bits),
+            None => format!(
+                "series limit reached: the tenant has {series} series in this partition, and the \
+                 partition's share of max_series is {}",
+                limits.max_series
+            ),
+        };
+        let reason = group[0].reason;
+        outcome.refusals.extend(group.iter().map(|one| Refusal {
+            reason,
+            series: one.position,
+            timestamp: None,
+            count: one.count,
+            detail: detail.clone(),
+        }));
+        let count: u64 = group.iter().map(|one| u64::from(one.count)).sum();
+        inner.shared.metrics.refused.with_label_values(&[reason.as_str()]).inc_by(count);
+    }
 }
 
 fn check(
@@ -223,15 +235,20 @@ fn check(
     let before = series;
     let mut new: HashSet<&Labels> = HashSet::new();
     let mut skipped = SkippedSeries::default();
+    let (proposed, range) = (&inner.proposed_series, range.unwrap_or_default());
+    let mut metrics = MetricCheck::new(&limits.per_metric, proposed, batch, tenant, range);
     if unknown.is_empty() {
         for (i, one) in batch.series.iter().enumerate() {
             let SeriesId::New(labels) = &one.id else { continue };
             if tenant.is_some_and(|t| t.find(labels).is_some()) || new.contains(labels) {
                 continue;
             }
-            let factor = if moved.contains(labels) { MOVED_SERIES_LIMIT_FACTOR } else { 1 };
+            let has_moved = moved.contains(labels);
+            let factor = if has_moved { MOVED_SERIES_LIMIT_FACTOR } else { 1 };
             if limits.max_series > 0 && series >= limits.max_series.saturating_mul(factor) {
-                skipped.insert(i, SkipReason::Refused);
+                skipped.insert(i, SkipReason::Refused(RefusalReason::SeriesLimit));
+            } else if !metrics.admit(labels, has_moved) {
+                skipped.insert(i, SkipReason::Refused(RefusalReason::MetricSeriesLimit));
             } else {
                 new.insert(labels);
                 series += 1;
@@ -248,5 +265,6 @@ fn check(
     let first = inner.config.first_reference;
     let first_reference = (state.next_reference == 1 && first > 1).then_some(first);
     let removals = state.removals;
-    BatchCheck { unknown, out_of_order, first_reference, removals, skipped, series, reservation }
+    let reservations = (reservation, metrics.reservation);
+    BatchCheck { unknown, out_of_order, first_reference, removals, skipped, series, reservations }
 }

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::MetricLimits;
+
 /// Settings for one partition's head.
 #[derive(Clone, Debug)]
 pub struct HeadConfig {
@@ -46,10 +48,12 @@ impl Default for HeadConfig {
 }
 
 /// The tenant's limits at the time of an append.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct AppendLimits {
     /// Maximum number of the tenant's series in this partition's hash range. 0 means no limit.
     pub max_series: u64,
+    /// Maximum numbers of series per metric name. The partition's share follows from `range_bits`.
+    pub per_metric: MetricLimits,
     /// Number of leading bits that define the partition's hash range, which contains all series of
     /// the batch. Series that a split has moved out of the range do not count toward `max_series`.
     pub range_bits: u32,
@@ -60,6 +64,11 @@ pub struct AppendLimits {
 
 impl Default for AppendLimits {
     fn default() -> Self {
-        Self { max_series: 0, range_bits: 0, out_of_order_window_ms: varve_model::WINDOW_MS }
+        Self {
+            max_series: 0,
+            per_metric: MetricLimits::default(),
+            range_bits: 0,
+            out_of_order_window_ms: varve_model::WINDOW_MS,
+        }
     }
 }

@@ -178,6 +178,11 @@ impl Index {
             .map(|(value, pair)| (value, *pair))
     }
 
+    /// Returns the ID of a label pair, if a series has it.
+    pub(crate) fn find(&self, name: &str, value: &str) -> Option<PairId> {
+        self.names.get(name)?.get(value).copied()
+    }
+
     /// Returns the postings list of a pair.
     pub(crate) fn postings(&self, pair: PairId) -> Option<&Postings> {
         self.postings.get(pair as usize)

@@ -12,6 +12,8 @@ pub enum RefusalReason {
     Duplicate,
     /// The tenant has reached its series limit.
     SeriesLimit,
+    /// The metric has reached its series limit.
+    MetricSeriesLimit,
     /// The timestamp is outside the supported range.
     TooOld,
     /// The exemplar is too old to be stored.
@@ -20,8 +22,14 @@ pub enum RefusalReason {
 
 impl RefusalReason {
     /// All refusal reasons.
-    pub const ALL: [Self; 5] =
-        [Self::OutOfOrder, Self::Duplicate, Self::SeriesLimit, Self::TooOld, Self::ExemplarTooOld];
+    pub const ALL: [Self; 6] = [
+        Self::OutOfOrder,
+        Self::Duplicate,
+        Self::SeriesLimit,
+        Self::MetricSeriesLimit,
+        Self::TooOld,
+        Self::ExemplarTooOld,
+    ];
 
     /// Returns a stable lowercase name for metrics and logs.
     pub fn as_str(self) -> &'static str {
@@ -29,6 +37,7 @@ impl RefusalReason {
             Self::OutOfOrder => "out_of_order",
             Self::Duplicate => "duplicate",
             Self::SeriesLimit => "series_limit",
+            Self::MetricSeriesLimit => "metric_series_limit",
             Self::TooOld => "too_old",
             Self::ExemplarTooOld => "exemplar_too_old",
         }

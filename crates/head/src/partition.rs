@@ -25,6 +25,7 @@ use crate::entry::{CutEntry, ShippedEntry};
 use crate::group_commit::GroupCommit;
 use crate::ha_dedup::HaDeduplicator;
 use crate::label_lookup;
+use crate::metric_limit::ProposedSeries;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
 use crate::seal::{self, LoadedSeal, Sealer};
@@ -52,6 +53,7 @@ pub struct Partition {
 pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reserved: SeriesReservations,
+    pub(crate) proposed_series: Arc<ProposedSeries>,
     pub(crate) ha_dedup: HaDeduplicator,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) log: Arc<dyn PartitionLog>,
@@ -102,6 +104,7 @@ impl Partition {
             group_commit: GroupCommit::new(Arc::clone(&shared), Arc::clone(&log)),
             shared,
             reserved: SeriesReservations::default(),
+            proposed_series: Arc::default(),
             ha_dedup: HaDeduplicator::default(),
             log,
             config,

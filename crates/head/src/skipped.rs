@@ -3,13 +3,13 @@
 
 use varve_wire::batch::{SeriesId, WriteBatch};
 
-use crate::AppendOutcome;
+use crate::{AppendOutcome, RefusalReason};
 
 /// The reason a series is removed from a batch before it is proposed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SkipReason {
     /// The series exceeds a limit.
-    Refused,
+    Refused(RefusalReason),
     /// The other server of the HA pair already sends the series. Holds the series' reference, or 0
     /// if it has none yet.
     Duplicate(u64),
@@ -44,8 +44,17 @@ pub(crate) struct PositionMap {
     /// One item per new series in the original batch: its reference if it was skipped, or `None` if
     /// it was proposed.
     new: Vec<Option<u64>>,
-    /// Position and sample count of each refused series.
-    pub(crate) refused: Vec<(u32, u32)>,
+    pub(crate) refused: Vec<RefusedSeries>,
+}
+
+/// A new series that exceeds a limit.
+pub(crate) struct RefusedSeries {
+    /// Position in the original batch.
+    pub(crate) position: u32,
+    pub(crate) id: SeriesId,
+    pub(crate) reason: RefusalReason,
+    /// Number of samples and exemplars.
+    pub(crate) count: u32,
 }
 
 impl PositionMap {
@@ -58,7 +67,7 @@ impl PositionMap {
             let reason = skipped.get(position as usize);
             if matches!(series.id, SeriesId::New(_)) {
                 positions.new.push(reason.map(|reason| match reason {
-                    SkipReason::Refused => 0,
+                    SkipReason::Refused(_) => 0,
                     SkipReason::Duplicate(reference) => *reference,
                 }));
             }
@@ -67,11 +76,16 @@ impl PositionMap {
                     positions.sent.push(position);
                     batch.series.push(series);
                 }
-                Some(SkipReason::Refused) => {
+                Some(&SkipReason::Refused(reason)) => {
                     let count =
                         series.floats.len() + series.histograms.len() + series.exemplars.len();
                     let count = u32::try_from(count).unwrap_or(u32::MAX);
-                    positions.refused.push((position, count));
+                    positions.refused.push(RefusedSeries {
+                        position,
+                        id: series.id,
+                        reason,
+                        count,
+                    });
                 }
                 Some(SkipReason::Duplicate(_)) => {}
             }

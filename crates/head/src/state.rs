@@ -347,7 +347,7 @@ fn refusal(series: u32, refused: &RefusedSamples, out_of_order: i64) -> Refusal 
              tenant's newest timestamp, {max_time})"
         ),
         RefusalReason::Duplicate => format!("a different value already exists at timestamp {time}"),
-        RefusalReason::SeriesLimit => String::new(),
+        RefusalReason::SeriesLimit | RefusalReason::MetricSeriesLimit => String::new(),
         RefusalReason::TooOld => format!("timestamp {time} is outside the supported range"),
         RefusalReason::ExemplarTooOld => format!(
             "exemplar timestamp {time} is {} ms or more before the tenant's newest timestamp, \

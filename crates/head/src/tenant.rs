@@ -10,7 +10,8 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::DefaultHashBuilder;
 use smallvec::SmallVec;
 use varve_model::{
-    HashRange, Histogram, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS, window_end,
+    HashRange, Histogram, Labels, MAX_METADATA, METRIC_NAME, Matcher, Metadata, WINDOW_MS,
+    window_end,
 };
 use varve_wire::batch::{BatchSeries, Sample, Samples};
 
@@ -23,6 +24,7 @@ use crate::ha_dedup::{ServerId, Writer};
 use crate::hash_counts::HashCounts;
 use crate::hash_index::HashIndex;
 use crate::index::Index;
+use crate::metric_counts::MetricCounts;
 use crate::sealed::Files;
 use crate::series::Series;
 use crate::series_map::SeriesMap;
@@ -45,6 +47,7 @@ pub(crate) struct Tenant {
     by_labels: HashIndex<u64>,
     pub(crate) index: Index,
     hash_counts: HashCounts,
+    metric_counts: MetricCounts,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
     pub(crate) max_time: i64,
@@ -117,6 +120,7 @@ impl Default for Tenant {
             by_labels: HashIndex::default(),
             index: Index::default(),
             hash_counts: HashCounts::default(),
+            metric_counts: MetricCounts::default(),
             metadata: BTreeMap::new(),
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
@@ -159,6 +163,7 @@ impl Tenant {
         self.index.add(reference, pairs);
         self.by_labels.insert(series.hash, reference);
         self.hash_counts.add(series.first_hash());
+        self.metric_counts.update(series, 1);
         self.memory += series.memory();
     }
 
@@ -166,6 +171,17 @@ impl Tenant {
     /// the range has less than 1/256 of all hashes.
     pub(crate) fn series_in(&self, range: HashRange) -> u64 {
         self.hash_counts.get(range)
+    }
+
+    /// Returns the number of series of metric `name` in `range`. Only the first call for a metric
+    /// and range visits its series.
+    pub(crate) fn metric_series_in(&self, name: &str, range: HashRange) -> u64 {
+        let Some(pair) = self.index.find(METRIC_NAME, name) else { return 0 };
+        self.metric_counts.get(pair, range, || {
+            let references = self.index.postings(pair).into_iter().flat_map(|list| list.iter());
+            let series = references.filter_map(|reference| self.series.get(reference));
+            series.filter(|series| range.contains(series.first_hash())).count() as u64
+        })
     }
 
     /// Returns a hash range that contains all series, or `None` if there are no series.
@@ -199,6 +215,7 @@ impl Tenant {
         self.index.remove(&series.pairs);
         self.by_labels.remove(series.hash, reference);
         self.hash_counts.remove(series.first_hash());
+        self.metric_counts.update(&series, -1);
         self.memory = self.memory.saturating_sub(series.memory());
     }
 

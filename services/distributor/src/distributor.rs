@@ -11,6 +11,7 @@ use varve_wire::remote_write::Fingerprints;
 
 use crate::cache::ReferenceCache;
 use crate::health::CacheHealth;
+use crate::limited_metrics::LimitedMetrics;
 use crate::rate::RateLimiter;
 use crate::senders::Senders;
 use crate::{Config, Metrics, Overrides, Partitions};
@@ -40,6 +41,7 @@ pub struct Distributor {
     pub(crate) fingerprints: Fingerprints,
     pub(crate) references: ReferenceCache,
     pub(crate) cache_health: Mutex<CacheHealth>,
+    pub(crate) limited_metrics: Mutex<LimitedMetrics>,
     pub(crate) senders: Senders,
     pub(crate) rates: RateLimiter,
     pub(crate) inflight: Arc<MemoryBudget>,
@@ -68,6 +70,7 @@ impl Distributor {
                 metrics.cache.clone(),
             ),
             cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
+            limited_metrics: Mutex::default(),
             senders: Senders::default(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),
             // `max_inflight_bytes` already bounds the number of waiting requests.

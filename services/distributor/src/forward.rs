@@ -9,7 +9,7 @@
 //! unavailable, the batch is retried. Both are safe even if the first attempt was applied, because
 //! writing the same series, timestamp and value is idempotent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -141,6 +141,8 @@ impl Forwarder<'_> {
             batch: pending.batch.encode(),
             max_series,
             range_bits,
+            max_series_per_metric: self.limits.max_series_per_metric,
+            max_series_per_metric_overrides: self.metric_overrides(pending),
             out_of_order_window_ms: self.out_of_order_window_ms,
             tenant: pending.batch.tenant.to_string(),
             ha_server: server,
@@ -148,6 +150,23 @@ impl Forwarder<'_> {
         };
         self.metrics.batch(request.batch.len(), pending.batch.samples());
         request
+    }
+
+    /// Returns the entries of `max_series_per_metric_overrides` for the batch's new series.
+    fn metric_overrides(&self, pending: &Pending) -> HashMap<String, u64> {
+        let (all, mut needed) = (&self.limits.max_series_per_metric_overrides, HashMap::new());
+        if all.is_empty() {
+            return needed;
+        }
+        for series in &pending.batch.series {
+            if let SeriesId::New(labels) = &series.id
+                && let Some((name, limit)) = all.get_key_value(labels.metric_name())
+                && !needed.contains_key(name)
+            {
+                needed.insert(name.clone(), *limit);
+            }
+        }
+        needed
     }
 
     /// Waits for the response to an append, and retries transient errors until the request's
@@ -249,7 +268,8 @@ impl Forwarder<'_> {
 
     fn refuse(&self, refusal: &Refusal, origin: Option<&Origin>, out: &mut Outcome) {
         let reason = Reason::from_proto(refusal.reason);
-        let time = Some(refusal.timestamp).filter(|_| reason != Reason::SeriesLimit);
+        let is_whole_series = matches!(reason, Reason::SeriesLimit | Reason::MetricSeriesLimit);
+        let time = Some(refusal.timestamp).filter(|_| !is_whole_series);
         if reason == Reason::ExemplarTooOld {
             out.refusals.exemplars += u64::from(refusal.count);
         }

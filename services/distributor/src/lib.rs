@@ -16,6 +16,7 @@ mod error;
 mod forward;
 mod grpc;
 mod health;
+mod limited_metrics;
 mod limits;
 mod metrics;
 mod partitions;

@@ -85,6 +85,12 @@ limits! {
     /// Maximum number of active series across all of the tenant's partitions. Samples of additional
     /// series are refused.
     max_series: u64 = 0;
+    /// Maximum number of active series with the same metric name. Samples of additional series of
+    /// that metric are refused. Its existing series and all other metrics are not affected.
+    max_series_per_metric: u64 = 0;
+    /// Values that replace `max_series_per_metric` for individual metrics, by metric name. 0 exempts
+    /// a metric. A tenant's map replaces the default map.
+    max_series_per_metric_overrides: BTreeMap<String, u64> = BTreeMap::new();
     /// Maximum number of labels per series.
     max_label_names_per_series: u32 = 0;
     /// Maximum length of a label name, in bytes.

@@ -44,13 +44,15 @@ pub enum Reason {
     Duplicate,
     /// The tenant has reached its series limit.
     SeriesLimit,
+    /// The metric has reached its series limit.
+    MetricSeriesLimit,
     /// A reason that this version does not recognize, sent by a newer ingester.
     Other,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::InvalidLabels,
         Self::MissingMetricName,
         Self::DuplicateLabel,
@@ -68,6 +70,7 @@ impl Reason {
         Self::OutOfOrder,
         Self::Duplicate,
         Self::SeriesLimit,
+        Self::MetricSeriesLimit,
         Self::Other,
     ];
 
@@ -91,11 +94,12 @@ impl Reason {
             Self::OutOfOrder => "out_of_order",
             Self::Duplicate => "duplicate_timestamp",
             Self::SeriesLimit => "series_limit",
+            Self::MetricSeriesLimit => "metric_series_limit",
             Self::Other => "other",
         }
     }
 
-    /// Returns the name of the limit that causes this refusal, if any.
+    /// Returns the name of the limit that causes this refusal, if it is always the same limit.
     pub fn setting(self) -> Option<&'static str> {
         match self {
             Self::TooManyLabels => Some("max_label_names_per_series"),
@@ -118,6 +122,7 @@ impl Reason {
             Ok(v1::refusal::Reason::OutOfOrder) => Self::OutOfOrder,
             Ok(v1::refusal::Reason::Duplicate) => Self::Duplicate,
             Ok(v1::refusal::Reason::SeriesLimit) => Self::SeriesLimit,
+            Ok(v1::refusal::Reason::MetricSeriesLimit) => Self::MetricSeriesLimit,
             Ok(v1::refusal::Reason::TooOld) => Self::TooOld,
             Ok(v1::refusal::Reason::ExemplarTooOld) => Self::ExemplarTooOld,
             Ok(v1::refusal::Reason::Unspecified) | Err(_) => Self::Other,

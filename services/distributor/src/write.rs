@@ -189,6 +189,7 @@ impl Distributor {
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
+        self.note_limited_metric(tenant, &outcome.refusals);
         if from_sender {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
             self.senders.record(&plan.sender_stats, refusals, message, self.clock.now_ms());

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use varve_cluster::ReplicaState;
-use varve_head::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason};
+use varve_head::{
+    AppendContext, AppendLimits, AppendOutcome, HeadError, MetricLimits, RefusalReason,
+};
 use varve_raft::Group;
 use varve_wal::LogError;
 use varve_wire::v1;
@@ -42,8 +44,13 @@ impl Ingester {
                 return Ok(self.not_leader(Some(group)));
             }
         }
-        // HA deduplication compares the batch with the head, which must have all earlier samples.
-        if request.ha_server != 0 && !catch_up_with_earlier_terms(&hosted).await {
+        // HA deduplication and the series limits compare the batch with the head, which must have
+        // all earlier batches.
+        let is_compared = request.ha_server != 0
+            || request.max_series != 0
+            || request.max_series_per_metric != 0
+            || !request.max_series_per_metric_overrides.is_empty();
+        if is_compared && !catch_up_with_earlier_terms(&hosted).await {
             return Ok(self.not_leader(hosted.group.as_ref()));
         }
         self.take_over(&hosted, &topology).await?;
@@ -53,6 +60,10 @@ impl Ingester {
         let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;
         let limits = AppendLimits {
             max_series: request.max_series,
+            per_metric: MetricLimits {
+                default: request.max_series_per_metric,
+                overrides: request.max_series_per_metric_overrides,
+            },
             range_bits: request.range_bits,
             out_of_order_window_ms: request.out_of_order_window_ms,
         };
@@ -115,6 +126,7 @@ fn reason(reason: RefusalReason) -> v1::refusal::Reason {
         RefusalReason::OutOfOrder => v1::refusal::Reason::OutOfOrder,
         RefusalReason::Duplicate => v1::refusal::Reason::Duplicate,
         RefusalReason::SeriesLimit => v1::refusal::Reason::SeriesLimit,
+        RefusalReason::MetricSeriesLimit => v1::refusal::Reason::MetricSeriesLimit,
         RefusalReason::TooOld => v1::refusal::Reason::TooOld,
         RefusalReason::ExemplarTooOld => v1::refusal::Reason::ExemplarTooOld,
     }

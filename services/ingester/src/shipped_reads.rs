@@ -149,7 +149,7 @@ impl EarlierSamples {
         let mut failed = failed.lock();
         failed.retain(|_, failure| is_recent(failure));
         if failed.insert(tenant.clone(), Instant::now()).is_none() {
-            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored, and moved series may be refused if the tenant is at max_series");
+            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored, and moved series may be refused if a series limit is reached");
         }
         None
     }

@@ -12,6 +12,7 @@ mod group_commit;
 mod ha_dedup;
 mod ha_random;
 mod harness;
+mod metric_limit;
 mod model;
 mod orphan_files;
 mod random;

@@ -82,7 +82,8 @@ async fn series_limit_refuses_only_new_series() {
         for name in names {
             batch.series.extend(floats(name, &[(T0 + 1, 1.0)]).series);
         }
-        fixture.partition.append(batch.encode(), limits, AppendContext::default()).await.unwrap()
+        let context = AppendContext::default();
+        fixture.partition.append(batch.encode(), limits.clone(), context).await.unwrap()
     };
     assert_eq!(append(&["a"]).await.references, [1]);
     let outcome = append(&["b", "c", "a", "d"]).await;

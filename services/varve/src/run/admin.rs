@@ -192,6 +192,7 @@ impl ProcessAdmin {
             .flat_map(|(ingester, cluster)| ingester.problems(&cluster.label()));
         let distributor = self.distributor.get().zip(self.cluster.get());
         let cache = distributor.and_then(|(distributor, c)| distributor.problem(&c.label()));
+        let limited = self.distributor.get().into_iter().flat_map(|d| d.limited_metric_problems());
         let own = [failure, self.stale_address_problem(), bucket, cache];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
         let compactor =
@@ -208,6 +209,7 @@ impl ProcessAdmin {
             .chain(disk_problems)
             .chain(tasks)
             .chain(compactor)
+            .chain(limited)
             .chain(rule_problems)
             .collect()
     }
