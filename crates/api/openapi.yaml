@@ -691,7 +691,7 @@ paths:
     get:
       operationId: getAlertmanagers
       tags: [Rules and alerts]
-      summary: "List the Alertmanagers that receive alerts."
+      summary: "List the Alertmanagers that receive the tenant's alerts."
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}

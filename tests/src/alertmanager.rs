@@ -1,5 +1,6 @@
 //! Alertmanager processes, and a webhook receiver that records their notifications.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ pub struct Alertmanager {
 pub struct Receiver {
     url: String,
     received: Arc<Mutex<Vec<Value>>>,
+    credentials: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// Returns the Alertmanager program, which Debian installs under a different name.
@@ -87,6 +89,8 @@ impl Receiver {
         let url = format!("http://{}/", listener.local_addr().expect("get the local address"));
         let received = Arc::new(Mutex::new(Vec::new()));
         let shared = Arc::clone(&received);
+        let credentials = Arc::new(Mutex::new(BTreeSet::new()));
+        let seen = Arc::clone(&credentials);
         std::thread::spawn(move || {
             for mut connection in listener.incoming().flatten() {
                 let mut reader = BufReader::new(connection.try_clone().expect("clone the socket"));
@@ -95,6 +99,10 @@ impl Receiver {
                     let header = line.to_ascii_lowercase();
                     if let Some(value) = header.strip_prefix("content-length:") {
                         length = value.trim().parse().expect("parse Content-Length");
+                    }
+                    if header.starts_with("authorization:") {
+                        let value = line["authorization:".len()..].trim().to_owned();
+                        seen.lock().expect("lock is not poisoned").insert(value);
                     }
                     line.clear();
                 }
@@ -112,12 +120,17 @@ impl Receiver {
                 let _ = connection.write_all(response.as_bytes());
             }
         });
-        Self { url, received }
+        Self { url, received, credentials }
     }
 
     /// Returns the receiver's `host:port` address.
     pub fn address(&self) -> &str {
         self.url.trim_start_matches("http://").trim_end_matches('/')
+    }
+
+    /// Returns the distinct `Authorization` headers received so far, sorted.
+    pub fn credentials(&self) -> Vec<String> {
+        self.credentials.lock().expect("lock is not poisoned").iter().cloned().collect()
     }
 
     /// Returns all alerts received so far, in order, including resolved alerts.

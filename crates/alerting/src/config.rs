@@ -23,7 +23,8 @@ impl AlertingConfig {
     /// # Errors
     /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
-        self.alertmanagers.iter().try_for_each(AlertmanagerConfig::validate)
+        let result = self.alertmanagers.iter().try_for_each(AlertmanagerConfig::validate);
+        result.map_err(|error| format!("ruler.alerting.alertmanagers: {error}"))
     }
 }
 
@@ -75,8 +76,28 @@ impl Default for AlertmanagerConfig {
 }
 
 impl AlertmanagerConfig {
+    /// Checks an entry of a tenant's limits without reading any file. Secrets must be in files,
+    /// because the limits are visible through the API.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid key.
+    pub fn validate_for_tenant(&self) -> Result<(), String> {
+        if self.basic_auth.as_ref().is_some_and(|auth| !auth.password.is_empty()) {
+            return Err("basic_auth.password is not allowed in limits; use password_file".into());
+        }
+        if self.authorization.as_ref().is_some_and(|auth| !auth.credentials.is_empty()) {
+            return Err(
+                "authorization.credentials is not allowed in limits; use credentials_file".into()
+            );
+        }
+        if self.static_configs.iter().flat_map(|set| &set.targets).any(|t| t.contains('@')) {
+            return Err("a target must not contain credentials; use basic_auth".into());
+        }
+        self.validate()
+    }
+
     fn validate(&self) -> Result<(), String> {
-        let error = |message: &str| Err(format!("ruler.alerting.alertmanagers: {message}"));
+        let error = |message: &str| Err(message.to_owned());
         if !matches!(&*self.scheme, "http" | "https") {
             return error("scheme must be http or https");
         }
@@ -117,7 +138,7 @@ impl AlertmanagerConfig {
 pub struct BasicAuth {
     /// Username for basic authentication.
     pub username: String,
-    /// Password for basic authentication.
+    /// Password for basic authentication. Not allowed in the limits of a tenant.
     pub password: String,
     /// File that contains the password. Takes precedence over `password`, and is reloaded when it
     /// changes.
@@ -131,7 +152,7 @@ pub struct Authorization {
     /// Authentication scheme, which precedes the credentials in the header.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Credentials, such as a bearer token.
+    /// Credentials, such as a bearer token. Not allowed in the limits of a tenant.
     pub credentials: String,
     /// File that contains the credentials. Takes precedence over `credentials`, and is reloaded
     /// when it changes.

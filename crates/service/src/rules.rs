@@ -17,8 +17,8 @@ pub trait Rules: Send + Sync {
     /// Returns `Unavailable` if no ruler responds, or if a saved state is needed and cannot be read.
     async fn groups(&self, tenant: TenantId) -> Result<Vec<RuleGroup>, Error>;
 
-    /// Returns the URLs of the Alertmanagers that receive alerts.
-    fn alertmanagers(&self) -> Vec<String>;
+    /// Returns the URLs of the Alertmanagers that receive the tenant's alerts.
+    fn alertmanagers(&self, tenant: &TenantId) -> Vec<String>;
 
     /// Evaluates the named groups at each of their evaluation times in `range` and writes the
     /// results. An empty `groups` selects all groups. No notifications are sent.

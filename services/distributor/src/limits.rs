@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
+use varve_alerting::AlertmanagerConfig;
 use varve_model::{TenantError, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
@@ -156,6 +157,10 @@ limits! {
     query_max_samples_read: u64 = 0;
     /// Timeout for the tenant's read requests, which overrides `querier.timeout`.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
+    /// Alertmanagers that receive the tenant's alerts instead of `ruler.alerting.alertmanagers`. An
+    /// entry inherits no credentials or TLS settings, and its secrets must be in files. An empty list
+    /// selects `ruler.alerting.alertmanagers`.
+    alertmanagers: Vec<AlertmanagerConfig> = Vec::new();
     /// Number of partitions that the tenant's series are sharded across, up to
     /// `cluster.partitions`. Unless the number is a power of two, some partitions get twice as many
     /// series as the others. 0 scales automatically: 4 partitions above 200,000 active series, 8
@@ -223,6 +228,14 @@ pub enum LimitsError {
         /// The name of the setting.
         setting: &'static str,
     },
+    /// An entry of `alertmanagers` is invalid.
+    #[error("invalid limits: alertmanagers of {owner}: {error}")]
+    Alertmanager {
+        /// The tenant, or the defaults.
+        owner: String,
+        /// The description of the error.
+        error: String,
+    },
 }
 
 /// The validated limits of all tenants.
@@ -236,14 +249,16 @@ impl Overrides {
     /// Validates the configured limits.
     ///
     /// # Errors
-    /// Fails if a tenant name is invalid or a request size limit is 0.
+    /// Fails if a tenant name or an Alertmanager is invalid, or a request size limit is 0.
     pub fn new(config: &OverridesConfig) -> Result<Self, LimitsError> {
         let defaults = Limits::default().with(&config.defaults);
         check(&defaults)?;
+        check_alertmanagers(&defaults, "the defaults")?;
         let mut tenants = HashMap::new();
         for (name, patch) in &config.tenants {
             let limits = defaults.with(patch);
             check(&limits)?;
+            check_alertmanagers(&limits, &format!("tenant {name}"))?;
             tenants.insert(TenantId::new(name)?, limits);
         }
         Ok(Self { defaults, tenants })
@@ -258,6 +273,11 @@ impl Overrides {
     pub fn all(&self) -> (&Limits, &HashMap<TenantId, Limits>) {
         (&self.defaults, &self.tenants)
     }
+}
+
+fn check_alertmanagers(limits: &Limits, owner: &str) -> Result<(), LimitsError> {
+    let result = limits.alertmanagers.iter().try_for_each(AlertmanagerConfig::validate_for_tenant);
+    result.map_err(|error| LimitsError::Alertmanager { owner: owner.to_owned(), error })
 }
 
 fn check(limits: &Limits) -> Result<(), LimitsError> {
@@ -314,6 +334,17 @@ mod tests {
         for yaml in ["tenants: {a/b: {}}", "defaults: {max_request_bytes: 0}"] {
             let config: OverridesConfig = varve_runtime::config::parse(yaml).unwrap();
             assert!(Overrides::new(&config).is_err(), "{yaml} was accepted");
+        }
+        for (entry, expected) in [
+            ("scheme: ftp", "alertmanagers of tenant a: scheme must be http or https"),
+            ("basic_auth: {password: x}", "use password_file"),
+            ("authorization: {credentials: x}", "use credentials_file"),
+            ("static_configs: [{targets: ['u:p@host:1']}]", "must not contain credentials"),
+        ] {
+            let yaml = format!("tenants: {{a: {{alertmanagers: [{{{entry}}}]}}}}");
+            let config: OverridesConfig = varve_runtime::config::parse(&yaml).unwrap();
+            let error = Overrides::new(&config).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
         let unknown = varve_runtime::config::parse::<OverridesConfig>("defaults: {max_serie: 1}");
         assert!(unknown.unwrap_err().to_string().contains("max_series"));

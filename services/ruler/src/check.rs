@@ -11,7 +11,7 @@ use crate::rules::{CachedFile, ForEachValue, Group, GroupKey, paths};
 /// Checks the rule files and the Alertmanager certificates and secrets. Returns one message for
 /// each error, which names the file.
 pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
-    let mut errors = varve_alerting::check_files(&config.alerting);
+    let mut errors = varve_alerting::check_files("ruler.alerting", &config.alerting.alertmanagers);
     for files in &config.rule_files {
         // Use a placeholder for the `for_each` value, which does not affect whether the rules are
         // valid.

@@ -148,8 +148,8 @@ impl Ruler {
                 "Alertmanagers are failing",
                 format!("failed to send alerts to {address}: {error}"),
                 "this Alertmanager does not receive alerts",
-                "check that the Alertmanager is running and that its address in ruler.alerting is \
-                 correct",
+                "check that the Alertmanager is running and that its entry in ruler.alerting or in the \
+                 tenant's alertmanagers limit is correct",
             )
         });
         let load_errors = self.load_errors.lock().clone().into_iter().map(|summary| {

@@ -66,8 +66,8 @@ impl Rules for Ruler {
         self.list_groups(&tenant).await
     }
 
-    fn alertmanagers(&self) -> Vec<String> {
-        self.shared.notifier.addresses()
+    fn alertmanagers(&self, tenant: &TenantId) -> Vec<String> {
+        self.shared.notifier.addresses(tenant.as_str())
     }
 
     async fn backfill(

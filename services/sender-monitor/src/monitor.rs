@@ -246,12 +246,12 @@ impl SenderMonitor {
         }
         let by_tenant = tracker.update_alerts(now);
         let timing = (self.poll_interval_ms(), self.options.resend_delay.as_ms());
-        for alerts in by_tenant.values_mut() {
+        for (tenant, alerts) in &mut *by_tenant {
             for BuiltinAlert { name, .. } in builtin::ALERTS {
                 let named =
                     alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
                 let expr = builtin::display_expr(name, &self.options);
-                self.deps.notifier.send_due(named, now, timing, &expr);
+                self.deps.notifier.send_due(tenant, named, now, timing, &expr);
             }
         }
         let previous = self.alerts.lock().replace(by_tenant.clone()).unwrap_or_default();

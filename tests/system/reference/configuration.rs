@@ -64,6 +64,13 @@ const AUTH_EXAMPLE: &str = "inline: {users: [{}], jwt: {}}";
 const FEDERATION_EXAMPLE: &str = "clusters: [{label_value: '', url: ''}]";
 const LIMITS_EXAMPLE: &str = "
 retention_rules: [{series: up, keep: 1d}]
+alertmanagers:
+  - basic_auth: {}
+    authorization: {}
+    static_configs: [{}]
+    dns_sd_configs: [{}]
+    relabel_configs: [{target_label: ' '}]
+    alert_relabel_configs: [{target_label: ' '}]
 write_relabel_configs: [{target_label: ' '}]";
 const RULER_EXAMPLE: &str = "
 rule_files: [{path: ''}]

@@ -8,4 +8,5 @@ mod generator;
 mod listing;
 mod restarts;
 mod setup;
+mod tenant_alertmanagers;
 mod uploads;

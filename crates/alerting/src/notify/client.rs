@@ -20,10 +20,14 @@ use crate::metrics::Metrics;
 /// at shorter intervals, so a persistent failure stays visible.
 const FAILURE_RETENTION: Duration = Duration::from_secs(300);
 
+/// Maximum length of the part of an error response that is reported, in bytes.
+const MAX_ERROR_BYTES: usize = 500;
+
 /// An HTTP client with the credentials and TLS settings of one Alertmanager set.
 #[derive(Clone)]
 pub(super) struct Client {
-    transport: watch::Receiver<Arc<Transport>>,
+    /// The transport, or the error that every request fails with until its files can be read.
+    transport: watch::Receiver<Arc<Result<Transport, String>>>,
     metrics: Metrics,
     /// The time and error of the last request, for each URL whose last request failed.
     failed: Arc<Mutex<BTreeMap<String, (Instant, String)>>>,
@@ -75,12 +79,23 @@ impl Transport {
 }
 
 impl Client {
+    /// Creates a client for `ruler.alerting`. Fails if a certificate or secret cannot be read.
     pub(super) fn new(config: &AlertmanagerConfig, metrics: Metrics) -> Result<Self, String> {
         let config = config.clone();
-        let read = move |files: &mut Files| Transport::read(files, &config);
+        let read = move |files: &mut Files| Transport::read(files, &config).map(Ok);
         let transport = watch_files("Alertmanager credentials", read);
         let transport = transport.map_err(|e| format!("ruler.alerting: {e}"))?;
         Ok(Self { transport, metrics, failed: Arc::default() })
+    }
+
+    /// Creates a client for a tenant. If a certificate or secret cannot be read, only the requests
+    /// of this client fail.
+    pub(super) fn for_tenant(config: &AlertmanagerConfig, metrics: Metrics) -> Self {
+        let config = config.clone();
+        let read = move |files: &mut Files| Ok(Transport::read(files, &config));
+        let transport = watch_files("Alertmanager credentials", read)
+            .unwrap_or_else(|error| watch::channel(Arc::new(Err(error))).1);
+        Self { transport, metrics, failed: Arc::default() }
     }
 
     /// Returns the URL and error of each Alertmanager whose last request failed recently.
@@ -97,16 +112,7 @@ impl Client {
 
     /// Sends alerts to one Alertmanager, without retries.
     pub(super) async fn post(&self, address: &str, alerts: &[PostableAlert]) {
-        let request = self.transport.borrow().request(address).json(alerts);
-        let result = match request.send().await {
-            Ok(response) if response.status().is_success() => Ok(()),
-            Ok(response) => {
-                let status = response.status();
-                let text = response.text().await.unwrap_or_default();
-                Err(format!("{status}: {}", text.chars().take(500).collect::<String>()))
-            }
-            Err(error) => Err(with_causes(&error)),
-        };
+        let result = self.try_post(address, alerts).await;
         let counter = match &result {
             Ok(()) => {
                 self.failed.lock().remove(address);
@@ -124,5 +130,21 @@ impl Client {
             }
         };
         counter.with_label_values(&[address]).inc_by(alerts.len() as u64);
+    }
+
+    async fn try_post(&self, address: &str, alerts: &[PostableAlert]) -> Result<(), String> {
+        let request = match &**self.transport.borrow() {
+            Ok(transport) => transport.request(address).json(alerts),
+            Err(error) => return Err(error.clone()),
+        };
+        let mut response = request.send().await.map_err(|error| with_causes(&error))?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        // A tenant's server is not trusted, so the body is not read to its end.
+        let start = response.chunk().await.ok().flatten().unwrap_or_default();
+        let text = String::from_utf8_lossy(&start[..start.len().min(MAX_ERROR_BYTES)]);
+        Err(format!("{status}: {text}"))
     }
 }

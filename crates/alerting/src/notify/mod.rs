@@ -2,11 +2,13 @@
 
 mod client;
 mod discovery;
+mod routing;
 mod targets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use prometheus::Registry;
 use serde::Serialize;
 use varve_model::Labels;
@@ -18,6 +20,7 @@ use crate::alerts::Alert;
 use crate::metrics::Metrics;
 use crate::{AlertingConfig, AlertmanagerConfig};
 use client::{Client, Transport};
+use routing::Routing;
 use targets::Targets;
 
 /// An alert that is due to be sent, before relabeling.
@@ -44,19 +47,22 @@ struct PostableAlert {
     labels: BTreeMap<String, String>,
 }
 
-/// Reads the certificates and secrets that `config` refers to, and returns the errors.
-pub fn check_files(config: &AlertingConfig) -> Vec<String> {
-    let sets = config.alertmanagers.iter();
-    let errors = sets.filter_map(|set| Transport::read(&mut Files::default(), set).err());
-    errors.map(|error| format!("ruler.alerting: {error}")).collect()
+/// Reads the certificates and secrets that `sets` refer to, and returns the errors. Each error starts
+/// with `setting`.
+pub fn check_files(setting: &str, sets: &[AlertmanagerConfig]) -> Vec<String> {
+    let errors = sets.iter().filter_map(|set| Transport::read(&mut Files::default(), set).err());
+    errors.map(|error| format!("{setting}: {error}")).collect()
 }
 
-/// Sends alerts to all configured and discovered Alertmanagers.
+/// Sends the alerts of each tenant to its configured and discovered Alertmanagers.
 pub struct Notifier {
     external_labels: Labels,
     external_url: String,
     relabel: Vec<Relabel>,
-    sets: Vec<(Vec<Relabel>, Arc<Targets>)>,
+    /// The Alertmanagers of `ruler.alerting`, for the tenants whose limits list none.
+    shared: Vec<Arc<Targets>>,
+    routing: RwLock<Arc<Routing>>,
+    metrics: Metrics,
 }
 
 impl Notifier {
@@ -78,15 +84,37 @@ impl Notifier {
         let metrics = Metrics::new(registry).map_err(|e| e.to_string())?;
         let set = |config: &AlertmanagerConfig| {
             let client = Client::new(config, metrics.clone())?;
-            let targets = Targets::start(config.clone(), client);
-            Ok((config.alert_relabel_configs.clone(), targets))
+            Ok(Targets::start(config.clone(), client))
         };
         Ok(Self {
             external_labels,
             external_url: external_url.to_owned(),
             relabel: alert_relabel_configs.clone(),
-            sets: alertmanagers.iter().map(set).collect::<Result<_, String>>()?,
+            shared: alertmanagers.iter().map(set).collect::<Result<_, String>>()?,
+            routing: RwLock::default(),
+            metrics,
         })
+    }
+
+    /// Replaces the Alertmanagers that the limits configure. `default` applies to the tenants that
+    /// are not in `tenants`. An empty list selects the Alertmanagers of `ruler.alerting`.
+    ///
+    /// Alerts that are already queued for a removed Alertmanager are still sent to it.
+    pub fn set_tenant_alertmanagers<'a>(
+        &self,
+        default: &[AlertmanagerConfig],
+        tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
+    ) {
+        let updated = self.routing().updated(default, tenants, &self.metrics);
+        *self.routing.write() = Arc::new(updated);
+    }
+
+    fn routing(&self) -> Arc<Routing> {
+        Arc::clone(&self.routing.read())
+    }
+
+    fn targets_of(&self, tenant: &str) -> Vec<Arc<Targets>> {
+        self.routing().of(tenant).unwrap_or(&self.shared).to_vec()
     }
 
     /// Returns the URL under which users reach Varve, as used in links to alert expressions.
@@ -94,17 +122,21 @@ impl Notifier {
         &self.external_url
     }
 
-    /// Returns the URLs to which alerts are currently sent.
-    pub fn addresses(&self) -> Vec<String> {
-        self.sets.iter().flat_map(|(_, targets)| targets.addresses()).collect()
+    /// Returns the URLs to which the alerts of `tenant` are currently sent.
+    pub fn addresses(&self, tenant: &str) -> Vec<String> {
+        self.targets_of(tenant).iter().flat_map(|targets| targets.addresses()).collect()
     }
 
     /// Returns the URL and error of each Alertmanager whose last request failed recently.
     pub fn failing(&self) -> Vec<(String, String)> {
-        self.sets.iter().flat_map(|(_, targets)| targets.failing()).collect()
+        let routing = self.routing();
+        let all = self.shared.iter().chain(routing.all());
+        let mut failing: Vec<_> = all.flat_map(|targets| targets.failing()).collect();
+        failing.sort_unstable();
+        failing
     }
 
-    /// Queues the `alerts` that are due at `at` and marks them as sent. All times are in
+    /// Queues the tenant's `alerts` that are due at `at` and marks them as sent. All times are in
     /// milliseconds.
     ///
     /// The end time of a firing alert is set to four times `interval` or `resend_delay` (whichever
@@ -112,6 +144,7 @@ impl Notifier {
     /// and two failed requests. If it is not resent by its end time, the Alertmanager resolves it.
     pub fn send_due<'a>(
         &self,
+        tenant: &str,
         alerts: impl Iterator<Item = &'a mut Alert>,
         at: i64,
         (interval, resend_delay): (i64, i64),
@@ -129,12 +162,12 @@ impl Notifier {
                 expr: expr.to_owned(),
             }
         });
-        self.send(outgoing.collect());
+        self.send(tenant, outgoing.collect());
     }
 
     /// Relabels and queues alerts. Failed requests are not retried, because alerts that are still
     /// relevant are resent anyway.
-    fn send(&self, alerts: Vec<OutgoingAlert>) {
+    fn send(&self, tenant: &str, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
         }
@@ -148,9 +181,9 @@ impl Notifier {
             Some((relabel(&labels.build(), &self.relabel)?, alert.clone()))
         };
         let alerts: Vec<(Labels, OutgoingAlert)> = alerts.iter().filter_map(relabeled).collect();
-        for (rules, targets) in &self.sets {
+        for targets in self.targets_of(tenant) {
             let postable = alerts.iter().filter_map(|(labels, alert)| {
-                let labels = relabel(labels, rules)?;
+                let labels = relabel(labels, targets.alert_relabeling())?;
                 Some(self.to_postable(&labels, alert))
             });
             targets.send(&postable.collect::<Vec<_>>());

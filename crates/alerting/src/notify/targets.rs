@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use varve_model::Labels;
-use varve_relabel::relabel;
+use varve_relabel::{Rule as Relabel, relabel};
 
 use super::PostableAlert;
 use super::client::Client;
@@ -20,7 +20,7 @@ const MAX_BATCH_SIZE: usize = 256;
 /// Maximum number of alerts queued for one Alertmanager. Further alerts are dropped.
 const QUEUE_CAPACITY: usize = 10_000;
 
-/// The Alertmanagers of one entry of `ruler.alerting.alertmanagers`.
+/// The Alertmanagers of one entry of `ruler.alerting.alertmanagers` or of the limit `alertmanagers`.
 pub(super) struct Targets {
     config: AlertmanagerConfig,
     client: Client,
@@ -40,6 +40,11 @@ impl Targets {
             ));
         }
         targets
+    }
+
+    /// Returns the relabeling rules for the alerts that are sent to these Alertmanagers.
+    pub(super) fn alert_relabeling(&self) -> &[Relabel] {
+        &self.config.alert_relabel_configs
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {

@@ -122,7 +122,7 @@ impl Rules for Fake {
         Ok(Vec::new())
     }
 
-    fn alertmanagers(&self) -> Vec<String> {
+    fn alertmanagers(&self, _: &TenantId) -> Vec<String> {
         Vec::new()
     }
 

@@ -112,7 +112,8 @@ impl GroupRunner {
         };
         let due = alerts.values_mut().filter(|alert| alert.is_active() || !fires_elsewhere(alert));
         let timing = (state.group.interval, self.shared.resend_delay);
-        self.shared.notifier.send_due(due, at, timing, &state.group.rules[i].expr);
+        let tenant = state.group.key.tenant.as_str();
+        self.shared.notifier.send_due(tenant, due, at, timing, &state.group.rules[i].expr);
         state.rules[i].alerts = alerts;
     }
 

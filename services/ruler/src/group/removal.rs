@@ -28,11 +28,18 @@ impl GroupRunner {
     pub(crate) fn resolve_removed_alerts(&self, until_ms: i64, active: &LabelSet) {
         let (now, mut state) = (self.shared.clock.now_ms(), self.state.lock());
         let timing = (state.group.interval, self.shared.resend_delay);
+        let tenant = state.group.key.tenant.clone();
         let expired = state.removed.extract_if(.., |rule| rule.removed_ms <= Some(until_ms));
         for RuleAlerts { signature, mut alerts, .. } in expired {
             alerts.retain(|labels, _| !active.contains(labels));
             alerts::resolve_all(&mut alerts, now);
-            self.shared.notifier.send_due(alerts.values_mut(), now, timing, &signature.expr);
+            self.shared.notifier.send_due(
+                tenant.as_str(),
+                alerts.values_mut(),
+                now,
+                timing,
+                &signature.expr,
+            );
         }
     }
 

@@ -31,7 +31,12 @@ fn find_errors(config: &Config) -> Vec<String> {
         errors.extend(error.map(|error| format!("{setting}: {error}")));
     };
     record("log.filter", varve_runtime::parse_log_filter(&config.log.filter).err());
-    record("limits", config.overrides(&mut Files::default(), print_warning).err());
+    let limits = config.overrides(&mut Files::default(), print_warning);
+    if let Some(limits) = limits.as_ref().ok().filter(|_| config.has(Role::Ruler)) {
+        // An unreadable file affects only the alerts of its tenant, so it is not an error.
+        super::alertmanagers::file_errors(limits).iter().for_each(|error| print_warning(error));
+    }
+    record("limits", limits.err());
     let web = config.server.web_config_file.as_deref();
     let web_error = web.map(WebConfig::acceptor).transpose().err();
     let is_web_invalid = web_error.is_some();

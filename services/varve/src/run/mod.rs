@@ -9,6 +9,7 @@
 
 mod access;
 mod admin;
+mod alertmanagers;
 mod check;
 mod cluster;
 mod delete;

@@ -16,7 +16,7 @@ use varve_service::{Querier, Writer};
 use varve_wire::status::status;
 use varve_wire::v1;
 
-use super::{STAGE_LISTENERS, SharedDeps};
+use super::{STAGE_LISTENERS, SharedDeps, alertmanagers};
 use crate::cli::Failure;
 use crate::config::Role;
 
@@ -40,6 +40,7 @@ impl RulerServices {
         let config = &shared.config.ruler;
         let rulers = members(shared, Role::Ruler);
         let notifier = Arc::new(config.notifier(&shared.url, &shared.registry)?);
+        alertmanagers::follow_limits(Arc::clone(&notifier), shared.overrides.clone());
 
         let options = varve_pushgateway::Options {
             ttl_ms: config.push_ttl.as_ms(),

@@ -155,7 +155,10 @@ pub(crate) async fn alerts(
     Ok(success_json(&AlertDiscovery { alerts: alerts.map(Alert::from).collect() }))
 }
 
-pub(crate) async fn alertmanagers(State(state): State<Arc<ProcessState>>) -> Reply {
+pub(crate) async fn alertmanagers(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+) -> Reply {
     #[derive(Serialize)]
     struct Address {
         url: String,
@@ -166,7 +169,8 @@ pub(crate) async fn alertmanagers(State(state): State<Arc<ProcessState>>) -> Rep
         active_alertmanagers: Vec<Address>,
         dropped_alertmanagers: Vec<Address>,
     }
-    let urls = state.optional_rules()?.map(|rules| rules.alertmanagers()).unwrap_or_default();
+    let urls =
+        state.optional_rules()?.map(|rules| rules.alertmanagers(&tenant)).unwrap_or_default();
     let active_alertmanagers = urls.into_iter().map(|url| Address { url }).collect();
     Ok(success_json(&AlertmanagerDiscovery {
         active_alertmanagers,
