@@ -444,6 +444,107 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
+  /cardinality/label_names:
+    get:
+      operationId: getCardinalityLabelNames
+      tags: [Series and metadata]
+      summary: "Count the distinct values of each label of the series in memory."
+      description: >-
+        Compatible with Mimir. Labels are sorted by descending `label_values_count`, then by name.
+      parameters:
+        - $ref: '#/components/parameters/selector'
+        - $ref: '#/components/parameters/count_method'
+        - name: limit
+          in: query
+          description: "Maximum number of entries in each `cardinality` list, from 0 to 500. The default is 20."
+          schema: {type: integer, minimum: 0, maximum: 500, default: 20}
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: postCardinalityLabelNames
+      tags: [Series and metadata]
+      summary: "Count the distinct values of each label of the series in memory."
+      requestBody:
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              properties:
+                "selector": {type: string}
+                "count_method": {type: string}
+                "limit": {type: integer}
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+  /cardinality/label_values:
+    get:
+      operationId: getCardinalityLabelValues
+      tags: [Series and metadata]
+      summary: "Count the series in memory for each value of the given labels."
+      description: >-
+        Compatible with Mimir. Labels and values are sorted by descending `series_count`, then by
+        name. `series_count_total` counts all series that the user may read, regardless of `selector`.
+      parameters:
+        - $ref: '#/components/parameters/label_names'
+        - $ref: '#/components/parameters/selector'
+        - $ref: '#/components/parameters/count_method'
+        - name: limit
+          in: query
+          description: "Maximum number of entries in each `cardinality` list, from 0 to 500. The default is 20."
+          schema: {type: integer, minimum: 0, maximum: 500, default: 20}
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: postCardinalityLabelValues
+      tags: [Series and metadata]
+      summary: "Count the series in memory for each value of the given labels."
+      requestBody:
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              properties:
+                "label_names[]": {type: array, items: {type: string}}
+                "selector": {type: string}
+                "count_method": {type: string}
+                "limit": {type: integer}
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+  /cardinality/active_series:
+    get:
+      operationId: getCardinalityActiveSeries
+      tags: [Series and metadata]
+      summary: "List the series in memory that have a sample in the last 20 minutes."
+      description: >-
+        Compatible with Mimir. `selector` is required. The label sets are streamed in any order.
+      parameters:
+        - $ref: '#/components/parameters/selector'
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: postCardinalityActiveSeries
+      tags: [Series and metadata]
+      summary: "List the series in memory that have a sample in the last 20 minutes."
+      requestBody:
+        content:
+          application/x-www-form-urlencoded:
+            schema:
+              type: object
+              properties:
+                "selector": {type: string}
+      responses:
+        '200': {$ref: '#/components/responses/Cardinality'}
+        '400': {$ref: '#/components/responses/Text'}
+        default: {$ref: '#/components/responses/Error'}
   /read:
     post:
       operationId: postRead
@@ -1258,6 +1359,22 @@ components:
       in: query
       description: "Series selector. Repeat the parameter to match any of several selectors."
       schema: {type: array, items: {type: string}}
+    selector:
+      name: "selector"
+      in: query
+      description: "Series selector."
+      schema: {type: string}
+    count_method:
+      name: "count_method"
+      in: query
+      description: "`inmemory` (default) counts all series in memory. `active` counts only the series with a sample in the last 20 minutes."
+      schema: {enum: [inmemory, active], default: inmemory}
+    label_names:
+      name: "label_names[]"
+      in: query
+      required: true
+      description: "Name of a label to analyze. Repeat the parameter for up to 100 labels."
+      schema: {type: array, items: {type: string}}
     metric_name_pattern:
       name: "metric_name_pattern"
       in: query
@@ -1339,6 +1456,10 @@ components:
               data: {description: The requested data.}
               warnings: {type: array, items: {type: string}}
               infos: {type: array, items: {type: string}}
+    Cardinality:
+      description: The result in Mimir's format, without an envelope.
+      content:
+        application/json: {schema: {type: object}}
     Error:
       description: The request failed.
       content:

@@ -20,7 +20,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes a token file for each user and returns the `auth` configuration section. Each element of
 /// `users` is a user name and that user's remaining settings as YAML.
-fn auth_config(dir: &Path, users: &[(&str, &str)]) -> String {
+pub(crate) fn auth_config(dir: &Path, users: &[(&str, &str)]) -> String {
     let user = |(name, rest): &(&str, &str)| {
         let path = dir.join(format!("{name}.token"));
         std::fs::write(&path, token(name)).expect("write a token");
@@ -30,7 +30,7 @@ fn auth_config(dir: &Path, users: &[(&str, &str)]) -> String {
     format!("auth:\n  inline:\n    users:\n{}", users.replace("  - ", "    - "))
 }
 
-fn token(name: &str) -> String {
+pub(crate) fn token(name: &str) -> String {
     format!("secret-of-{name}-0123456789")
 }
 

@@ -12,6 +12,7 @@ mod block_filters;
 mod bucket_faults;
 mod bucket_options;
 mod buckets;
+mod cardinality;
 mod chaos;
 mod client_compatibility;
 mod cluster;

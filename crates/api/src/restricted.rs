@@ -17,9 +17,9 @@ use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_wire::v1::Cardinality;
 
 use varve_service::{
-    Batches, BlockSummary, InstantQuery, MetadataQuery, Querier, Query, QueryLimits, QueryResponse,
-    RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, StorageUsage,
-    UsageQuery,
+    Batches, BlockSummary, CardinalityQuery, InstantQuery, LabelNamesCardinality,
+    LabelValuesCardinality, MetadataQuery, Querier, Query, QueryLimits, QueryResponse, RangeQuery,
+    ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, StorageUsage, UsageQuery,
 };
 
 /// A querier that returns only series that match `matchers`.
@@ -171,6 +171,35 @@ impl Querier for RestrictedQuerier {
         _: usize,
     ) -> Result<QueryResponse<Cardinality>, Error> {
         Err(forbidden(&tenant))
+    }
+
+    async fn label_names_cardinality(
+        &self,
+        tenant: TenantId,
+        mut query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelNamesCardinality>, Error> {
+        query.access.extend_from_slice(&self.matchers);
+        self.querier.label_names_cardinality(tenant, query).await
+    }
+
+    async fn label_values_cardinality(
+        &self,
+        tenant: TenantId,
+        names: Vec<String>,
+        mut query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelValuesCardinality>, Error> {
+        query.access.extend_from_slice(&self.matchers);
+        self.querier.label_values_cardinality(tenant, names, query).await
+    }
+
+    async fn active_series(
+        &self,
+        tenant: TenantId,
+        mut matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<QueryResponse<Batches<Labels>>, Error> {
+        matchers.extend_from_slice(&self.matchers);
+        self.querier.active_series(tenant, matchers, range).await
     }
 
     async fn usage(

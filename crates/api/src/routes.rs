@@ -14,8 +14,8 @@ use varve_auth::Right::{Admin, Read, Write};
 use crate::handlers::query::{cost, execute};
 use crate::handlers::rules::{backfill, list, upload};
 use crate::handlers::{
-    active_queries, cluster, deletions, federate, openapi, ops, otlp, pushgateway, query, read,
-    senders, series, status, ui, write,
+    active_queries, cardinality, cluster, deletions, federate, openapi, ops, otlp, pushgateway,
+    query, read, senders, series, status, ui, write,
 };
 use crate::permission::Permission::{
     self, AllSeries, AllTenants, Authenticated, Public, RuleConfig, Tenant,
@@ -61,6 +61,11 @@ pub(crate) fn routes() -> Vec<Route> {
         querier(GET_POST, "/api/v1/labels", Tenant(Read), series::labels),
         querier(GET, "/api/v1/label/{name}/values", Tenant(Read), series::label_values),
         querier(GET, "/api/v1/metadata", Tenant(Read), series::metadata),
+        querier(GET_POST, "/api/v1/cardinality/label_names", Tenant(Read), cardinality::label_names),
+        querier(GET_POST, "/api/v1/cardinality/label_values", Tenant(Read),
+            cardinality::label_values),
+        querier(GET_POST, "/api/v1/cardinality/active_series", Tenant(Read),
+            cardinality::active_series),
 
         // Ingestion
         distributor(POST, "/api/v1/write", Tenant(Write), write::write),

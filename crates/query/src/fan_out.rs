@@ -59,6 +59,10 @@ impl Session {
         purpose: Purpose<'_>,
         call: SourceCall<T>,
     ) -> Result<Vec<T>, Error> {
+        if self.is_heads_only {
+            let responses = self.query_heads(0, range, &call).await?;
+            return Ok(responses.into_iter().map(|response| response.value).collect());
+        }
         Ok(self.fan_out(range, (purpose, matchers), &Rollups::default(), call).await?.parts)
     }
 

@@ -99,6 +99,16 @@ impl Reader {
 
     /// Starts a session for one request of a tenant.
     pub fn session(&self, tenant: TenantId) -> Arc<Session> {
+        self.new_session(tenant, false)
+    }
+
+    /// Starts a session whose lists and usage cover only the series that the heads have in memory.
+    /// They read no blocks and do not depend on the bucket.
+    pub fn head_session(&self, tenant: TenantId) -> Arc<Session> {
+        self.new_session(tenant, true)
+    }
+
+    fn new_session(&self, tenant: TenantId, is_heads_only: bool) -> Arc<Session> {
         let budget = self.budgets.query(&tenant);
         Arc::new(Session {
             topology: self.topology(),
@@ -106,6 +116,7 @@ impl Reader {
             tenant,
             budget,
             shard: None,
+            is_heads_only,
             started: Instant::now(),
             pinned: tokio::sync::Mutex::default(),
             leaders: tokio::sync::Mutex::default(),
@@ -133,6 +144,8 @@ pub struct Session {
     pub(crate) budget: Arc<QueryBudget>,
     /// The series that selects and estimates are restricted to, if the session reads a shard.
     pub(crate) shard: Option<HashRange>,
+    /// Whether [`Session::gather`] skips the blocks.
+    pub(crate) is_heads_only: bool,
     started: Instant,
     pinned: tokio::sync::Mutex<Option<Arc<Snapshot>>>,
     pub(crate) leaders: tokio::sync::Mutex<Option<Arc<Leaders>>>,
@@ -171,6 +184,7 @@ impl Session {
             tenant: self.tenant.clone(),
             budget: self.budget(),
             shard: Some(hash_range),
+            is_heads_only: self.is_heads_only,
             started: self.started,
             pinned: pinned.into(),
             leaders: leaders.into(),

@@ -13,6 +13,7 @@
 //! | [`Admin`] | Reports readiness and runs maintenance operations. | `varve` |
 
 mod admin;
+mod cardinality;
 mod internal;
 mod label_origin;
 mod pushes;
@@ -24,6 +25,10 @@ mod writer;
 use std::sync::{Arc, OnceLock};
 
 pub use admin::{Admin, CompactionReport, DeletionReceipt, Settings};
+pub use cardinality::{
+    CardinalityQuery, LabelCardinality, LabelNameCount, LabelNamesCardinality, LabelValueCount,
+    LabelValuesCardinality,
+};
 pub use internal::{OutputSample, internal_query, try_write_samples, write_samples};
 pub use label_origin::{LabelOrigin, label_origin};
 pub use pushes::{Push, PushStore};

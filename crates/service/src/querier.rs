@@ -21,6 +21,8 @@ use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, Subexpr};
 use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_wire::v1::Cardinality;
 
+use crate::{CardinalityQuery, LabelNamesCardinality, LabelValuesCardinality};
+
 /// A parsed and type-checked PromQL expression with its evaluation options.
 #[derive(Clone, Debug)]
 pub struct Query {
@@ -478,6 +480,30 @@ pub trait Querier: Send + Sync {
         tenant: TenantId,
         limit: usize,
     ) -> Result<QueryResponse<Cardinality>, Error>;
+
+    /// Returns the number of distinct values of each label of the selected series in memory.
+    async fn label_names_cardinality(
+        &self,
+        tenant: TenantId,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelNamesCardinality>, Error>;
+
+    /// Returns the number of selected series in memory for each value of the labels `names`.
+    async fn label_values_cardinality(
+        &self,
+        tenant: TenantId,
+        names: Vec<String>,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelValuesCardinality>, Error>;
+
+    /// Returns the label sets of the matching series in memory that have samples in `range`, in any
+    /// order.
+    async fn active_series(
+        &self,
+        tenant: TenantId,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<QueryResponse<Batches<Labels>>, Error>;
 
     /// Returns the tenant's storage usage, grouped by the values of a label. Series counts are
     /// exact; samples and bytes are estimates.

@@ -12,6 +12,7 @@
 //! aborted when it times out, when its client disconnects, or when it exceeds its memory budget.
 
 mod cache;
+mod cardinality;
 mod config;
 mod features;
 mod last_queried;

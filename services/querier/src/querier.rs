@@ -12,15 +12,16 @@ use varve_promql::engine::{self, EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_service::{
-    Batches, BlockSummary, Cardinality, ClusterOptions, InstantQuery, MetadataQuery, Querier,
-    QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
+    Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
+    LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, Querier, QueryLimits,
+    QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery,
 };
 
-use crate::Service;
 use crate::limits::{exceeds, read_limits, timeout_of};
 use crate::run::{RequestOptions, with_timeout};
 use crate::sources::with_coverage;
+use crate::{Service, cardinality};
 
 /// Prometheus' warning for a cost estimate that cannot include all selectors.
 const INCOMPLETE: &str =
@@ -390,6 +391,47 @@ impl Querier for Service {
             let session = self.reader.session(tenant.clone());
             let items = session.cardinality(limit).await;
             Ok(with_coverage(&session, items?))
+        })
+        .await
+    }
+
+    async fn label_names_cardinality(
+        &self,
+        tenant: TenantId,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelNamesCardinality>, Error> {
+        self.instrumented("cardinality_label_names", &tenant, async {
+            self.require_single_tenant("cardinality")?;
+            let _permit = self.acquire_permit(&tenant).await?;
+            cardinality::label_names(&self.reader.head_session(tenant.clone()), &query).await
+        })
+        .await
+    }
+
+    async fn label_values_cardinality(
+        &self,
+        tenant: TenantId,
+        names: Vec<String>,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelValuesCardinality>, Error> {
+        self.instrumented("cardinality_label_values", &tenant, async {
+            self.require_single_tenant("cardinality")?;
+            let _permit = self.acquire_permit(&tenant).await?;
+            cardinality::label_values(&self.reader.head_session(tenant.clone()), names, &query)
+                .await
+        })
+        .await
+    }
+
+    async fn active_series(
+        &self,
+        tenant: TenantId,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<QueryResponse<Batches<Labels>>, Error> {
+        self.require_single_tenant("cardinality")?;
+        self.list("active_series", self.reader.head_session(tenant), |session, to| async move {
+            session.series(&[matchers], range, 0, &to).await
         })
         .await
     }

@@ -1,6 +1,7 @@
 //! Request handlers, one module per group of routes. [`crate::routes`] maps paths to them.
 
 pub(crate) mod active_queries;
+pub(crate) mod cardinality;
 pub(crate) mod cluster;
 pub(crate) mod deletions;
 pub(crate) mod federate;

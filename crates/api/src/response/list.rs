@@ -48,6 +48,16 @@ pub(crate) async fn stream_batches<T: Send + 'static>(
     list.into_response().await
 }
 
+/// Streams a list from batches as `{"data":[...]}`, without the `status` field.
+pub(crate) async fn stream_bare_batches<T: Send + 'static>(
+    result: QueryResponse<Batches<T>>,
+    push: impl FnMut(&mut String, &T) + Send + 'static,
+) -> Result<Response, ApiError> {
+    let (batches, rest) = result.split();
+    let list = List::new(Vec::new(), batches, rest, ("", ""), push);
+    List { text: "{\"data\":[".to_owned(), ..list }.into_response().await
+}
+
 /// A function that appends one item as JSON.
 type Push<T> = Box<dyn FnMut(&mut String, &T) + Send>;
 

@@ -20,11 +20,12 @@ use varve_promql::source::{DecodedBatch, MemoryBudget, OverBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
 use varve_runtime::ManualClock;
 use varve_service::{
-    Admin, Admission, BackfillReport, Batches, BlockSummary, Cardinality, CompactionReport,
-    DeletionReceipt, InstantQuery, MetadataQuery, Push, PushStore, Querier, Query, QueryLimits,
-    QueryResponse, RangeQuery, ReadLimits, RefusalSummary, RequestMemory, Rules, SamplesQuery,
-    Senders, SeriesExemplars, SeriesQuery, SeriesStream, Settings, Stats, StorageUsage, UsageQuery,
-    ValueUsage, WriteFailure, WriteResult, Writer,
+    Admin, Admission, BackfillReport, Batches, BlockSummary, Cardinality, CardinalityQuery,
+    CompactionReport, DeletionReceipt, InstantQuery, LabelNamesCardinality, LabelValuesCardinality,
+    MetadataQuery, Push, PushStore, Querier, Query, QueryLimits, QueryResponse, RangeQuery,
+    ReadLimits, RefusalSummary, RequestMemory, Rules, SamplesQuery, Senders, SeriesExemplars,
+    SeriesQuery, SeriesStream, Settings, Stats, StorageUsage, UsageQuery, ValueUsage, WriteFailure,
+    WriteResult, Writer,
 };
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterStatus, NamedCount, NodeStatus, RuleGroup, Sender};
@@ -424,6 +425,35 @@ impl Querier for Fake {
         self.0.push(format!("{tenant} cardinality {limit}"));
         let series_by_pair = vec![NamedCount { name: "a=\"".to_owned(), count: 7 }];
         Ok(Cardinality { series: 8, series_by_pair, ..Cardinality::default() }.into())
+    }
+
+    async fn label_names_cardinality(
+        &self,
+        tenant: TenantId,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelNamesCardinality>, Error> {
+        self.0.push(format!("{tenant} label_names_cardinality {query:?}"));
+        Ok(LabelNamesCardinality::default().into())
+    }
+
+    async fn label_values_cardinality(
+        &self,
+        tenant: TenantId,
+        names: Vec<String>,
+        query: CardinalityQuery,
+    ) -> Result<QueryResponse<LabelValuesCardinality>, Error> {
+        self.0.push(format!("{tenant} label_values_cardinality {names:?} {query:?}"));
+        Ok(LabelValuesCardinality::default().into())
+    }
+
+    async fn active_series(
+        &self,
+        tenant: TenantId,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<QueryResponse<Batches<Labels>>, Error> {
+        self.0.push(format!("{tenant} active_series {matchers:?} {range:?}"));
+        Ok(batches([labels(&[("__name__", "a")])], None))
     }
 
     async fn usage(

@@ -2,6 +2,7 @@
 
 mod access;
 mod active_queries;
+mod cardinality;
 mod cost;
 mod deletions;
 mod delivery;

@@ -14,8 +14,9 @@ use crate::routes::{Endpoint, routes};
 const METHODS: [Method; 4] = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
 
 /// Source files that read query parameters.
-const PARAMETER_SOURCES: [&str; 16] = [
+const PARAMETER_SOURCES: [&str; 17] = [
     include_str!("../handlers/active_queries.rs"),
+    include_str!("../handlers/cardinality.rs"),
     include_str!("../handlers/cluster.rs"),
     include_str!("../handlers/federate/mod.rs"),
     include_str!("../handlers/ops.rs"),
