@@ -973,6 +973,16 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
+  /status/tenant:
+    get:
+      operationId: getStatusTenant
+      tags: [Status]
+      summary: "Return the usage and the effective limits of the request's tenant."
+      description: >-
+        The response has the same form as that of `/api/v1/admin/tenants/{name}`.
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
   /status/walreplay:
     get:
       operationId: getStatusWalreplay
@@ -980,6 +990,53 @@ paths:
       summary: "Return a WAL replay status of zero. Use `/-/ready` to wait for startup."
       responses:
         '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/tenants:
+    get:
+      operationId: getAdminTenants
+      tags: [Administration]
+      summary: "List all tenants with their usage, their main limits and their deletion."
+      description: >-
+        The usage is summed over all nodes, and `unreachable` lists the nodes that are missing from
+        the sums. `storedBytes` is from the last compactor run, or null before the first run.
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/tenants/{name}:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}, description: "Tenant name."}
+    get:
+      operationId: getAdminTenant
+      tags: [Administration]
+      summary: "Return a list with one tenant, including all of its limits and its current stored bytes."
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/tenants/{name}/delete:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}, description: "Tenant name."}
+    post:
+      operationId: postAdminTenantDelete
+      tags: [Administration]
+      summary: "Schedule the deletion of a tenant. Requires `server.admin_api`."
+      description: >-
+        Reads fail with 403 at once. After the grace period, writes fail too, and all data of the
+        tenant is removed. Repeating the request restarts the grace period.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
+        - $ref: '#/components/parameters/grace_period'
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/tenants/{name}/restore:
+    parameters:
+      - {name: name, in: path, required: true, schema: {type: string}, description: "Tenant name."}
+    post:
+      operationId: postAdminTenantRestore
+      tags: [Administration]
+      summary: "Cancel a scheduled deletion, or allow the name of a deleted tenant to be used again."
+      responses:
+        '204': {description: "The change was recorded in the bucket."}
         default: {$ref: '#/components/responses/Error'}
   /admin/ship:
     post:
@@ -1228,6 +1285,17 @@ components:
       in: query
       description: "Query ID from `/api/v1/admin/queries`."
       schema: {type: integer}
+    confirm:
+      name: "confirm"
+      in: query
+      description: "The name of the tenant to delete."
+      required: true
+      schema: {type: string}
+    grace_period:
+      name: "grace_period"
+      in: query
+      description: "Time until the data is removed, such as `7d` or `0`. Defaults to `tenants.deletion_grace_period`."
+      schema: {type: string}
     query:
       name: "query"
       in: query

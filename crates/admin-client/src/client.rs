@@ -1,11 +1,12 @@
-//! HTTP requests to `/api/v1/admin/cluster`.
+//! HTTP requests to the routes under `/api/v1/admin`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use reqwest::{Client, RequestBuilder, Response};
+use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::Deserialize;
-use varve_model::with_causes;
+use serde::de::DeserializeOwned;
+use varve_model::{TenantId, with_causes};
 use varve_runtime::Files;
 use varve_tls::ClientTls;
 use varve_wire::v1::ClusterStatus;
@@ -78,6 +79,30 @@ impl AdminClient {
     /// Sets the number of replicas per partition. Does not wait for the partitions to move.
     pub async fn set_replication(&self, factor: u32) -> Result<(), ClientError> {
         self.post("/replication", &[("factor", factor.to_string())]).await
+    }
+
+    /// Requests `path` under `/api/v1/admin/tenants`, and returns the `data` of the response.
+    pub(crate) async fn tenants<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, String)],
+    ) -> Result<T, ClientError> {
+        #[derive(Deserialize)]
+        struct Body<T> {
+            data: T,
+        }
+        let request = self.http.request(method, self.tenants_endpoint(path)).query(query);
+        Ok(self.send(request).await?.json::<Body<T>>().await?.data)
+    }
+
+    pub(crate) async fn restore_tenant(&self, tenant: &TenantId) -> Result<(), ClientError> {
+        let url = self.tenants_endpoint(&format!("/{tenant}/restore"));
+        self.send(self.http.post(url)).await.map(drop)
+    }
+
+    fn tenants_endpoint(&self, path: &str) -> String {
+        format!("{}/api/v1/admin/tenants{path}", self.url.trim_end_matches('/'))
     }
 
     async fn post(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {

@@ -1,4 +1,4 @@
-//! The output of `varve cluster status`.
+//! The output of `varve cluster status`, and the formatting that other commands share.
 
 use std::fmt::Write;
 
@@ -59,11 +59,28 @@ fn write_node_table(nodes: &[NodeStatus], out: &mut String) {
             node.roles.join(","),
         ]
     }));
+    write_table(&rows, out);
+}
+
+/// Writes rows with aligned columns.
+pub(crate) fn write_table<const N: usize>(rows: &[[String; N]], out: &mut String) {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: [usize; 8] = std::array::from_fn(width);
-    for row in &rows {
+    let widths: [usize; N] = std::array::from_fn(width);
+    for row in rows {
         let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
         let _ = writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end());
+    }
+}
+
+/// Formats a size with a binary unit, such as `1.5 GiB`.
+pub(crate) fn format_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    match bytes.checked_ilog(1024).unwrap_or(0) {
+        0 => format!("{bytes} B"),
+        power => {
+            let value = bytes as f64 / 1024_u64.pow(power) as f64;
+            format!("{value:.1} {}", UNITS[power as usize - 1])
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Client for the cluster administration API, used by `varve cluster`.
+//! Client for the cluster administration API, used by `varve cluster` and `varve tenants`.
 //!
 //! [`AdminClient`] sends the HTTP requests. The functions in [`commands`] combine them and
 //! return the text to show to the operator.
@@ -6,6 +6,7 @@
 mod client;
 pub mod commands;
 mod format;
+pub mod tenants;
 
 pub use client::{AdminClient, ClientOptions};
 

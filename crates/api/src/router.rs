@@ -23,7 +23,7 @@ use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
 use crate::permission::Permission;
-use crate::request::tenant::{SingleTenant, TenantSources};
+use crate::request::tenant::{DeletionCheck, SingleTenant, TenantSources};
 use crate::response::envelope::ApiError;
 use crate::routes::{Endpoint, routes};
 use crate::services::Services;
@@ -67,18 +67,23 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         rules: services.rules,
         pushes: services.pushes,
         senders: services.senders,
+        tenants: services.tenants,
     });
 
     let (mut base, mut cluster_wide, mut permissions) =
         (Router::new(), Router::new(), HashMap::new());
     for route in routes() {
+        let check = DeletionCheck::for_route(&route, &services.tenant_registry);
         let handler = match route.endpoint {
             Endpoint::Ui(handler) => Some(handler),
             Endpoint::Process(handler) => Some(handler.with_state(Arc::clone(&process_state))),
             Endpoint::Querier(handler) => query_state.clone().map(|s| handler.with_state(s)),
             Endpoint::Distributor(handler) => write_state.clone().map(|s| handler.with_state(s)),
         };
-        if let Some(handler) = handler {
+        if let Some(mut handler) = handler {
+            if let Some(check) = check {
+                handler = handler.layer(Extension(check));
+            }
             match route.permission {
                 Permission::AllTenants(_) => cluster_wide = cluster_wide.route(route.path, handler),
                 _ => base = base.route(route.path, handler),

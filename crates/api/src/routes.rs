@@ -15,7 +15,7 @@ use crate::handlers::query::{cost, execute};
 use crate::handlers::rules::{backfill, list, upload};
 use crate::handlers::{
     active_queries, cardinality, cluster, deletions, federate, openapi, ops, otlp, pushgateway,
-    query, read, senders, series, status, ui, write,
+    query, read, senders, series, status, tenants, ui, write,
 };
 use crate::permission::Permission::{
     self, AllSeries, AllTenants, Authenticated, Public, RuleConfig, Tenant,
@@ -105,6 +105,7 @@ pub(crate) fn routes() -> Vec<Route> {
         querier(GET, "/api/v1/status/tsdb", AllSeries(Read), status::tsdb),
         querier(GET, "/api/v1/status/tsdb/blocks", AllSeries(Read), status::blocks),
         querier(GET, "/api/v1/status/usage", Tenant(Read), status::usage),
+        process(GET, "/api/v1/status/tenant", AllSeries(Read), tenants::own),
 
         // Administration
         process(GET, "/api/v1/admin/cluster", AllTenants(Admin), cluster::status),
@@ -114,6 +115,10 @@ pub(crate) fn routes() -> Vec<Route> {
             cluster::acknowledge_loss),
         process(POST, "/api/v1/admin/cluster/replication", AllTenants(Admin),
             cluster::set_replication),
+        process(GET, "/api/v1/admin/tenants", AllTenants(Admin), tenants::list),
+        process(GET, "/api/v1/admin/tenants/{name}", AllTenants(Admin), tenants::show),
+        process(POST, "/api/v1/admin/tenants/{name}/delete", AllTenants(Admin), tenants::delete),
+        process(POST, "/api/v1/admin/tenants/{name}/restore", AllTenants(Admin), tenants::restore),
         process(POST, "/api/v1/admin/ship", AllTenants(Admin), ops::ship),
         process(POST, "/api/v1/admin/compact", AllSeries(Admin), ops::compact),
         process(POST, "/api/v1/admin/rules/backfill", AllSeries(Admin), backfill::backfill),

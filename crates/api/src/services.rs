@@ -6,7 +6,9 @@ use std::time::Duration;
 use prometheus::Registry;
 use varve_auth::Authenticator;
 use varve_runtime::Clock;
-use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Writer};
+use varve_service::{
+    Admin, PushStore, Querier, Rules, Senders, ServiceSlot, TenantRegistry, Tenants, Writer,
+};
 
 use crate::TenantHeader;
 
@@ -26,6 +28,10 @@ pub struct Services {
     pub pushes: Option<ServiceSlot<dyn PushStore>>,
     /// Service behind the sender monitoring routes.
     pub senders: Option<ServiceSlot<dyn Senders>>,
+    /// Service behind the routes that list and delete tenants.
+    pub tenants: ServiceSlot<dyn Tenants>,
+    /// The deleted tenants, whose requests are rejected.
+    pub tenant_registry: Arc<TenantRegistry>,
     /// Service behind the readiness, status and maintenance routes.
     pub admin: Arc<dyn Admin>,
     /// Registry exposed at `/metrics`. The router registers its own metrics in it.

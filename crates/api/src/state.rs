@@ -10,7 +10,7 @@ use prometheus::Registry;
 use varve_model::{Error, ErrorKind};
 use varve_promql::parse::Options;
 use varve_runtime::{Clock, RateLimitedLog};
-use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Writer};
+use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tenants, Writer};
 use varve_wire::OWN_DATA_HEADER;
 
 use crate::active_queries::ActiveQueries;
@@ -34,6 +34,7 @@ pub(crate) struct ProcessState {
     pub(crate) rules: Option<ServiceSlot<dyn Rules>>,
     pub(crate) pushes: Option<ServiceSlot<dyn PushStore>>,
     pub(crate) senders: Option<ServiceSlot<dyn Senders>>,
+    pub(crate) tenants: ServiceSlot<dyn Tenants>,
 }
 
 impl ProcessState {
@@ -54,6 +55,10 @@ impl ProcessState {
 
     pub(crate) fn pushes(&self) -> Result<&Arc<dyn PushStore>, ApiError> {
         ruler_service(self.pushes.as_ref())
+    }
+
+    pub(crate) fn tenants(&self) -> Result<&Arc<dyn Tenants>, ApiError> {
+        Ok(self.tenants.get().ok_or_else(|| not_started("tenant manager"))?)
     }
 
     pub(crate) fn senders(&self) -> Result<&Arc<dyn Senders>, ApiError> {

@@ -26,6 +26,7 @@
 //! __varve/rules-state/<hash>.json               alert state of a rule group
 //! __varve/push-groups/<tenant>/<hash>/<name>    pushed metrics (docs/formats/pushed-groups.md)
 //! __varve/pushed/<hash>.json                    pushed metrics of earlier builds
+//! __varve/tenant-deletions/<tenant>/<n>.json    the nth state of a tenant's deletion
 //! ```
 
 use std::fmt;
@@ -167,6 +168,30 @@ pub fn push_group_of(object: &ObjectPath) -> Option<(TenantId, ObjectPath)> {
 /// Returns the directory in which earlier builds stored the metrics pushed by batch jobs.
 pub fn legacy_pushed() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "pushed"])
+}
+
+/// Returns the directories under `__varve` that hold the rules, pushed metrics and queried selectors
+/// of a tenant.
+pub fn tenant_directories(tenant: &TenantId) -> [ObjectPath; 3] {
+    [rules().join(tenant.as_str()), push_groups().join(tenant.as_str()), queried(tenant)]
+}
+
+/// Returns the directory of the records of deleted tenants.
+pub fn tenant_deletions() -> ObjectPath {
+    probe().join("tenant-deletions")
+}
+
+/// Returns the path of one record of a tenant's deletion. Numbers start at 1.
+pub fn tenant_deletion(tenant: &TenantId, number: u64) -> ObjectPath {
+    tenant_deletions().join(tenant.as_str()).join(&format!("{number:020}.json"))
+}
+
+/// Parses the tenant and the record number of an object under [`tenant_deletions`].
+pub fn parse_tenant_deletion(object: &ObjectPath) -> Option<(TenantId, u64)> {
+    let [_, _, tenant, name] = object.as_str().split('/').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    Some((tenant_of(tenant)?, manifest_version(name)?))
 }
 
 /// Returns the root directory of a tenant.

@@ -230,6 +230,11 @@ impl Partition {
         Selection::new(&self.inner.shared.state, tenant, matchers, hashes)
     }
 
+    /// Returns the number of a tenant's series that count toward its series limit in `range`.
+    pub fn series_count(&self, tenant: &TenantId, range: HashRange) -> u64 {
+        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.series_in(range))
+    }
+
     /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if
     /// there are no such series.
     pub fn hash_range(&self, tenant: &TenantId) -> Option<HashRange> {

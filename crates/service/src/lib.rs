@@ -10,6 +10,7 @@
 //! | [`Rules`] | Lists and manages rule groups. | `varve-ruler` |
 //! | [`PushStore`] | Accepts metrics from batch jobs. | `varve-pushgateway` |
 //! | [`Senders`] | Reports the status of senders. | `varve-sender-monitor` |
+//! | [`Tenants`] | Reports the usage of tenants and deletes tenants. | `varve-tenants` |
 //! | [`Admin`] | Reports readiness and runs maintenance operations. | `varve` |
 
 mod admin;
@@ -20,6 +21,7 @@ mod pushes;
 mod querier;
 mod rules;
 mod senders;
+mod tenants;
 mod writer;
 
 use std::sync::{Arc, OnceLock};
@@ -39,6 +41,10 @@ pub use querier::{
 };
 pub use rules::{BackfillReport, BackfilledAlert, Rules};
 pub use senders::{InactiveClusters, Senders};
+pub use tenants::{
+    DeletedTenants, DeletionState, OTHER_TENANTS, TenantDeletion, TenantList, TenantRegistry,
+    TenantStatus, Tenants, UsageMeter,
+};
 pub use varve_wire::v1::Cardinality;
 pub use writer::{Admission, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer};
 

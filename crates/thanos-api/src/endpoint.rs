@@ -7,7 +7,7 @@ use tonic::service::Routes;
 use tonic::{Request, Status};
 use varve_federation::{Config, ConfigError, SourceLabel};
 use varve_model::{Error, Matcher, TenantId, TimeRange};
-use varve_service::{Querier, Rules};
+use varve_service::{Querier, Rules, TenantRegistry};
 use varve_wire::status::status;
 use varve_wire::thanos::exemplars_server::ExemplarsServer;
 use varve_wire::thanos::info::info_server::InfoServer;
@@ -28,6 +28,7 @@ pub struct Endpoint {
     pub(crate) label: SourceLabel,
     /// Varve tenants by Thanos tenant name.
     pub(crate) tenants: Arc<BTreeMap<String, TenantId>>,
+    registry: Arc<TenantRegistry>,
 }
 
 impl Endpoint {
@@ -38,12 +39,13 @@ impl Endpoint {
     pub fn new(
         querier: Arc<dyn Querier>,
         rules: Arc<dyn Rules>,
+        registry: Arc<TenantRegistry>,
         config: &Config,
     ) -> Result<Self, ConfigError> {
         let querier = querier.local_querier().unwrap_or(querier);
         let label = SourceLabel::replacing(&config.label, &config.label_value);
         let tenants = config.store_api.tenant_table()?;
-        Ok(Self { querier, rules, label, tenants: Arc::new(tenants) })
+        Ok(Self { querier, rules, label, tenants: Arc::new(tenants), registry })
     }
 
     /// Returns the routes of the gRPC services.
@@ -64,13 +66,15 @@ impl Endpoint {
             .get(TENANT_HEADER)
             .map_or(DEFAULT_TENANT.as_bytes(), |v| v.as_bytes());
         let name = String::from_utf8_lossy(name);
-        self.tenants.get(&*name).cloned().ok_or_else(|| {
+        let tenant = self.tenants.get(&*name).cloned().ok_or_else(|| {
             let text = format!(
                 "{TENANT_HEADER} {name:?} is not mapped to a tenant in \
                  federation.store_api.tenants"
             );
             Status::permission_denied(text)
-        })
+        })?;
+        self.registry.deleted.check_read(&tenant).map_err(to_status)?;
+        Ok(tenant)
     }
 
     /// Converts Thanos matchers to matchers for local series, or `None` if no series can match.

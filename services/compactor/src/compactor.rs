@@ -269,7 +269,14 @@ impl Compactor {
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
         self.count_quarantined(tenant).await?;
+        let measured = self.measure_stored_bytes(tenant).await;
         self.process_stranded(tenant, report.stranded, &run).await?;
-        released.and(split).and(compacted).and(rolled).and(expired).map(|()| run.summary)
+        released
+            .and(split)
+            .and(compacted)
+            .and(rolled)
+            .and(expired)
+            .and(measured)
+            .map(|()| run.summary)
     }
 }

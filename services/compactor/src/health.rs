@@ -34,6 +34,8 @@ pub(crate) struct Findings {
     pub(crate) quarantined: BTreeMap<TenantId, usize>,
     /// The number of stranded blocks of each tenant that has any.
     pub(crate) stranded: BTreeMap<TenantId, usize>,
+    /// The last measured catalog version of each tenant, and the size of its blocks in bytes.
+    stored: BTreeMap<TenantId, (u64, u64)>,
     /// The jobs that failed in the last run of each tenant that had any.
     failed_jobs: BTreeMap<TenantId, FailedJobs>,
 }
@@ -73,6 +75,22 @@ impl Compactor {
             let text = format!("this node's clock is {seconds} s ahead of the bucket's clock");
             Err(Error::new(ErrorKind::Unavailable, text))
         })
+    }
+
+    /// Measures the size of the tenant's blocks, unless its catalog is unchanged.
+    pub(crate) async fn measure_stored_bytes(&self, tenant: &TenantId) -> Result<(), Error> {
+        let newest = self.catalog.newest(tenant).await?;
+        let measured = self.findings.lock().stored.get(tenant).map_or(0, |(version, _)| *version);
+        if measured != newest.version() {
+            let size = (newest.version(), newest.stored_bytes().await?);
+            self.findings.lock().stored.insert(tenant.clone(), size);
+        }
+        Ok(())
+    }
+
+    /// Returns each tenant's catalog version at the last run, and the size of its blocks in bytes.
+    pub fn stored_bytes(&self) -> BTreeMap<TenantId, (u64, u64)> {
+        self.findings.lock().stored.clone()
     }
 
     /// Replaces the tenant's failed jobs in the status and the metrics.

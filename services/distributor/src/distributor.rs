@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use varve_runtime::{Clock, FairSemaphore, MemoryBudget, RateLimitedLog};
+use varve_service::TenantRegistry;
 use varve_wire::remote_write::Fingerprints;
 
 use crate::cache::ReferenceCache;
@@ -22,6 +23,8 @@ pub struct Deps {
     pub partitions: Arc<dyn Partitions>,
     /// The per-tenant limits. An update applies from the next request.
     pub limits: watch::Receiver<Arc<Overrides>>,
+    /// The usage counters and the deleted tenants.
+    pub tenants: Arc<TenantRegistry>,
     /// The clock for timestamp validation and rate limiting.
     pub clock: Arc<dyn Clock>,
     /// The secret key for series fingerprints, the label hashes that identify series in the
@@ -37,6 +40,7 @@ pub struct Distributor {
     pub(crate) config: Config,
     pub(crate) partitions: Arc<dyn Partitions>,
     pub(crate) limits: watch::Receiver<Arc<Overrides>>,
+    pub(crate) tenants: Arc<TenantRegistry>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) fingerprints: Fingerprints,
     pub(crate) references: ReferenceCache,
@@ -78,6 +82,7 @@ impl Distributor {
             config,
             partitions: deps.partitions,
             limits: deps.limits,
+            tenants: deps.tenants,
             clock: deps.clock,
             fingerprints: Fingerprints::new(deps.fingerprint_key),
             rates: RateLimiter::default(),

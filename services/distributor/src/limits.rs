@@ -177,6 +177,17 @@ impl Limits {
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
     }
 
+    /// Returns the limits on series, samples and query cost, by their keys.
+    pub fn quotas(&self) -> BTreeMap<&'static str, u64> {
+        BTreeMap::from([
+            ("ingestion_rate", self.ingestion_rate),
+            ("max_series", self.max_series),
+            ("max_series_per_metric", self.max_series_per_metric),
+            ("query_max_samples_read", self.query_max_samples_read),
+            ("query_max_series", self.query_max_series),
+        ])
+    }
+
     /// Returns the *generation* of the limits: a hash of all settings that determine whether a
     /// series is valid and which partition it belongs to. The reference cache ignores entries with
     /// a different generation, so series are validated again after these settings change.

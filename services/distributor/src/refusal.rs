@@ -184,6 +184,13 @@ impl Refusals {
         }
     }
 
+    /// Returns the counts by reason, without the reasons that apply to exemplars or metadata.
+    pub(crate) fn of_samples(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let others = [Reason::InvalidExemplar, Reason::ExemplarTooOld, Reason::InvalidMetadata];
+        let counts = self.counts.iter().filter(move |(reason, _)| !others.contains(reason));
+        counts.map(|(reason, count)| (reason.as_str(), *count))
+    }
+
     pub(crate) fn total(&self) -> u64 {
         self.counts.values().sum()
     }

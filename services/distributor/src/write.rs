@@ -82,6 +82,9 @@ impl Distributor {
         request: RawRequest,
         from_sender: bool,
     ) -> WriteResult {
+        if let Err(error) = self.tenants.deleted.check_write(&tenant) {
+            return WriteFailure::from(error).into();
+        }
         let started = self.clock.monotonic();
         self.references.set_time(started);
         let written =
@@ -149,6 +152,7 @@ impl Distributor {
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
         self.check_rate(tenant, &limits, received).inspect_err(|error| {
+            self.tenants.usage.record_write(tenant, 0, [("rate_limited", received)]);
             if from_sender {
                 self.senders.record_rate_limited(
                     &plan.sender_stats,
@@ -174,9 +178,15 @@ impl Distributor {
         };
         let mut outcome = forwarder.forward(plan.batches).await;
         outcome.refusals.merge(plan.refusals);
+        let [samples, histograms, exemplars] = plan.dropped;
+        // After an error, the sender retries the whole request, which is counted then.
+        if outcome.errors.is_empty() {
+            let rejected =
+                outcome.refusals.of_samples().chain([("relabeled", samples + histograms)]);
+            self.tenants.usage.record_write(tenant, outcome.samples + outcome.histograms, rejected);
+        }
         // Report samples that relabeling dropped as written, so that senders do not treat them as
         // lost.
-        let [samples, histograms, exemplars] = plan.dropped;
         outcome.samples += samples;
         outcome.histograms += histograms;
         outcome.exemplars += exemplars;

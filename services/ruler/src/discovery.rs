@@ -139,6 +139,8 @@ impl Ruler {
                 Err(error) => errors.push(format!("failed to load uploaded rules: {error}")),
             }
         }
+        // The cached uploads of a purged tenant must not return if its name is restored.
+        cache.uploaded.retain(|(tenant, _), _| !self.shared.tenants.deleted.is_purged(tenant));
         self.refresh_label_values(cache, &sources, &mut errors).await;
         cache.has_succeeded |= errors.len() == file_errors;
 
@@ -179,6 +181,9 @@ impl Ruler {
         GroupCollector { previous, groups }: &mut GroupCollector<'_>,
         errors: &mut Vec<String>,
     ) {
+        if self.shared.tenants.deleted.is_purged(&key.tenant) {
+            return;
+        }
         let previous = previous.get(&key).map(Arc::clone);
         if let Some(previous) = previous.as_ref().filter(|previous| previous.config == *config) {
             groups.insert(key, Arc::clone(previous));

@@ -24,3 +24,4 @@ pub use check::check;
 pub use config::{Config, RuleFiles};
 pub use listing::BuiltinGroup;
 pub use ruler::{Deps, Ruler, StartError, start};
+pub use state::state_objects;

@@ -16,7 +16,7 @@ use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
 use varve_model::{LabelSet, Labels, TenantId, TimeRange};
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{BackfillReport, InactiveClusters, Querier, Writer};
+use varve_service::{BackfillReport, InactiveClusters, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::discovery::DiscoveryCache;
@@ -53,6 +53,8 @@ pub struct Deps {
     /// The clusters whose `for_each: cluster` groups are paused or removed. The receiver holds
     /// `None` until they have been determined for the first time.
     pub inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
+    /// The usage counters and the deleted tenants.
+    pub tenants: Arc<TenantRegistry>,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// Whether this node has the ruler role. Without it, the ruler only serves the API.
@@ -112,6 +114,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         permits: Semaphore::new(config.concurrency),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
         inactive_clusters: deps.inactive_clusters,
+        tenants: deps.tenants,
         groups: watch::Sender::new(None),
         search_cache: tokio::sync::Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,

@@ -5,17 +5,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
-use varve_model::Error;
+use varve_model::{Error, TenantId};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::rules::{GroupKey, Signature};
 
 /// Maximum size of a state object, enough for several hundred thousand alerts.
 const MAX_BYTES: u64 = 256 << 20;
+/// Maximum number of state objects that are read concurrently to find a tenant's objects.
+const READ_CONCURRENCY: usize = 8;
 
 /// The saved state of a group. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -115,6 +118,23 @@ pub(crate) async fn read(bucket: &Bucket, path: &ObjectPath) -> Result<Option<Sa
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Returns the paths of the objects that hold the state of a tenant's groups.
+///
+/// # Errors
+/// Fails if the bucket is unavailable.
+pub async fn state_objects(bucket: &Bucket, tenant: &TenantId) -> Result<Vec<ObjectPath>, Error> {
+    let mut all: Vec<_> =
+        bucket.list(&paths::rules_state()).await?.into_iter().map(|object| object.path).collect();
+    all.retain(is_group_state);
+    let prefix = &format!("{tenant}\n");
+    let reads = stream::iter(all).map(|path| async move {
+        let is_owned = read(bucket, &path).await?.is_some_and(|s| s.group.starts_with(prefix));
+        Ok::<_, Error>(is_owned.then_some(path))
+    });
+    let owned: Vec<_> = reads.buffer_unordered(READ_CONCURRENCY).try_collect().await?;
+    Ok(owned.into_iter().flatten().collect())
 }
 
 /// Reads the state of a group, or returns `None` if it has none.

@@ -17,7 +17,7 @@ use varve_cluster::{Address, Pool, RoleMembersFn};
 use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{InactiveClusters, Querier, Senders, label_origin};
+use varve_service::{InactiveClusters, Querier, Senders, TenantRegistry, label_origin};
 use varve_wire::v1;
 
 use crate::builtin::{self, BuiltinAlert};
@@ -66,6 +66,8 @@ pub struct Deps {
     pub rulers: RoleMembersFn,
     /// The live nodes with the distributor role.
     pub distributors: RoleMembersFn,
+    /// The deleted tenants, whose senders are forgotten.
+    pub tenants: Arc<TenantRegistry>,
     /// Connections to other nodes.
     pub pool: Arc<Pool>,
     /// The source of the current time.
@@ -238,6 +240,10 @@ impl SenderMonitor {
     async fn poll(&self, tracker: &mut Tracker, now: i64) {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
         tracker.record_reports(rpc::poll_distributors(&self.deps.pool, &distributors).await, now);
+        for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))
+        {
+            tracker.forget_tenant(tenant, now);
+        }
         if tokio::time::timeout(QUERY_TIMEOUT, self.check_origins(tracker, now)).await.is_err() {
             tracing::debug!("cluster label checks timed out, continuing in the next poll");
         }

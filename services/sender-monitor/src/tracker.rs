@@ -340,11 +340,22 @@ impl Tracker {
     pub(crate) fn forget(&mut self, sender: &v1::Sender, now: i64) -> bool {
         let target = SenderId::new(sender);
         let compared = if target.replica.is_empty() { ..3 } else { ..4 };
-        let matches = |id: &SenderId, _: &mut _| {
-            id.label_values()[compared] == target.label_values()[compared]
-        };
+        self.forget_matching(
+            |id| id.label_values()[compared] == target.label_values()[compared],
+            now,
+        )
+    }
+
+    /// Stops tracking all senders of a tenant, so that their alerts resolve.
+    pub(crate) fn forget_tenant(&mut self, tenant: &TenantId, now: i64) {
+        self.forget_matching(|id| id.tenant == tenant.as_str(), now);
+        self.set_collisions(tenant, Conditions::default());
+        self.set_spikes(tenant, Conditions::default());
+    }
+
+    fn forget_matching(&mut self, matches: impl Fn(&SenderId) -> bool, now: i64) -> bool {
         let mut was_tracked = false;
-        for (id, stats) in self.senders.extract_if(.., matches) {
+        for (id, stats) in self.senders.extract_if(.., |id, _| matches(id)) {
             self.metrics.remove(id.label_values(), stats.refused.keys());
             self.forgotten.insert(id, now);
             (self.saved_ms, was_tracked) = (i64::MIN, true);

@@ -10,6 +10,7 @@ use varve_runtime::config::{HumanDuration, ListenAddress, Settings};
 
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
+use crate::tenants::TenantsCommand;
 use crate::{run, tools};
 
 /// The error type of commands. Its message is shown to the user.
@@ -38,6 +39,11 @@ enum Command {
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
+    },
+    /// Show the usage and limits of tenants, and delete tenants.
+    Tenants {
+        #[command(subcommand)]
+        command: TenantsCommand,
     },
     /// Import, export, compare and repair stored data.
     Tools {
@@ -111,6 +117,7 @@ impl Cli {
                 print(&config.to_public_yaml()?)
             }
             Some(Command::Cluster { command }) => command.execute(),
+            Some(Command::Tenants { command }) => command.execute(),
             Some(Command::Tools { command }) => command.execute(),
         }
     }

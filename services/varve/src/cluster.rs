@@ -103,7 +103,7 @@ impl ClusterCommand {
 }
 
 impl ServerFlags {
-    fn client(self) -> Result<AdminClient, Failure> {
+    pub(crate) fn client(self) -> Result<AdminClient, Failure> {
         let Self { url, token, ca_file, identity_file } = self;
         AdminClient::new(ClientOptions { url, token, ca_file, identity_file })
     }

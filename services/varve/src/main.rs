@@ -10,6 +10,7 @@ mod cluster;
 mod config;
 mod files;
 mod run;
+mod tenants;
 mod tools;
 
 use std::process::ExitCode;

@@ -20,7 +20,7 @@ use crate::state::ProcessState;
 const RECEIPT: HeaderName = HeaderName::from_static("x-varve-deletion");
 
 /// Fails with Prometheus' error message unless `server.admin_api` is enabled.
-fn require_admin_api(state: &ProcessState, tenant: &TenantId) -> Result<(), ApiError> {
+pub(super) fn require_admin_api(state: &ProcessState, tenant: &TenantId) -> Result<(), ApiError> {
     if state.admin.settings(tenant).admin_api {
         return Ok(());
     }

@@ -15,5 +15,6 @@ pub(crate) mod rules;
 pub(crate) mod senders;
 pub(crate) mod series;
 pub(crate) mod status;
+pub(crate) mod tenants;
 pub(crate) mod ui;
 pub(crate) mod write;

@@ -22,10 +22,14 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, StatusCode};
 use serde::{Deserialize, Serialize};
+use varve_auth::Right;
 use varve_model::TenantId;
+use varve_service::TenantRegistry;
 
+use crate::permission::Permission;
 use crate::request::identity::identity;
 use crate::response::envelope::ApiError;
+use crate::routes::{Endpoint, Route};
 
 /// The tenant header of Mimir and Cortex, which the web UI and federated clusters also send.
 const MIMIR_HEADER: &str = "X-Scope-OrgID";
@@ -87,6 +91,35 @@ struct FirstListedTenant(TenantId);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SingleTenant;
 
+/// Request extension that rejects the requests of deleted tenants.
+#[derive(Clone, Debug)]
+pub(crate) struct DeletionCheck {
+    registry: Arc<TenantRegistry>,
+    is_read: bool,
+}
+
+impl DeletionCheck {
+    /// Returns the check for a route. Administrative routes have none. Nor do the routes of the
+    /// distributor, which performs the check after it has received the body.
+    pub(crate) fn for_route(route: &Route, registry: &Arc<TenantRegistry>) -> Option<Self> {
+        let is_read = match (&route.endpoint, route.permission) {
+            (Endpoint::Distributor(_), _) => return None,
+            (_, Permission::Tenant(Right::Read) | Permission::AllSeries(Right::Read)) => true,
+            (_, Permission::Tenant(Right::Write) | Permission::RuleConfig) => false,
+            _ => return None,
+        };
+        Some(Self { registry: Arc::clone(registry), is_read })
+    }
+
+    fn apply(parts: &Parts, tenant: &TenantId) -> Result<(), ApiError> {
+        match parts.extensions.get() {
+            Some(Self { registry, is_read: true }) => Ok(registry.deleted.check_read(tenant)?),
+            Some(Self { registry, is_read: false }) => Ok(registry.deleted.check_write(tenant)?),
+            None => Ok(()),
+        }
+    }
+}
+
 /// Extractor for the tenant of a request, which defaults to `anonymous`.
 #[derive(Clone, Debug)]
 pub(crate) struct Tenant(pub(crate) TenantId);
@@ -96,7 +129,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let OptionalTenant(named) = OptionalTenant::from_request_parts(parts, state).await?;
-        Ok(Self(named.unwrap_or_else(TenantId::anonymous)))
+        let tenant = named.unwrap_or_else(TenantId::anonymous);
+        DeletionCheck::apply(parts, &tenant)?;
+        Ok(Self(tenant))
     }
 }
 
@@ -189,6 +224,7 @@ pub(crate) async fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<Ten
     if let Some(caller) = identity(parts) {
         tenants.iter().try_for_each(|id| caller.tenant(Some(id.clone())).map(drop))?;
     }
+    tenants.iter().try_for_each(|id| DeletionCheck::apply(parts, id))?;
     if let Some(first) = tenants.first() {
         parts.extensions.insert(FirstListedTenant(first.clone()));
     }

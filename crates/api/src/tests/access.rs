@@ -143,6 +143,11 @@ async fn routes_enforce_user_permissions() {
         (&get, "/config", "reader writer owner some"),
         (&get, "/api/v1/status/config", "reader writer owner some"),
         (&post, "/api/v1/admin/tsdb/delete_series?match[]=up", "reader writer some"),
+        (&get, "/api/v1/status/tenant", "writer some"),
+        (&get, "/api/v1/admin/tenants", "reader writer owner some"),
+        (&get, "/api/v1/admin/tenants/b", "reader writer owner some"),
+        (&post, "/api/v1/admin/tenants/b/delete?confirm=b", "reader writer owner some"),
+        (&post, "/api/v1/admin/tenants/b/restore", "reader writer owner some"),
         (&post, "/api/v1/admin/ship", "reader writer owner some"),
         (&post, "/api/v1/admin/cluster/forget?node=1", "reader writer owner some"),
         (&get, "/api/v1/status/buildinfo", ""),
@@ -162,6 +167,7 @@ async fn routes_enforce_user_permissions() {
         (query.to_owned(), "a|b"),
         (query.to_owned(), "b|a"),
         (format!("/tenant/b{query}"), ""),
+        ("/api/v1/status/tenant".to_owned(), "b"),
     ] {
         let before = server.calls.count();
         let got = server.call("reader", &get, &uri, tenant).await;

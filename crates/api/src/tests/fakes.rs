@@ -76,6 +76,8 @@ fn fixture_with_engine(
         rules: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Rules>))),
         pushes: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn PushStore>))),
         senders: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Senders>))),
+        tenants: Arc::default(),
+        tenant_registry: Arc::default(),
         admin: fake,
         registry: Registry::new(),
         clock: Arc::new(ManualClock::new(1_700_000_000_123)),

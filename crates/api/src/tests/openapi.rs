@@ -31,6 +31,7 @@ const PARAMETER_SOURCES: [&str; 17] = [
     include_str!("../handlers/status/self_metrics.rs"),
     include_str!("../handlers/status/tsdb.rs"),
     include_str!("../handlers/status/usage.rs"),
+    include_str!("../handlers/tenants.rs"),
     include_str!("../request/params.rs"),
 ];
 

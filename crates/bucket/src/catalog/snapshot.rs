@@ -109,6 +109,11 @@ impl Snapshot {
         self.blocks(TimeRange::ALL).await
     }
 
+    /// Returns the total size of all blocks, in bytes.
+    pub async fn stored_bytes(&self) -> Result<u64> {
+        Ok(self.all_blocks().await?.iter().map(BlockEntry::size).sum())
+    }
+
     /// Returns the quarantined blocks. Reads only the leaves that list one.
     pub async fn quarantined(&self) -> Result<Vec<BlockEntry>> {
         let mut blocks = Vec::new();

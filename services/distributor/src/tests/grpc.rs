@@ -221,6 +221,7 @@ async fn write_request_makes_one_call_per_node() {
         partitions: Arc::new(client(hosts, Duration::from_secs(10))),
         limits: watch::channel(overrides(limits)).1,
         clock: Arc::new(ManualClock::new(NOW)),
+        tenants: Arc::default(),
         fingerprint_key: [3; 16],
         registry: Registry::new(),
     };

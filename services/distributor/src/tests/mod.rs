@@ -67,6 +67,7 @@ fn harness_with(partitions: u32, limits: LimitsPatch, config: Config) -> Harness
         partitions: fake.clone(),
         limits: receiver,
         clock: clock.clone(),
+        tenants: Arc::default(),
         fingerprint_key: [3; 16],
         registry: registry.clone(),
     };

@@ -124,6 +124,7 @@ impl GroupRunner {
     ) {
         let label = if outcome.is_ok() { "ok" } else { "failed" };
         self.shared.metrics.evaluations.with_label_values(&[label]).inc();
+        self.shared.tenants.usage.record_evaluation(&group.key.tenant, outcome.is_err());
         if let Err(error) = &outcome
             && let Some(suppressed) = self.shared.failure_log.pass(self.shared.clock.monotonic())
         {

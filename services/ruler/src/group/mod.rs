@@ -19,7 +19,7 @@ use varve_alerting::alerts::Alert;
 use varve_bucket::Bucket;
 use varve_model::Labels;
 use varve_runtime::{Clock, RateLimitedLog};
-use varve_service::InactiveClusters;
+use varve_service::{InactiveClusters, TenantRegistry};
 
 use crate::discovery::Groups;
 use crate::for_each::CLUSTER_LABEL;
@@ -40,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) permits: Semaphore,
     pub(crate) failure_log: RateLimitedLog,
     pub(crate) inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
+    pub(crate) tenants: Arc<TenantRegistry>,
     /// The groups of all rulers, or `None` before the first discovery.
     pub(crate) groups: watch::Sender<Option<Arc<Groups>>>,
     pub(crate) search_cache: tokio::sync::Mutex<SearchCache>,

@@ -81,6 +81,7 @@ pub(crate) struct Config {
     pub cluster: ClusterConfig,
     pub rpc: RpcConfig,
     pub limits: LimitsSection,
+    pub tenants: varve_tenants::Config,
     pub distributor: varve_distributor::Config,
     pub ingester: varve_ingester::Config,
     pub querier: varve_querier::Config,
@@ -185,6 +186,7 @@ impl Default for Config {
             cluster: ClusterConfig::default(),
             rpc: RpcConfig::default(),
             limits: LimitsSection::default(),
+            tenants: Default::default(),
             distributor: Default::default(),
             ingester: Default::default(),
             querier: Default::default(),
@@ -244,6 +246,7 @@ impl Config {
         self.querier.sharding.validate()?;
         self.federation.validate()?;
         self.ruler.validate()?;
+        self.tenants.validate()?;
         Ok(())
     }
 

@@ -234,7 +234,7 @@ impl ProcessAdmin {
         self.catalog.get()?.bucket().problem()
     }
 
-    fn ingesters(&self) -> Result<Ingesters, Error> {
+    pub(super) fn ingesters(&self) -> Result<Ingesters, Error> {
         let message = "this process has not joined the cluster yet";
         let topology =
             self.topology.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))?;
@@ -247,7 +247,7 @@ impl ProcessAdmin {
         self.cluster.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
     }
 
-    fn catalog(&self) -> Result<&Arc<Catalog>, Error> {
+    pub(super) fn catalog(&self) -> Result<&Arc<Catalog>, Error> {
         let message = "this process has not opened its bucket yet";
         self.catalog.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))
     }

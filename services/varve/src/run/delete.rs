@@ -29,7 +29,7 @@ impl Ingesters {
     }
 
     /// Releases shipped data from the memory of the partitions that contain `samples`.
-    async fn release(&self, samples: v1::Samples) -> Result<(), Error> {
+    pub(super) async fn release(&self, samples: v1::Samples) -> Result<(), Error> {
         let request = v1::ReleaseRequest { samples: Some(samples) };
         let released = self.call_all(|mut client| {
             let request = request.clone();

@@ -21,6 +21,7 @@ mod store;
 mod store_api;
 mod table_store;
 mod tasks;
+mod tenants;
 mod warm_up;
 
 use std::pin::pin;
@@ -36,6 +37,7 @@ use varve_runtime::config::Settings;
 use varve_runtime::{
     Clock, Shutdown, SystemClock, configure_failpoints_from_env, init_tracing, watch_files,
 };
+use varve_service::{ServiceSlot, TenantRegistry, Tenants, UsageMeter};
 
 use crate::cli::{Failure, RunFlags};
 use crate::config::{Config, Role};
@@ -80,6 +82,7 @@ struct SharedDeps {
     bucket: Bucket,
     catalog: Arc<Catalog>,
     overrides: watch::Receiver<Arc<varve_distributor::Overrides>>,
+    tenants: Arc<TenantRegistry>,
 }
 
 async fn serve(config: Config) -> Result<(), Failure> {
@@ -120,12 +123,17 @@ async fn serve(config: Config) -> Result<(), Failure> {
         ingester: OnceLock::new(),
         shutdown: shutdown.clone(),
     });
+    let usage = UsageMeter::new(config.tenants.max_tracked);
+    let tenants = Arc::new(TenantRegistry { usage, ..TenantRegistry::default() });
+    let tenants_slot = ServiceSlot::<dyn Tenants>::default();
     let router = varve_api::router(varve_api::Services {
         writer: slots.writer.clone(),
         querier: slots.querier.clone(),
         rules: slots.rules.clone(),
         pushes: slots.pushes.clone(),
         senders: slots.senders.clone(),
+        tenants: Arc::clone(&tenants_slot),
+        tenant_registry: Arc::clone(&tenants),
         admin: Arc::clone(&admin) as Arc<dyn varve_service::Admin>,
         registry: registry.clone(),
         clock: Arc::clone(&clock),
@@ -220,9 +228,13 @@ async fn serve(config: Config) -> Result<(), Failure> {
         bucket,
         catalog,
         overrides,
+        tenants,
     };
+    // Deleted tenants must be known before the roles accept requests.
+    let tenant_manager = tenants::start(&shared, Arc::clone(&admin)).await?;
     let started = roles::start(&shared, &slots, &admin).await?;
-    routes.complete(started.routes);
+    routes.complete(started.routes.add_service(Arc::clone(&tenant_manager).grpc()));
+    let _ = tenants_slot.set(tenant_manager);
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {

@@ -179,6 +179,7 @@ fn distributor(shared: &SharedDeps, own: Option<Ingester>) -> Result<Arc<Distrib
         partitions: Arc::new(GrpcPartitions::new(topology, pool, deadline).with_in_process(own)),
         limits: shared.overrides.clone(),
         clock: Arc::clone(&shared.clock),
+        tenants: Arc::clone(&shared.tenants),
         fingerprint_key: random_bytes(),
         registry: shared.registry.clone(),
     };

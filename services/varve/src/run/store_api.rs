@@ -32,7 +32,8 @@ pub(super) fn start(
     connections: Arc<Connections>,
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
-    let endpoint = Endpoint::new(querier, rules, &shared.config.federation)?;
+    let tenants = Arc::clone(&shared.tenants);
+    let endpoint = Endpoint::new(querier, rules, tenants, &shared.config.federation)?;
     let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");

@@ -1,0 +1,144 @@
+//! Schedules and cancels the deletion of a tenant, and applies the change on all nodes.
+
+use std::time::Duration;
+
+use varve_bucket::Bucket;
+use varve_cluster::Channel;
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_runtime::config::HumanDuration;
+use varve_service::{DeletionState, TenantDeletion};
+use varve_wire::nodes::node_label;
+use varve_wire::v1::tenants_client::TenantsClient;
+use varve_wire::v1::{ReloadDeletionsRequest, UnreachableNode};
+
+use crate::TenantManager;
+use crate::records::{self, Record};
+
+/// Fails if any node is in `unreachable`.
+fn require_reachable(unreachable: &[UnreachableNode]) -> Result<(), Error> {
+    let Some(UnreachableNode { node, name, error, .. }) = unreachable.first() else {
+        return Ok(());
+    };
+    let message = format!("failed to reach {}: {error}", node_label(*node, name));
+    Err(Error::new(ErrorKind::Unavailable, message))
+}
+
+impl TenantManager {
+    pub(crate) fn bucket(&self) -> &Bucket {
+        self.deps.catalog.bucket()
+    }
+
+    /// Returns the time according to the bucket, so that a node's wrong clock cannot shorten a
+    /// grace period.
+    pub(crate) async fn bucket_time_ms(&self) -> Result<i64, Error> {
+        Ok(self.bucket().now_ms().await?.unwrap_or_else(|| self.deps.clock.now_ms()))
+    }
+
+    /// Reads the deletions from the bucket. This process enforces them on return.
+    pub(crate) async fn reload_deletions(&self) -> Result<(), Error> {
+        let mut records = self.records.lock().await;
+        let result = records::update(self.bucket(), &mut records).await;
+        let deletions = records.iter().filter_map(|(id, new)| Some((id.clone(), new.deletion?)));
+        self.deps.tenants.deleted.replace(deletions.collect());
+        result
+    }
+
+    /// Reloads the deletions on all nodes, and fails if that fails on a node that is up. The other
+    /// nodes read the deletions when they start, or at their next poll.
+    pub(crate) async fn reload_on_all_nodes(&self) -> Result<(), Error> {
+        let call = |_: u64, channel: Channel| async move {
+            TenantsClient::new(channel).reload_deletions(ReloadDeletionsRequest {}).await.map(drop)
+        };
+        let (_, mut unreachable) = self.deps.cluster.call_nodes(|_| true, call).await;
+        if !unreachable.is_empty() {
+            let status = self.deps.cluster.status().await;
+            // Without a controller, the status shows every node as down.
+            for down in status.nodes.iter().filter(|node| !node.up && status.controller != 0) {
+                unreachable.retain(|node| node.node != down.node);
+            }
+        }
+        require_reachable(&unreachable)
+    }
+
+    pub(crate) async fn schedule(
+        &self,
+        tenant: &TenantId,
+        grace_period: Duration,
+    ) -> Result<TenantDeletion, Error> {
+        let current = records::newest(self.bucket(), tenant).await?;
+        match current.deletion.map(|deletion| deletion.state) {
+            None => self.require_known(tenant).await?,
+            Some(DeletionState::Scheduled) => {}
+            Some(DeletionState::Purging | DeletionState::Deleted) => {
+                let message = format!("tenant {tenant} was already deleted");
+                return Err(Error::new(ErrorKind::Conflict, message));
+            }
+        }
+        let (now_ms, grace_period) = (self.bucket_time_ms().await?, HumanDuration(grace_period));
+        let deletion = TenantDeletion {
+            state: DeletionState::Scheduled,
+            requested_ms: now_ms,
+            purge_at_ms: now_ms.saturating_add(grace_period.as_ms()),
+            changed_ms: now_ms,
+        };
+        self.change(tenant, current, Some(deletion)).await?;
+        tracing::info!(%tenant, %grace_period, "scheduled the deletion of a tenant");
+        Ok(deletion)
+    }
+
+    pub(crate) async fn remove_deletion(&self, tenant: &TenantId) -> Result<(), Error> {
+        let current = records::newest(self.bucket(), tenant).await?;
+        match current.deletion.map(|deletion| deletion.state) {
+            None => {
+                let message = format!("tenant {tenant} is not deleted or scheduled for deletion");
+                Err(Error::new(ErrorKind::NotFound, message))
+            }
+            Some(DeletionState::Purging) => {
+                let message = format!(
+                    "the grace period has ended and tenant {tenant} is being purged; its name can \
+                     be restored afterward, without its data"
+                );
+                Err(Error::new(ErrorKind::Conflict, message))
+            }
+            Some(state @ (DeletionState::Scheduled | DeletionState::Deleted)) => {
+                self.change(tenant, current, None).await?;
+                tracing::info!(%tenant, ?state, "restored a tenant");
+                Ok(())
+            }
+        }
+    }
+
+    /// Stores the state that follows `current`, and notifies all nodes.
+    async fn change(
+        &self,
+        tenant: &TenantId,
+        current: Record,
+        deletion: Option<TenantDeletion>,
+    ) -> Result<(), Error> {
+        if records::append(self.bucket(), tenant, current, deletion).await?.is_none() {
+            let message = format!(
+                "the deletion of tenant {tenant} was changed concurrently; check its state with \
+                 `varve tenants show`"
+            );
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        if let Err(error) = self.reload_on_all_nodes().await {
+            tracing::warn!(%tenant, %error, "failed to notify a node of a changed deletion; it applies within tenants.poll_interval");
+        }
+        Ok(())
+    }
+
+    /// Fails if the tenant has neither data nor recent activity, which indicates a misspelled name.
+    async fn require_known(&self, tenant: &TenantId) -> Result<(), Error> {
+        if self.deps.catalog.refresh(tenant).await?.version() > 0 {
+            return Ok(());
+        }
+        let (usage, unreachable) = self.gather(tenant.as_str()).await;
+        if !usage.is_empty() {
+            return Ok(());
+        }
+        require_reachable(&unreachable)?;
+        let message = format!("tenant {tenant} has no data and no recent activity");
+        Err(Error::new(ErrorKind::NotFound, message))
+    }
+}

@@ -1,0 +1,42 @@
+//! The `Tenants` gRPC service, which every node serves.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use tonic::{Request, Response, Status};
+use varve_model::{Error, ErrorKind};
+use varve_wire::status::status;
+use varve_wire::v1;
+use varve_wire::v1::tenants_server::{Tenants, TenantsServer};
+
+use crate::TenantManager;
+
+impl TenantManager {
+    /// Returns the gRPC service of this manager.
+    pub fn grpc(self: Arc<Self>) -> TenantsServer<Self> {
+        TenantsServer::from_arc(self)
+    }
+}
+
+#[async_trait]
+impl Tenants for TenantManager {
+    async fn usage(
+        &self,
+        request: Request<v1::TenantUsageRequest>,
+    ) -> Result<Response<v1::TenantUsageResponse>, Status> {
+        Ok(Response::new(self.local_usage(&request.into_inner().tenant)))
+    }
+
+    async fn reload_deletions(
+        &self,
+        _: Request<v1::ReloadDeletionsRequest>,
+    ) -> Result<Response<v1::ReloadDeletionsResponse>, Status> {
+        match Self::reload_deletions(self).await {
+            // One tenant's damaged record must not block the others. The periodic reload reports it.
+            Ok(()) | Err(Error { kind: ErrorKind::Corrupt, .. }) => {
+                Ok(Response::new(v1::ReloadDeletionsResponse {}))
+            }
+            Err(error) => Err(status(error.kind, error.message)),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Reports the usage of tenants and deletes tenants (decision 45).
+//!
+//! Every process runs a [`TenantManager`]. It exports the process's share of the usage, serves the
+//! API by summing the shares of all nodes, and enforces the deletions that are recorded in the
+//! bucket. One ingester, the *owner*, also exports the values that exist once per cluster, and
+//! purges the tenants whose grace period has ended.
+
+mod config;
+mod deletion;
+mod grpc;
+mod manager;
+mod metrics;
+mod purge;
+mod records;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+pub use config::Config;
+pub use manager::{Deps, Roles, StoredSize, TenantManager};

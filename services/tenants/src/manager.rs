@@ -1,0 +1,200 @@
+//! The [`TenantManager`], its dependencies and its background tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio::time::{sleep, timeout};
+use varve_bucket::{Catalog, ObjectPath};
+use varve_cluster::{Cluster, RoleMembersFn};
+use varve_model::{Error, TenantId};
+use varve_runtime::{Clock, ShutdownToken, Watchdog};
+use varve_service::{TenantDeletion, TenantList, TenantRegistry, Tenants};
+use varve_wire::v1;
+
+use crate::Config;
+use crate::metrics::TenantMetrics;
+use crate::records::Records;
+use crate::usage::UsageByTenant;
+
+/// The key that determines which ingester is the owner. It must be the same in all versions of
+/// Varve.
+const OWNERSHIP_KEY: &str = "tenants";
+/// How long a round of a background task may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(3600);
+/// Maximum time for which reading the deletions may delay the start of a process.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum delay before a failed read of the deletions is retried.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The size of a tenant's blocks in one catalog version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredSize {
+    /// The catalog version.
+    pub version: u64,
+    /// The total size of the blocks.
+    pub bytes: u64,
+}
+
+/// Access to the data of tenants that the roles hold. The `varve` binary implements this trait.
+#[async_trait]
+pub trait Roles: Send + Sync {
+    /// Returns the active series in the partitions that this process leads.
+    fn active_series(&self) -> BTreeMap<TenantId, u64>;
+
+    /// Returns the sizes that the compactor of this process has last measured.
+    fn stored_sizes(&self) -> BTreeMap<TenantId, StoredSize>;
+
+    /// Returns the tenant's limits on series, samples and query cost. 0 means no limit.
+    fn quotas(&self, tenant: &TenantId) -> BTreeMap<&'static str, u64>;
+
+    /// Returns all limits of the tenant.
+    fn limits(&self, tenant: &TenantId) -> BTreeMap<String, serde_json::Value>;
+
+    /// Makes all ingesters ship the partitions that contain `samples`.
+    async fn ship_samples(&self, samples: v1::Samples) -> Result<(), Error>;
+
+    /// Makes all ingesters drop the shipped data of the partitions that contain `samples`.
+    async fn release_samples(&self, samples: v1::Samples) -> Result<(), Error>;
+
+    /// Returns the objects that hold the alert state of the tenant's rule groups.
+    async fn alert_state_objects(&self, tenant: &TenantId) -> Result<Vec<ObjectPath>, Error>;
+}
+
+/// The dependencies of a [`TenantManager`].
+pub struct Deps {
+    /// The usage and the deletions, shared with the roles of this process.
+    pub tenants: Arc<TenantRegistry>,
+    /// The roles that hold the data of tenants.
+    pub roles: Arc<dyn Roles>,
+    /// The catalogs of all tenants, and their bucket.
+    pub catalog: Arc<Catalog>,
+    /// The nodes of the cluster.
+    pub cluster: Cluster,
+    /// The live nodes with the ingester role, among which the owner is chosen.
+    pub ingesters: RoleMembersFn,
+    /// Maximum duration of a write request (`distributor.request_timeout`).
+    pub write_timeout: Duration,
+    /// The source of the current time.
+    pub clock: Arc<dyn Clock>,
+    /// The registry for the per-tenant metrics.
+    pub registry: Registry,
+}
+
+/// The service that reports the usage of tenants and deletes tenants.
+pub struct TenantManager {
+    pub(crate) config: Config,
+    pub(crate) deps: Deps,
+    /// The deletion records as last read. The lock is held while they are read again.
+    pub(crate) records: tokio::sync::Mutex<Records>,
+    /// The usage of the whole cluster at the last poll. Empty unless this node is the owner.
+    pub(crate) cluster_usage: Arc<Mutex<UsageByTenant>>,
+}
+
+impl TenantManager {
+    /// Creates a manager. Call [`Self::run`] to start its periodic work.
+    ///
+    /// # Errors
+    /// Fails if the metrics are already registered.
+    pub fn new(config: Config, deps: Deps) -> Result<Self, prometheus::Error> {
+        let cluster_usage = Arc::default();
+        let metrics = TenantMetrics::new(&config, &deps, Arc::clone(&cluster_usage))?;
+        deps.registry.register(Box::new(metrics))?;
+        Ok(Self { config, deps, records: tokio::sync::Mutex::default(), cluster_usage })
+    }
+
+    /// Reads the deletions and returns whether that succeeded. Call this before the process accepts
+    /// requests. An unavailable bucket does not prevent the start.
+    pub async fn load_deletions(&self) -> bool {
+        matches!(timeout(STARTUP_TIMEOUT, self.reload_deletions()).await, Ok(Ok(())))
+    }
+
+    /// Runs the periodic work until shutdown. `is_loaded` is the result of
+    /// [`Self::load_deletions`].
+    pub async fn run(&self, is_loaded: bool, shutdown: ShutdownToken) {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = Box::pin(self.track_usage()) => {}
+            () = Box::pin(self.track_deletions(is_loaded)) => {}
+            () = Box::pin(self.purge_periodically()) => {}
+        }
+    }
+
+    fn is_owner(&self) -> bool {
+        let ingesters = (self.deps.ingesters)();
+        !ingesters.nodes.is_empty() && ingesters.owns(OWNERSHIP_KEY)
+    }
+
+    async fn track_usage(&self) {
+        let Deps { tenants, clock, .. } = &self.deps;
+        let mut previous = clock.monotonic();
+        loop {
+            sleep(self.config.poll_interval.0).await;
+            let now = clock.monotonic();
+            tenants.usage.tick((previous, now), self.config.idle_timeout.0);
+            previous = now;
+            let usage = if self.is_owner() { self.gather("").await.0 } else { BTreeMap::new() };
+            *self.cluster_usage.lock() = usage;
+        }
+    }
+
+    /// Reads the deletions periodically, in case a notification was lost.
+    async fn track_deletions(&self, mut is_current: bool) {
+        let interval = self.config.poll_interval.0;
+        let watchdog = Watchdog::start("tenant_deletion", interval, LONGEST_ROUND);
+        loop {
+            sleep(if is_current { interval } else { interval.min(MAX_RETRY_DELAY) }).await;
+            let result = self.reload_deletions().await;
+            is_current = result.is_ok();
+            match result {
+                Ok(()) => watchdog.completed(),
+                Err(error) => {
+                    watchdog.failed(&error);
+                    // The bucket's own health check reports an outage to the operator.
+                    tracing::debug!(%error, "failed to read the deletions of tenants, retrying");
+                }
+            }
+        }
+    }
+
+    async fn purge_periodically(&self) {
+        let interval = self.config.poll_interval.0;
+        let watchdog = Watchdog::start("tenant_deletion", interval, LONGEST_ROUND);
+        loop {
+            sleep(interval).await;
+            match if self.is_owner() { self.purge_due_tenants().await } else { Ok(()) } {
+                Ok(()) => watchdog.completed(),
+                Err(error) => {
+                    watchdog.failed(&error);
+                    tracing::warn!(%error, "failed to purge deleted tenants, retrying");
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Tenants for TenantManager {
+    async fn list(&self) -> Result<TenantList, Error> {
+        self.list_all().await
+    }
+
+    async fn describe(&self, tenant: TenantId) -> Result<TenantList, Error> {
+        self.list_one(&tenant).await
+    }
+
+    async fn delete(
+        &self,
+        tenant: TenantId,
+        grace_period: Option<Duration>,
+    ) -> Result<TenantDeletion, Error> {
+        self.schedule(&tenant, grace_period.unwrap_or(self.config.deletion_grace_period.0)).await
+    }
+
+    async fn restore(&self, tenant: TenantId) -> Result<(), Error> {
+        self.remove_deletion(&tenant).await
+    }
+}

@@ -1,0 +1,164 @@
+//! Removes the data of tenants whose grace period has ended.
+//!
+//! The samples take the path of a series deletion: ingesters ship them, the catalog records the
+//! deletion, and ingesters release them. The blocks are removed from the catalog instead of being
+//! rewritten, and garbage collection deletes their files. The empty catalog stays, because
+//! ingesters would report a missing catalog as data loss.
+//!
+//! Every step can be repeated, so any node can continue an interrupted purge. A stalled node must
+//! not remove data that was written after the name was restored. Each step therefore first lists
+//! the data, then checks that the deletion is unchanged, and removes only the listed data.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use tokio::time::{sleep, timeout};
+use varve_bucket::catalog::Cause;
+use varve_bucket::{Change, paths};
+use varve_model::{Error, ErrorKind, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_service::{DeletionState, TenantDeletion};
+use varve_wire::{convert, v1};
+
+use crate::TenantManager;
+use crate::records::{self, Record};
+
+/// Timeout for one attempt to purge a tenant.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Maximum number of objects that are deleted concurrently.
+const DELETE_CONCURRENCY: usize = 16;
+
+impl TenantManager {
+    /// Purges all tenants that are due.
+    ///
+    /// # Errors
+    /// Returns the first error after finishing the other tenants.
+    pub(crate) async fn purge_due_tenants(&self) -> Result<(), Error> {
+        let due = self.start_purges().await?;
+        if due.is_empty() {
+            return Ok(());
+        }
+        self.reload_on_all_nodes().await?;
+        // All nodes now reject writes. Wait for the writes that were already in flight.
+        sleep(self.deps.write_timeout).await;
+        let mut outcome = Ok(());
+        for (tenant, record) in due {
+            let timed_out = |_| {
+                Err(Error::new(ErrorKind::Timeout, format!("timed out after {PURGE_TIMEOUT:?}")))
+            };
+            let result = timeout(PURGE_TIMEOUT, self.purge(&tenant, record)).await;
+            let name_tenant = |e: Error| Error::new(e.kind, format!("tenant {tenant}: {e}"));
+            outcome = outcome.and(result.unwrap_or_else(timed_out).map_err(name_tenant));
+        }
+        outcome.and(self.reload_on_all_nodes().await)
+    }
+
+    /// Ends the grace periods that have expired, and returns all tenants to purge.
+    async fn start_purges(&self) -> Result<Vec<(TenantId, Record)>, Error> {
+        let (known, mut due) = (self.records.lock().await.clone(), Vec::new());
+        for (tenant, record) in known {
+            let Some(deletion) = record.deletion else { continue };
+            let record = match deletion.state {
+                DeletionState::Scheduled if self.has_passed(deletion.purge_at_ms).await? => {
+                    self.advance(&tenant, record, DeletionState::Purging).await?
+                }
+                DeletionState::Scheduled => None,
+                DeletionState::Purging => Some(record),
+                // A node that could not read the deletions may have accepted writes.
+                DeletionState::Deleted => self.has_series(&tenant).then_some(record),
+            };
+            due.extend(record.map(|record| (tenant, record)));
+        }
+        Ok(due)
+    }
+
+    /// Returns whether both this node's clock and the bucket's clock have reached `time_ms`.
+    async fn has_passed(&self, time_ms: i64) -> Result<bool, Error> {
+        Ok(self.deps.clock.now_ms() >= time_ms && self.bucket_time_ms().await? >= time_ms)
+    }
+
+    fn has_series(&self, tenant: &TenantId) -> bool {
+        self.cluster_usage.lock().get(tenant.as_str()).is_some_and(|usage| usage.active_series > 0)
+    }
+
+    /// Moves a deletion to `state`. Returns `None` if the deletion has changed since `record`.
+    async fn advance(
+        &self,
+        tenant: &TenantId,
+        record: Record,
+        state: DeletionState,
+    ) -> Result<Option<Record>, Error> {
+        let changed_ms = self.bucket_time_ms().await?;
+        let deletion = record.deletion.map(|old| TenantDeletion { state, changed_ms, ..old });
+        records::append(self.bucket(), tenant, record, deletion).await
+    }
+
+    async fn is_unchanged(&self, tenant: &TenantId, record: Record) -> Result<bool, Error> {
+        Ok(records::newest(self.bucket(), tenant).await? == record)
+    }
+
+    fn purge<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        record: Record,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let has_name = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "");
+            let all = vec![has_name.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?];
+            let samples = v1::Samples {
+                scope: Some(convert::scope(tenant, TimeRange::ALL)),
+                selectors: vec![v1::MatcherSet { matchers: convert::matchers(&all) }],
+            };
+            self.deps.roles.ship_samples(samples.clone()).await?;
+            self.remove_blocks(tenant, record, all).await?;
+            self.deps.roles.release_samples(samples).await?;
+            self.remove_objects(tenant, record).await?;
+            self.cluster_usage.lock().remove(tenant.as_str());
+            if record.deletion.is_some_and(|deletion| deletion.state == DeletionState::Purging)
+                && self.advance(tenant, record, DeletionState::Deleted).await?.is_some()
+            {
+                tracing::info!(%tenant, "purged a deleted tenant");
+            }
+            Ok(())
+        })
+    }
+
+    /// Removes all blocks from the catalog. A series deletion with the selector `all` covers the
+    /// blocks that the catalog does not list, and provides a receipt.
+    async fn remove_blocks(
+        &self,
+        tenant: &TenantId,
+        record: Record,
+        all: Vec<Matcher>,
+    ) -> Result<(), Error> {
+        let catalog = &self.deps.catalog;
+        let started_ms = record.deletion.map_or(0, |deletion| deletion.purge_at_ms);
+        let mut snapshot = catalog.refresh(tenant).await?;
+        // An empty catalog that has changed during the purge already has the series deletion.
+        let is_done = snapshot.version() == 0 || snapshot.created_ms() > started_ms;
+        if (snapshot.block_count() > 0 || !is_done) && self.is_unchanged(tenant, record).await? {
+            catalog.delete(tenant, vec![all], TimeRange::ALL).await?;
+        }
+        // A concurrent compaction can replace blocks before they are removed.
+        while snapshot.block_count() > 0 && self.is_unchanged(tenant, record).await? {
+            let blocks = snapshot.all_blocks().await?;
+            catalog.commit(tenant, Change::remove(Cause::Erase, &blocks)).await?;
+            snapshot = catalog.refresh(tenant).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the uploaded rules, alert state, pushed groups and queried selectors.
+    async fn remove_objects(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
+        let mut objects = self.deps.roles.alert_state_objects(tenant).await?;
+        for directory in paths::tenant_directories(tenant) {
+            objects.extend(self.bucket().list(&directory).await?.into_iter().map(|o| o.path));
+        }
+        if !self.is_unchanged(tenant, record).await? {
+            return Ok(());
+        }
+        let deletes =
+            stream::iter(objects).map(|path| async move { self.bucket().delete(&path).await });
+        Ok(deletes.buffer_unordered(DELETE_CONCURRENCY).try_collect::<()>().await?)
+    }
+}

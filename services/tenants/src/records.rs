@@ -1,0 +1,98 @@
+//! The deletion records in the bucket (`docs/formats/tenant-deletions.md`).
+//!
+//! Each change of a tenant's deletion creates the record with the next number, and fails if that
+//! record exists. A cancellation and the start of the purge therefore cannot both succeed. Records
+//! are never changed or removed.
+
+use std::collections::BTreeMap;
+
+use futures::stream::{self, StreamExt};
+use serde::{Deserialize, Serialize};
+use varve_bucket::{Bucket, PutOutcome, paths};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_runtime::random_bytes;
+use varve_service::TenantDeletion;
+
+const FORMAT: u32 = 1;
+const MAX_RECORD_BYTES: u64 = 64 << 10;
+/// Maximum number of records that are read concurrently.
+const READ_CONCURRENCY: usize = 32;
+
+/// One state of a tenant's deletion. The default precedes the first record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) number: u64,
+    /// The deletion, or `None` if the tenant was restored.
+    pub(crate) deletion: Option<TenantDeletion>,
+}
+
+/// The newest record of each tenant.
+pub(crate) type Records = BTreeMap<TenantId, Record>;
+
+#[derive(Serialize, Deserialize)]
+struct RecordObject {
+    format: u32,
+    /// A random value, with which a retried request recognizes its own object.
+    token: String,
+    deletion: Option<TenantDeletion>,
+}
+
+/// Returns the newest record of a tenant.
+pub(crate) async fn newest(bucket: &Bucket, tenant: &TenantId) -> Result<Record, Error> {
+    let objects = bucket.list(&paths::tenant_deletions().join(tenant.as_str())).await?;
+    let records = objects.iter().filter_map(|object| paths::parse_tenant_deletion(&object.path));
+    match records.map(|(_, number)| number).max() {
+        Some(number) => read(bucket, tenant, number).await,
+        None => Ok(Record::default()),
+    }
+}
+
+/// Updates `records` from the bucket, reading only the objects that are new.
+///
+/// # Errors
+/// Returns the first error. A tenant whose record is unreadable keeps its previous record and does
+/// not affect the others.
+pub(crate) async fn update(bucket: &Bucket, records: &mut Records) -> Result<(), Error> {
+    let objects = bucket.list(&paths::tenant_deletions()).await?;
+    // The listing is sorted, so the highest number of a tenant comes last.
+    let mut numbers = BTreeMap::new();
+    numbers.extend(objects.iter().filter_map(|object| paths::parse_tenant_deletion(&object.path)));
+    records.retain(|tenant, _| numbers.contains_key(tenant));
+    numbers.retain(|tenant, number| records.get(tenant).is_none_or(|old| old.number != *number));
+    let reads = stream::iter(numbers).map(|(tenant, number)| async move {
+        read(bucket, &tenant, number).await.map(|record| (tenant, record))
+    });
+    let (mut reads, mut outcome) = (reads.buffer_unordered(READ_CONCURRENCY), Ok(()));
+    while let Some(result) = reads.next().await {
+        outcome = outcome.and(result.map(|new| records.extend([new])));
+    }
+    outcome
+}
+
+/// Creates the record that follows `previous`. Returns `None` if another change came first.
+pub(crate) async fn append(
+    bucket: &Bucket,
+    tenant: &TenantId,
+    previous: Record,
+    deletion: Option<TenantDeletion>,
+) -> Result<Option<Record>, Error> {
+    let token = format!("{:032x}", u128::from_le_bytes(random_bytes()));
+    let json = serde_json::to_vec(&RecordObject { format: FORMAT, token, deletion });
+    let json = json.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
+    let number = previous.number + 1;
+    let outcome =
+        bucket.put_if_absent(&paths::tenant_deletion(tenant, number), json.into()).await?;
+    Ok((outcome == PutOutcome::Created).then_some(Record { number, deletion }))
+}
+
+async fn read(bucket: &Bucket, tenant: &TenantId, number: u64) -> Result<Record, Error> {
+    let path = paths::tenant_deletion(tenant, number);
+    let cause = match serde_json::from_slice(&bucket.get(&path, MAX_RECORD_BYTES).await?) {
+        Ok(RecordObject { format: FORMAT, deletion, .. }) => {
+            return Ok(Record { number, deletion });
+        }
+        Ok(RecordObject { format, .. }) => format!("format {format} is not supported"),
+        Err(error) => error.to_string(),
+    };
+    Err(Error::new(ErrorKind::Corrupt, format!("failed to read {path}: {cause}")))
+}

@@ -1,0 +1,66 @@
+//! Flags of `varve tenants`. The commands are implemented in `varve-admin-client`.
+
+use clap::Subcommand;
+use varve_admin_client::tenants;
+use varve_model::TenantId;
+use varve_runtime::config::HumanDuration;
+
+use crate::cli::{Failure, print};
+use crate::cluster::ServerFlags;
+
+/// Subcommands of `varve tenants`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TenantsCommand {
+    /// List all tenants with their usage in the whole cluster, largest first.
+    List(ServerFlags),
+    /// Show the usage and all effective limits of one tenant.
+    Show {
+        /// Tenant name.
+        #[arg(value_parser = TenantId::new)]
+        tenant: TenantId,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Delete a tenant and all of its data after a grace period. Without --yes, only shows which
+    /// data would be deleted.
+    Delete {
+        /// Tenant name.
+        #[arg(value_parser = TenantId::new)]
+        tenant: TenantId,
+        /// Time until the data is removed, such as 7d or 0 [default: the server's
+        /// tenants.deletion_grace_period].
+        #[arg(long)]
+        grace_period: Option<HumanDuration>,
+        /// Schedule the deletion.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Cancel a scheduled deletion, or allow the name of a deleted tenant to be used again.
+    Restore {
+        /// Tenant name.
+        #[arg(value_parser = TenantId::new)]
+        tenant: TenantId,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+}
+
+impl TenantsCommand {
+    /// Runs the command and prints its output.
+    pub(crate) fn execute(self) -> Result<(), Failure> {
+        print(&tokio::runtime::Runtime::new()?.block_on(self.run())?)
+    }
+
+    async fn run(self) -> Result<String, Failure> {
+        match self {
+            Self::List(server) => tenants::list(&server.client()?).await,
+            Self::Show { tenant, server } => tenants::show(&server.client()?, &tenant).await,
+            Self::Delete { tenant, grace_period, yes, server } => {
+                tenants::delete(&server.client()?, &tenant, grace_period, yes).await
+            }
+            Self::Restore { tenant, server } => tenants::restore(&server.client()?, &tenant).await,
+        }
+    }
+}
