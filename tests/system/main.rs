@@ -69,6 +69,7 @@ mod small_disks;
 mod splits;
 mod storage_failures;
 mod storage_maintenance;
+mod tenant_management;
 mod tenants;
 mod thanos;
 mod unhealthy_nodes;

@@ -1,0 +1,142 @@
+//! Deletes the tenant `team` while `team-2`, whose name starts with the same text, must stay intact.
+
+use std::path::Path;
+
+use serde_json::json;
+use varve_tests::http;
+use varve_tests::process::wait_for;
+use varve_tests::remote_write::series;
+use varve_tests::varve::{Varve, status};
+
+use super::{TIMEOUT, call, cli, files, recent_time, write};
+use crate::cluster::Cluster;
+
+const CONFIG: &str = "
+cluster: {partitions: 2}
+server: {admin_api: true}
+tenants: {poll_interval: 500ms}
+distributor: {request_timeout: 4s}
+catalog: {max_staleness: 0, max_pin_duration: 4s, deletion_delay: 5s}
+";
+const RULES: &str = "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}";
+const QUERY: (&str, &str) = ("GET", "/api/v1/query?query=count_over_time(load[1h])");
+const PUSH: (&str, &str) = ("PUT", "/metrics/job/backup");
+
+fn write_sample(varve: &Varve, tenant: &str, time: i64) -> u16 {
+    write(varve, tenant, vec![series(&[("__name__", "load")], &[(time, 1.0)])])
+}
+
+/// Returns the tenant's number of samples, or the status of the failed query.
+fn count(varve: &Varve, tenant: &str) -> Result<u64, u16> {
+    let response = wait_for("the cluster serves queries", TIMEOUT, || {
+        Some(call(varve, tenant, QUERY, "")).filter(|response| response.status != 503)
+    });
+    let value = response.json()["data"]["result"][0]["value"][1].clone();
+    match response.status {
+        200 => Ok(value.as_str().map_or(0, |count| count.parse().expect("a count"))),
+        status => Err(status),
+    }
+}
+
+/// Returns whether the bucket has the tenant's blocks, rules, alert state, pushed groups and
+/// queried selectors.
+fn stored(bucket: &Path, tenant: &str) -> [bool; 5] {
+    let has_files = |dir: String| !files(&bucket.join(dir)).is_empty();
+    let group = format!("\"group\":\"{tenant}\\n");
+    let states = files(&bucket.join("__varve/rules-state"));
+    [
+        has_files(format!("{tenant}/blocks")),
+        has_files(format!("__varve/rules/{tenant}")),
+        states.iter().any(|(_, json)| String::from_utf8_lossy(json).contains(&group)),
+        has_files(format!("__varve/push-groups/{tenant}")),
+        has_files(format!("__varve/queried/{tenant}")),
+    ]
+}
+
+fn restart(cluster: &mut Cluster) {
+    cluster.all.iter_mut().for_each(Varve::kill);
+    cluster.start();
+}
+
+#[test]
+fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (bucket, time) = (dir.path().join("bucket"), recent_time());
+    let mut cluster = Cluster::of_three(dir.path(), CONFIG).started();
+    for tenant in ["team", "team-2"] {
+        let varve = &cluster.all[0];
+        assert_eq!(write_sample(varve, tenant, time), 204);
+        cluster.ship();
+        assert_eq!(write_sample(varve, tenant, time + 1), 204);
+        assert_eq!(call(varve, tenant, ("POST", "/config/v1/rules/ns"), RULES).status, 202);
+        assert_eq!(call(varve, tenant, PUSH, "size 1\n").status, 200);
+        assert_eq!(count(varve, tenant), Ok(2));
+    }
+    wait_for("all kinds of data are stored", TIMEOUT, || {
+        (["team", "team-2"].map(|tenant| stored(&bucket, tenant)) == [[true; 5]; 2]).then_some(())
+    });
+    let evaluations = r#"varve_tenant_rule_evaluations_total{outcome="ok",tenant="team"}"#;
+    wait_for("rule evaluations are counted", TIMEOUT, || {
+        cluster.all.iter().any(|varve| varve.metric(evaluations) > 0.0).then_some(())
+    });
+
+    // A deletion needs a confirmation and a tenant that exists.
+    let [a, b, c] = &cluster.all[..] else { unreachable!() };
+    let delete = |tenant: &str, confirm: &str| {
+        http::post(
+            &a.url(&format!("/api/v1/admin/tenants/{tenant}/delete")),
+            &[("confirm", confirm)],
+        )
+    };
+    assert_eq!([delete("team", "team-2").status, delete("tea", "tea").status], [400, 404]);
+    assert!(cli(a, &["delete", "team"]).unwrap_err().contains("add --yes"));
+    assert_eq!(count(b, "team"), Ok(2));
+
+    // The grace period rejects reads on all nodes, survives a crash and loses nothing.
+    cli(a, &["delete", "team", "--yes"]).expect("schedule the deletion");
+    assert_eq!(
+        [count(b, "team"), count(c, "a|team"), count(c, "team-2")],
+        [Err(403), Err(403), Ok(2)]
+    );
+    assert_eq!(write_sample(b, "team", time + 2), 204);
+    restart(&mut cluster);
+    let [a, b, c] = &cluster.all[..] else { unreachable!() };
+    assert_eq!(count(c, "team"), Err(403));
+    cli(b, &["restore", "team"]).expect("cancel the deletion");
+    assert_eq!(count(c, "team"), Ok(3));
+
+    // A crash interrupts the purge.
+    cli(a, &["delete", "team", "--yes", "--grace-period", "0"]).expect("schedule the deletion");
+    let wait_for_state = |varve: &Varve, state: &str| {
+        wait_for(state, TIMEOUT, || {
+            let response = http::get(&varve.url("/api/v1/admin/tenants/team"), &[]).json();
+            (response["data"]["tenants"][0]["deletion"]["state"] == state).then_some(())
+        });
+    };
+    wait_for_state(b, "purging");
+    assert!(cli(c, &["restore", "team"]).unwrap_err().contains("is being purged"));
+    restart(&mut cluster);
+    let [a, b, c] = &cluster.all[..] else { unreachable!() };
+    assert_eq!((write_sample(a, "team", time + 3), call(b, "team", PUSH, "").status), (403, 403));
+    wait_for_state(c, "deleted");
+    wait_for("the tenant's objects and metrics are removed", TIMEOUT, || {
+        a.try_compact(&[]);
+        let is_exported =
+            |varve: &Varve| http::get(&varve.url("/metrics"), &[]).body.contains("tenant=\"team\"");
+        (stored(&bucket, "team") == [false; 5] && !cluster.all.iter().any(is_exported))
+            .then_some(())
+    });
+    assert_eq!((stored(&bucket, "team-2"), count(b, "team-2")), ([true; 5], Ok(2)));
+
+    // The restored name is an empty tenant, and the missing blocks are not reported as lost.
+    cli(c, &["restore", "team"]).expect("restore the name");
+    restart(&mut cluster);
+    let [a, b, c] = &cluster.all[..] else { unreachable!() };
+    assert_eq!(count(a, "team"), Ok(0));
+    let names = call(b, "team", ("GET", "/api/v1/label/__name__/values"), "").json();
+    assert_eq!(names["data"], json!([]), "{names}");
+    assert_eq!(call(c, "team", ("GET", "/config/v1/rules"), "").status, 404);
+    assert_eq!((write_sample(c, "team", time + 4), count(a, "team")), (204, Ok(1)));
+    cluster.settle();
+    assert_eq!(status(a).expect("the cluster status").problems, []);
+}
