@@ -169,6 +169,14 @@ groups:
           summary: "A sender's series count is growing rapidly."
           description: "Prometheus {{ $labels.sender_prometheus }} in cluster {{ $labels.sender_cluster }} has {{ $value | humanize }} more series than an hour ago."
           runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvecardinalityspike
+      - alert: VarveTenantNearLimit
+        expr: max by (job, tenant, limit) (varve_tenant_limit_utilization_ratio) > 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A tenant is close to one of its limits."
+          description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.limit }}."
+          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvetenantnearlimit
       - alert: VarveQueriesFailing
         expr: sum by (job) (rate(varve_querier_queries_total{outcome=~"unavailable|timeout|corrupt|internal"}[5m])) / sum by (job) (rate(varve_querier_queries_total[5m])) > 0.05
         for: 10m
