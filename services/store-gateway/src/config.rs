@@ -44,6 +44,6 @@ impl Config {
         if self.blocks_in_flight == 0 {
             return Err("store_gateway.blocks_in_flight must be at least 1".to_owned());
         }
-        Ok(())
+        self.cache.validate()
     }
 }

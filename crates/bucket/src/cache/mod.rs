@@ -69,6 +69,26 @@ impl Default for CacheConfig {
     }
 }
 
+impl CacheConfig {
+    /// Validates the settings.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid setting.
+    pub fn validate(&self) -> Result<(), String> {
+        let (page, fetch) = (self.page_size.0, self.max_fetch_size.0);
+        if page < 4096 || fetch < page {
+            return Err(format!(
+                "store_gateway.cache.page_size ({page}) must be at least 4KiB and at most \
+                 store_gateway.cache.max_fetch_size ({fetch})"
+            ));
+        }
+        if self.max_concurrent_fetches == 0 {
+            return Err("store_gateway.cache.max_concurrent_fetches must be at least 1".to_owned());
+        }
+        Ok(())
+    }
+}
+
 /// A block that could not be read even after its pages were fetched again.
 pub type Suspect = (TenantId, BlockKey);
 
@@ -93,17 +113,7 @@ impl FileCache {
         Box::pin(async move {
             let fail =
                 |detail: String| BucketError::Config { url: "file cache".to_owned(), detail };
-            if config.page_size.0 < 4096 || config.max_fetch_size.0 < config.page_size.0 {
-                let (page, fetch) = (config.page_size.0, config.max_fetch_size.0);
-                return Err(fail(format!(
-                    "store_gateway.cache.page_size ({page}) must be at least 4KiB and at most \
-                     store_gateway.cache.max_fetch_size ({fetch})"
-                )));
-            }
-            if config.max_concurrent_fetches == 0 {
-                let detail = "store_gateway.cache.max_concurrent_fetches must be at least 1";
-                return Err(fail(detail.to_owned()));
-            }
+            config.validate().map_err(fail)?;
             let memory = HybridCacheBuilder::new()
                 .with_name("varve-block-files")
                 .memory(config.memory_size.as_usize())
