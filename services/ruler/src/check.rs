@@ -1,4 +1,4 @@
-//! Validates the files that the ruler's settings refer to, without starting a ruler.
+//! Validates the rule files that the ruler's settings refer to, without starting a ruler.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use varve_promql::parse::Options;
 use crate::Config;
 use crate::rules::{CachedFile, ForEachValue, Group, GroupKey, paths};
 
-/// Checks the rule files and the Alertmanager certificates and secrets. Returns one message for
-/// each error, which names the file.
+/// Checks the rule files. Returns one message for each error, which names the file, and one for each
+/// pattern that matches no file.
 pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
-    let mut errors = varve_alerting::check_files("ruler.alerting", &config.alerting.alertmanagers);
+    let mut errors = Vec::new();
     for files in &config.rule_files {
         // Use a placeholder for the `for_each` value, which does not affect whether the rules are
         // valid.
@@ -19,7 +19,11 @@ pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
             files.for_each.clone().map(|label| ForEachValue { label, value: "any".to_owned() });
         let tenant = files.tenant.as_deref().and_then(|tenant| TenantId::new(tenant).ok());
         let tenant = tenant.unwrap_or_else(TenantId::anonymous);
-        for path in paths(Path::new(&files.path)) {
+        let matched = paths(Path::new(&files.path));
+        if matched.is_empty() {
+            errors.push(format!("ruler.rule_files: no file matches {}", files.path));
+        }
+        for path in matched {
             let mut file = CachedFile::default();
             file.refresh(&path);
             let file_name = path.display().to_string();
