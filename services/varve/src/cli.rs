@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
-use varve_runtime::config::{HumanDuration, ListenAddress, Settings};
+use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
@@ -69,6 +69,10 @@ pub(crate) struct RunFlags {
     /// Path of the YAML configuration file.
     #[arg(long, env = "VARVE_CONFIG_FILE")]
     pub(crate) config_file: Option<PathBuf>,
+    /// Expand `${NAME}` and `${NAME:-default}` in the configuration file, the limits file and
+    /// objstore files. An unset variable without a default is an error.
+    #[arg(long, env = "VARVE_CONFIG_EXPAND_ENV")]
+    config_expand_env: bool,
     /// Directory for local data, such as the WAL and caches [default: varve-data].
     #[arg(long, env = "VARVE_DATA_DIR")]
     data_dir: Option<PathBuf>,
@@ -89,6 +93,10 @@ pub(crate) struct RunFlags {
     /// gs://bucket/prefix or memory://name [default: a directory inside the data directory].
     #[arg(long, env = "VARVE_BUCKET_URL")]
     bucket_url: Option<String>,
+    /// Path of a Thanos objstore.yml that describes the bucket and its credentials, as an
+    /// alternative to --bucket-url.
+    #[arg(long, env = "VARVE_OBJSTORE_CONFIG_FILE", alias = "objstore.config-file")]
+    objstore_config_file: Option<PathBuf>,
     /// How long samples are kept, such as 90d or 1y; 0 keeps them forever. Overrides the default
     /// retention in the limits, but not the retention of individual tenants [default: 0].
     #[arg(long, env = "VARVE_RETENTION")]
@@ -113,7 +121,7 @@ impl Cli {
             Some(Command::Run(flags)) => run::run(&flags),
             Some(Command::Config { command: ConfigCommand::Check(flags) }) => {
                 let config = flags.config()?;
-                run::check_files(&config)?;
+                run::check_config(&config)?;
                 print(&config.to_public_yaml()?)
             }
             Some(Command::Cluster { command }) => command.execute(),
@@ -124,7 +132,7 @@ impl Cli {
 }
 
 impl RunFlags {
-    /// Returns the effective configuration and prints its deprecation warnings to standard error.
+    /// Returns the effective configuration and prints its warnings to standard error.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
         let Settings { value: config, warnings } = self.load_config()?;
         warnings.iter().for_each(|warning| print_warning(warning));
@@ -133,13 +141,19 @@ impl RunFlags {
 
     /// Combines the flags, the environment and the configuration file, and validates the result.
     ///
-    /// Deprecation warnings are returned instead of logged, because logging can only be
+    /// Warnings are returned instead of logged, because logging can only be
     /// initialized after the configuration is loaded.
     pub(crate) fn load_config(&self) -> Result<Settings<Config>, Failure> {
-        let Settings { value: mut config, warnings } = match &self.config_file {
-            Some(path) => Config::read(path)?,
+        let mut variables = if self.config_expand_env {
+            Variables::from_environment()
+        } else {
+            Variables::default()
+        };
+        let Settings { value: mut config, mut warnings } = match &self.config_file {
+            Some(path) => Config::read(path, &mut variables)?,
             None => Settings::default(),
         };
+        config.variables = variables;
         if !self.roles.is_empty() {
             config.roles =
                 self.roles.iter().map(|r| Role::parse(r)).collect::<Result<Vec<_>, _>>()?.concat();
@@ -159,6 +173,9 @@ impl RunFlags {
         if let Some(url) = &self.bucket_url {
             config.bucket.url.clone_from(url);
         }
+        if let Some(path) = &self.objstore_config_file {
+            config.bucket.objstore_config_file = Some(path.clone());
+        }
         if let Some(retention) = self.retention {
             config.limits.inline.defaults.retention = Some(retention);
             config.retention_flag = Some(retention);
@@ -172,7 +189,8 @@ impl RunFlags {
         if let Some(filter) = &self.log {
             config.log.filter.clone_from(filter);
         }
-        config.validate()?;
+        warnings.extend(config.read_objstore()?);
+        config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
         Ok(Settings { value: config, warnings })
     }
 }

@@ -20,7 +20,7 @@ pub async fn export(
     destination: &str,
     options: ExportOptions,
 ) -> Result<(), CommandError> {
-    let Context { catalog, bucket_client, data_dir, print } = context;
+    let Context { catalog, bucket_client, data_dir, print, .. } = context;
     if !destination.contains("://") {
         std::fs::create_dir_all(destination)
             .map_err(|error| format!("failed to create {destination}: {error}"))?;

@@ -48,7 +48,7 @@ pub async fn import(
     options: ImportOptions,
     limits: &dyn Fn(&TenantId) -> TenantLimits,
 ) -> Result<(), CommandError> {
-    let Context { catalog, bucket_client, data_dir, print } = context;
+    let Context { catalog, bucket_flag, bucket_client, data_dir, print } = context;
     let scratch = Scratch::create(&data_dir.join("import"))?;
     // This scratch directory holds the data that is downloaded from a server until it is imported.
     let fetched = Scratch::create(&data_dir.join("fetch"))?;
@@ -105,7 +105,7 @@ pub async fn import(
     ))?;
     if samples > 0 && !dry_run {
         let id = import.id();
-        print(&format!("to undo this import: varve tools undo-import {id} --bucket-url {url}"))?;
+        print(&format!("to undo this import: varve tools undo-import {id} {bucket_flag}"))?;
     }
     match failures {
         0 => Ok(()),

@@ -32,6 +32,8 @@ pub type PrintFn = fn(&str) -> Result<(), CommandError>;
 pub struct Context {
     /// The catalog of Varve's bucket.
     pub catalog: Catalog,
+    /// The flag that selects Varve's bucket, with its value, for commands that the output suggests.
+    pub bucket_flag: String,
     /// Client settings for other buckets, such as an import source or an export destination.
     pub bucket_client: BucketConfig,
     /// The directory in which scratch directories are created.

@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use varve_bucket::{BucketConfig, CatalogConfig};
-use varve_cluster::{ClusterConfig, RpcConfig};
+use tokio::sync::Semaphore;
+use varve_bucket::{BucketConfig, CatalogConfig, Objstore};
+use varve_cluster::{Address, ClusterConfig, RpcConfig};
 use varve_distributor::{Overrides, OverridesConfig};
 use varve_runtime::config::{
-    ByteSize, DeprecatedKey, HumanDuration, ListenAddress, Settings, parse_settings, to_yaml,
+    ByteSize, DeprecatedKey, HumanDuration, ListenAddress, Settings, Variables,
+    parse_expanded_settings, to_yaml,
 };
 use varve_runtime::{Files, LogFormat};
 
@@ -92,6 +94,9 @@ pub(crate) struct Config {
     /// The value of `--retention`, which also overrides the default in a limits file.
     #[serde(skip)]
     pub retention_flag: Option<HumanDuration>,
+    /// The variables that `--config-expand-env` expands.
+    #[serde(skip)]
+    pub variables: Variables,
 }
 
 /// Listeners, HTTP API options and graceful shutdown.
@@ -158,8 +163,14 @@ pub(crate) struct BucketSection {
     /// URL of the bucket: `file:///path`, `s3://bucket/prefix`, `az://container/prefix`,
     /// `gs://bucket/prefix` or `memory://name`. If empty, a directory inside `data_dir` is used.
     pub url: String,
+    /// Path of a Thanos `objstore.yml` that describes the bucket and its credentials, as an
+    /// alternative to `bucket.url`. The file is read at startup.
+    pub objstore_config_file: Option<PathBuf>,
     /// Timeouts, retries and provider-specific options.
     pub client: BucketConfig,
+    /// The content of `objstore_config_file`.
+    #[serde(skip)]
+    pub objstore: Option<Objstore>,
 }
 
 /// Per-tenant limits and retention.
@@ -195,6 +206,7 @@ impl Default for Config {
             compactor: Default::default(),
             ruler: Default::default(),
             retention_flag: None,
+            variables: Variables::default(),
         }
     }
 }
@@ -226,18 +238,43 @@ impl Default for LogConfig {
 
 impl Config {
     /// Reads a configuration file. Unknown keys are rejected, and deprecated keys produce warnings.
-    pub(crate) fn read(path: &Path) -> Result<Settings<Self>, Failure> {
+    pub(crate) fn read(path: &Path, variables: &mut Variables) -> Result<Settings<Self>, Failure> {
         let text = std::fs::read_to_string(path)
             .map_err(|e| format!("failed to read configuration file {}: {e}", path.display()))?;
-        parse_file(path, &text, DEPRECATED_KEYS)
+        parse_file(path, &text, DEPRECATED_KEYS, variables)
             .map_err(|e| format!("invalid configuration file {e}").into())
     }
 
-    /// Checks the constraints that the types do not enforce.
+    /// Reads `bucket.objstore_config_file`, if it is set. Returns its warnings.
+    pub(crate) fn read_objstore(&mut self) -> Result<Vec<String>, Failure> {
+        let Some(path) = &self.bucket.objstore_config_file else { return Ok(Vec::new()) };
+        if !self.bucket.url.is_empty() {
+            return Err("set only one of bucket.url (--bucket-url) and \
+                        bucket.objstore_config_file (--objstore-config-file)"
+                .into());
+        }
+        let Settings { value, warnings } = Objstore::read(path, &mut self.variables)?;
+        self.bucket.objstore = Some(value);
+        Ok(warnings)
+    }
+
+    /// Checks the constraints that the types do not enforce. `run/check.rs` has the checks that
+    /// read files.
     pub(crate) fn validate(&self) -> Result<(), Failure> {
         if self.roles.is_empty() {
             return Err("`roles` must contain at least one role".into());
         }
+        let concurrency = [
+            ("ingester.build_concurrency", self.ingester.build_concurrency),
+            ("ingester.upload_concurrency", self.ingester.upload_concurrency),
+            ("ingester.select_concurrency", self.ingester.select_concurrency),
+            ("compactor.compaction_concurrency", self.compactor.compaction_concurrency),
+            ("ruler.concurrency", self.ruler.concurrency),
+        ];
+        if let Some((name, _)) = concurrency.iter().find(|(_, n)| *n > Semaphore::MAX_PERMITS) {
+            return Err(format!("{name} must be at most {}", Semaphore::MAX_PERMITS).into());
+        }
+        self.advertise_address()?;
         self.cluster.validate()?;
         self.catalog.validate().map_err(|e| format!("catalog: {e}"))?;
         self.store_gateway.validate()?;
@@ -250,6 +287,13 @@ impl Config {
         Ok(())
     }
 
+    /// Returns `server.advertise_address`, if it is set.
+    pub(crate) fn advertise_address(&self) -> Result<Option<Address>, String> {
+        let address = Some(&self.server.advertise_address).filter(|address| !address.is_empty());
+        let parsed = address.map(|address| address.parse::<Address>()).transpose();
+        parsed.map_err(|e| format!("invalid server.advertise_address: {e}"))
+    }
+
     /// Returns whether this process runs `role`.
     pub(crate) fn has(&self, role: Role) -> bool {
         self.roles.contains(&role)
@@ -258,28 +302,43 @@ impl Config {
     /// Loads the per-tenant limits from `limits.file`, or else from `limits.inline`. Calls `warn`
     /// for each deprecated key in the file.
     pub(crate) fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
+        let mut variables = self.variables.clone();
         let config = match &self.limits.file {
             None => self.limits.inline.clone(),
             Some(path) => {
                 let text = files.read_text(path)?;
-                let file: Settings<OverridesConfig> = parse_file(path, &text, &limits_file_keys())
-                    .map_err(|e| format!("invalid limits file {e}"))?;
+                let file: Settings<OverridesConfig> =
+                    parse_file(path, &text, &limits_file_keys(), &mut variables)
+                        .map_err(|e| format!("invalid limits file {e}"))?;
                 file.warnings.iter().for_each(|warning| warn(warning));
                 let mut config = file.value;
                 config.defaults.retention = self.retention_flag.or(config.defaults.retention);
                 config
             }
         };
-        Overrides::new(&config).map_err(|e| e.to_string())
+        Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))
     }
 
     /// Returns the bucket URL, or the path of the default local bucket.
     pub(crate) fn bucket_url(&self) -> String {
-        if self.bucket.url.is_empty() {
+        if let Some(objstore) = &self.bucket.objstore {
+            objstore.url().to_owned()
+        } else if self.bucket.url.is_empty() {
             self.data_dir.join("bucket").to_string_lossy().into_owned()
         } else {
             self.bucket.url.clone()
         }
+    }
+
+    /// Returns the client settings of the bucket, including the settings of its objstore file.
+    pub(crate) fn bucket_client(&self) -> BucketConfig {
+        let BucketSection { client, objstore, .. } = &self.bucket;
+        objstore.as_ref().map_or_else(|| client.clone(), |objstore| objstore.client(client))
+    }
+
+    /// Returns the directory of the store-gateway's disk cache.
+    pub(crate) fn cache_dir(&self) -> PathBuf {
+        self.store_gateway.cache.disk_dir.clone().unwrap_or_else(|| self.data_dir.join("cache"))
     }
 
     /// Returns the directory of the ingester's WAL and sealed files.
@@ -293,6 +352,7 @@ impl Config {
     }
 
     /// Returns the configuration as YAML, with provider options, headers and passwords masked.
+    /// Expanded values are shown as they are written in the file.
     pub(crate) fn to_public_yaml(&self) -> Result<String, Failure> {
         let mut masked = self.clone();
         let headers = masked.federation.clusters.iter_mut().flat_map(|c| c.headers.values_mut());
@@ -306,7 +366,7 @@ impl Config {
         for value in options.chain(headers).chain(passwords) {
             "<secret>".clone_into(value);
         }
-        Ok(to_yaml(&masked)?)
+        Ok(self.variables.redact_yaml(&to_yaml(&masked)?)?)
     }
 }
 
@@ -315,10 +375,11 @@ fn parse_file<T: DeserializeOwned + Default>(
     path: &Path,
     text: &str,
     deprecated_keys: &[DeprecatedKey],
+    variables: &mut Variables,
 ) -> Result<Settings<T>, String> {
     let path = path.display();
-    let Settings { value, warnings } =
-        parse_settings(text, deprecated_keys).map_err(|e| format!("{path}: {e}"))?;
+    let Settings { value, warnings } = parse_expanded_settings(text, deprecated_keys, variables)
+        .map_err(|e| format!("{path}: {e}"))?;
     let warnings = warnings.iter().map(|warning| format!("{path}: {warning}")).collect();
     Ok(Settings { value, warnings })
 }

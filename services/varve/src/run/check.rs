@@ -1,8 +1,15 @@
-//! Validation of the files that the configuration references, for `varve config check`. Each file
-//! is loaded by the same code that the roles use.
+//! The checks that `varve config check` and `varve run` share, in addition to `Config::validate`.
+//!
+//! Each file is loaded by the same code that the roles use. The server runs these checks first, so
+//! that a process with invalid settings never joins the cluster.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use prometheus::Registry;
 use varve_auth::{Authenticator, WebConfig};
+use varve_distributor::{Limits, Overrides};
 use varve_federation::Federation;
 use varve_promql::engine::EngineOptions;
 use varve_runtime::Files;
@@ -11,32 +18,63 @@ use super::store_api;
 use crate::cli::{Failure, print_warning};
 use crate::config::{Config, Role};
 
-/// Loads every file that `config` references.
+/// Checks the configuration for `varve config check`.
 ///
 /// # Errors
-/// Returns all errors, one per line, each with the path of its file.
-pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
-    // Some loaders spawn file watchers, which need a runtime and stop when it is dropped.
-    let errors = tokio::runtime::Runtime::new()?.block_on(async { find_errors(config) });
-    match errors.as_slice() {
-        [] => Ok(()),
-        [one] => Err(one.as_str().into()),
-        all => Err(format!("{} errors\n  {}", all.len(), all.join("\n  ")).into()),
+/// Returns all errors, one per line. They include the mistakes with which a server still starts.
+pub(crate) fn check_config(config: &Config) -> Result<(), Failure> {
+    let overrides = config.overrides(&mut Files::default(), print_warning);
+    let mut errors = startup_errors(config, &overrides)?;
+    errors.extend(mistakes(config, &overrides));
+    if config.has(Role::Ruler) {
+        // An unreadable file affects only the alerts of its tenant, so it is not an error.
+        let unreadable = overrides.iter().flat_map(super::alertmanagers::file_errors);
+        unreadable.for_each(|error| print_warning(&error));
+        let mut options = EngineOptions::default();
+        config.querier.features.apply(&mut options);
+        errors.extend(varve_ruler::check(&config.ruler, &options.parse));
     }
+    report(config, &errors)
 }
 
-fn find_errors(config: &Config) -> Vec<String> {
+/// Checks the configuration before the server starts, and logs its mistakes. The ruler reports the
+/// errors in rule files itself, because they can be fixed without a restart.
+///
+/// # Errors
+/// Returns all errors that prevent the start, one per line.
+pub(super) fn check_startup(config: &Config) -> Result<(), Failure> {
+    // The server logs the warnings of the limits file when it starts to watch the file.
+    let overrides = config.overrides(&mut Files::default(), |_| {});
+    report(config, &startup_errors(config, &overrides)?)?;
+    for mistake in mistakes(config, &overrides) {
+        tracing::warn!("{}", config.variables.redact(&mistake));
+    }
+    Ok(())
+}
+
+fn report(config: &Config, errors: &[String]) -> Result<(), Failure> {
+    let message = match errors {
+        [] => return Ok(()),
+        [one] => one.clone(),
+        all => format!("{} errors\n  {}", all.len(), all.join("\n  ")),
+    };
+    Err(config.variables.redact(&message).into())
+}
+
+/// Returns the errors with which a server cannot start.
+fn startup_errors(
+    config: &Config,
+    overrides: &Result<Overrides, String>,
+) -> Result<Vec<String>, Failure> {
+    // Some loaders spawn tasks. This runtime accepts the tasks, and is dropped without running them.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
     let mut errors = Vec::new();
     let mut record = |setting: &str, error: Option<String>| {
         errors.extend(error.map(|error| format!("{setting}: {error}")));
     };
     record("log.filter", varve_runtime::parse_log_filter(&config.log.filter).err());
-    let limits = config.overrides(&mut Files::default(), print_warning);
-    if let Some(limits) = limits.as_ref().ok().filter(|_| config.has(Role::Ruler)) {
-        // An unreadable file affects only the alerts of its tenant, so it is not an error.
-        super::alertmanagers::file_errors(limits).iter().for_each(|error| print_warning(error));
-    }
-    record("limits", limits.err());
+    record("limits", overrides.as_ref().err().cloned());
     let web = config.server.web_config_file.as_deref();
     let web_error = web.map(WebConfig::acceptor).transpose().err();
     let is_web_invalid = web_error.is_some();
@@ -47,17 +85,87 @@ fn find_errors(config: &Config) -> Vec<String> {
     if peers.is_enabled() {
         record("rpc.tls", peers.acceptor().and_then(|_| peers.connector()).err());
     }
-    if config.has(Role::Querier) {
+    record("data_dir", directory_error(&config.data_dir));
+    let url = config.bucket_url();
+    let bucket = varve_bucket::validate(&url, &config.bucket_client());
+    record("bucket", bucket.err().map(|error| error.to_string()));
+    let bucket_dir = url.strip_prefix("file://").unwrap_or(&url);
+    if !bucket_dir.contains("://") {
+        record("bucket", directory_error(Path::new(bucket_dir)));
+    }
+    if config.has(Role::StoreGateway) {
+        record("store_gateway.cache.disk_dir", directory_error(&config.cache_dir()));
+    }
+    if config.has(Role::Querier) && config.federation.store_api.listen.is_some() {
         record("federation.store_api.tls_server_config", store_api::acceptor(config).err());
     }
+    // Both roles create a querier and the services of the ruler.
     if config.has(Role::Querier) || config.has(Role::Ruler) {
+        let log = config.querier.query_log_file.as_deref();
+        record("querier.query_log_file", log.and_then(|log| log_file_error(config, log)));
+        errors.extend(varve_alerting::check_files(
+            "ruler.alerting",
+            &config.ruler.alerting.alertmanagers,
+        ));
         let federation = Federation::new(config.federation.clone(), &Registry::new());
         errors.extend(federation.err().map(|error| error.to_string()));
     }
-    if config.has(Role::Ruler) {
-        let mut options = EngineOptions::default();
-        config.querier.features.apply(&mut options);
-        errors.extend(varve_ruler::check(&config.ruler, &options.parse));
+    Ok(errors)
+}
+
+/// Returns an error if a file is in the place of `dir` or of one of its parents. Permissions are
+/// not checked, because the server may run as another user.
+fn directory_error(dir: &Path) -> Option<String> {
+    let file = dir.ancestors().find(|path| path.exists()).filter(|path| !path.is_dir())?;
+    Some(format!("failed to create directory {}: {} is a file", dir.display(), file.display()))
+}
+
+/// Returns an error if the log file at `path` cannot be written. Leaves no new file behind.
+fn log_file_error(config: &Config, path: &Path) -> Option<String> {
+    let probe = || -> io::Result<()> {
+        match File::create_new(path) {
+            Ok(_) => fs::remove_file(path),
+            // Opening and closing a named pipe would disconnect its reader.
+            Err(_) if path.exists() && !path.is_file() && !path.is_dir() => Ok(()),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                File::options().append(true).create(true).open(path).map(drop)
+            }
+            // The server creates the data directory.
+            Err(_) if path.parent() == Some(&config.data_dir) && !config.data_dir.exists() => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    };
+    probe().err().map(|error| format!("failed to open {}: {error}", path.display()))
+}
+
+/// Returns the settings that have no effect, but do not keep a server from working.
+fn mistakes(config: &Config, overrides: &Result<Overrides, String>) -> Vec<String> {
+    let options = varve_bucket::unknown_options(&config.bucket_url(), &config.bucket.client);
+    let unknown = |key| format!("bucket.client.options: no provider has the option {key:?}");
+    let mut mistakes: Vec<String> = options.into_iter().map(unknown).collect();
+    if let Ok(overrides) = overrides {
+        mistakes.extend(retention_mistakes(overrides));
     }
-    errors
+    mistakes
+}
+
+fn retention_mistakes(overrides: &Overrides) -> Vec<String> {
+    let mistake = |owner: &str, limits: &Limits| {
+        let (raw, longest) = (limits.raw_retention, limits.longest_retention());
+        (!longest.0.is_zero() && raw > longest).then(|| {
+            format!(
+                "limits of {owner}: raw_retention ({raw}) is longer than retention ({longest}), \
+                 so raw samples are deleted after {longest}"
+            )
+        })
+    };
+    let (defaults, tenants) = overrides.all();
+    // A tenant may have a short retention and inherit the default raw_retention.
+    let own = tenants.iter().filter(|(_, limits)| limits.raw_retention != defaults.raw_retention);
+    let own = own.filter_map(|(tenant, limits)| mistake(&format!("tenant {tenant}"), limits));
+    let mut mistakes: Vec<String> = own.chain(mistake("the defaults", defaults)).collect();
+    mistakes.sort_unstable();
+    mistakes
 }

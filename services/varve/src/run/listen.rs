@@ -60,11 +60,9 @@ impl Listeners {
         if advertised.ip().is_unspecified() {
             advertised.set_ip(own);
         }
-        let address = match config.server.advertise_address.as_str() {
-            "" => advertised.to_string().parse()?,
-            advertise => {
-                advertise.parse().map_err(|e| format!("invalid server.advertise_address: {e}"))?
-            }
+        let address = match config.advertise_address()? {
+            Some(address) => address,
+            None => advertised.to_string().parse()?,
         };
         let store_api = match &config.federation.store_api.listen {
             Some(address) if config.has(Role::Querier) => {
@@ -92,7 +90,7 @@ async fn own_address(config: &Config) -> IpAddr {
     if local {
         return LOOPBACK;
     }
-    let server = endpoint(&url, &config.bucket.client).and_then(|url| host_and_port(&url));
+    let server = endpoint(&url, &config.bucket_client()).and_then(|url| host_and_port(&url));
     source_address(server.as_deref().unwrap_or(ROUTE_PROBE_ADDRESS)).await.unwrap_or(LOOPBACK)
 }
 

@@ -43,7 +43,7 @@ use crate::cli::{Failure, RunFlags};
 use crate::config::{Config, Role};
 use access::{TlsEndpoints, authenticator};
 use admin::ProcessAdmin;
-pub(crate) use check::check_files;
+pub(crate) use check::check_config;
 pub(crate) use limits::retention;
 use listen::Listeners;
 pub(crate) use table_store::BucketTableStore;
@@ -60,6 +60,7 @@ pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
     let Settings { value: config, warnings } = flags.load_config()?;
     init_tracing(&config.log.filter, config.log.format)?;
     warnings.iter().for_each(|warning| log_warning(warning));
+    check::check_startup(&config)?;
     configure_failpoints_from_env()?;
     crate::allocator::runtime()?.block_on(serve(config))
 }
@@ -164,7 +165,14 @@ async fn serve(config: Config) -> Result<(), Failure> {
     RealDisk.create_dir_all(&config.data_dir).map_err(|e| {
         format!("failed to create data directory {}: {e}", config.data_dir.display())
     })?;
-    let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &registry)?;
+    if config.has(Role::StoreGateway) {
+        // Detect missing permissions before the process joins the cluster.
+        let dir = config.cache_dir();
+        std::fs::create_dir_all(&dir).map_err(|e| {
+            format!("failed to create {} (store_gateway.cache.disk_dir): {e}", dir.display())
+        })?;
+    }
+    let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &registry)?;
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
     tokio::spawn(bucket.clone().watch(writes));
     let mut unsuitable = tokio::spawn(bucket.clone().wait_until_unsuitable());

@@ -1,6 +1,5 @@
 //! Construction of each role from its settings and the shared dependencies.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -155,9 +154,7 @@ const MAX_SUSPECTS: usize = 64;
 
 async fn open_file_cache(shared: &SharedDeps) -> Result<FileCache, Failure> {
     let settings = &shared.config.store_gateway;
-    let disk_dir: PathBuf =
-        settings.cache.disk_dir.clone().unwrap_or_else(|| shared.config.data_dir.join("cache"));
-    let cache = CacheConfig { disk_dir: Some(disk_dir), ..settings.cache.clone() };
+    let cache = CacheConfig { disk_dir: Some(shared.config.cache_dir()), ..settings.cache.clone() };
     let cache = FileCache::open(shared.bucket.clone(), cache).await?;
     let (sender, suspects) = mpsc::channel(MAX_SUSPECTS);
     cache.report_suspects(sender);

@@ -1,5 +1,7 @@
 //! Flags of `varve tools export`.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use varve_migrate::commands::export;
 use varve_migrate::export::ExportOptions;
@@ -7,7 +9,7 @@ use varve_model::TenantId;
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
 
-use super::{context, parse_external_labels, parse_selector};
+use super::{context, other_bucket, parse_external_labels, parse_selector};
 use crate::cli::{Failure, RunFlags};
 
 /// Flags of `varve tools export`.
@@ -15,7 +17,11 @@ use crate::cli::{Failure, RunFlags};
 pub(crate) struct ExportFlags {
     /// Directory or bucket URL to write the blocks to, such as a Prometheus data
     /// directory or a Thanos bucket.
-    destination: String,
+    #[arg(required_unless_present = "destination_objstore_config_file")]
+    destination: Option<String>,
+    /// Path of a Thanos objstore.yml that describes the destination and its credentials.
+    #[arg(long, conflicts_with = "destination")]
+    destination_objstore_config_file: Option<PathBuf>,
     /// Tenant to export.
     #[arg(long, default_value = TenantId::ANONYMOUS)]
     tenant: String,
@@ -46,7 +52,11 @@ pub(crate) struct ExportFlags {
 pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
     let options = options(&flags)?;
-    export(context(&config)?, &flags.destination, options).await
+    let (mut context, mut destination) = (context(&config)?, flags.destination.unwrap_or_default());
+    if let Some(path) = &flags.destination_objstore_config_file {
+        (destination, context.bucket_client) = other_bucket(path, &config)?;
+    }
+    export(context, &destination, options).await
 }
 
 fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {

@@ -1,5 +1,6 @@
 //! Flags of `varve tools import`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
@@ -10,7 +11,7 @@ use varve_migrate::import::{ImportOptions, Ingesters};
 use varve_model::{METRIC_NAME, TenantId};
 use varve_runtime::{Files, configure_failpoints_from_env};
 
-use super::{context, parse_external_labels, parse_selector, writing_context};
+use super::{context, other_bucket, parse_external_labels, parse_selector, writing_context};
 use crate::cli::{Failure, RunFlags};
 use crate::config::Config;
 use crate::run::BucketTableStore;
@@ -20,7 +21,11 @@ use crate::run::BucketTableStore;
 pub(crate) struct ImportFlags {
     /// A Prometheus data directory, any directory of blocks, the URL of a Thanos,
     /// Mimir or Cortex bucket, or the URL of a running Prometheus server.
-    source: String,
+    #[arg(required_unless_present = "source_objstore_config_file")]
+    source: Option<String>,
+    /// Path of a Thanos objstore.yml that describes the source and its credentials.
+    #[arg(long, conflicts_with = "source")]
+    source_objstore_config_file: Option<PathBuf>,
     /// Start of the time range (inclusive) to read from a Prometheus server, in
     /// RFC 3339 or seconds since the epoch.
     #[arg(long)]
@@ -67,7 +72,9 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
     let overrides = config.overrides(&mut Files::default(), crate::cli::print_warning)?;
     let tenant = flags.tenant.as_deref().map(TenantId::new).transpose()?;
-    let source = source(&flags)?;
+    let file = flags.source_objstore_config_file.as_deref();
+    let (url, client) = file.map(|path| other_bucket(path, &config)).transpose()?.unzip();
+    let source = source(url.or(flags.source.clone()).unwrap_or_default(), &flags)?;
     if flags.replica_label.iter().any(|name| name == METRIC_NAME) {
         return Err("invalid --replica-label: the metric name cannot be a replica label".into());
     }
@@ -87,7 +94,10 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
             ha_replica_labels: limits.ha_replica_labels.clone(),
         }
     };
-    let context = if flags.dry_run { context(&config)? } else { writing_context(&config)? };
+    let mut context = if flags.dry_run { context(&config)? } else { writing_context(&config)? };
+    if let Some(client) = client {
+        context.bucket_client = client;
+    }
     let ingesters = ingesters(&config, context.catalog.bucket()).await?;
     import(context, source, ingesters, options, &limits).await
 }
@@ -101,8 +111,8 @@ async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failur
     Ok(Ingesters::connect(&pool, &BucketTableStore(bucket.clone())).await)
 }
 
-fn source(flags: &ImportFlags) -> Result<ImportSource, Failure> {
-    let ImportFlags { source, start, end, selector, .. } = flags;
+fn source(source: String, flags: &ImportFlags) -> Result<ImportSource, Failure> {
+    let ImportFlags { start, end, selector, .. } = flags;
     if !source.starts_with("http://") && !source.starts_with("https://") {
         if start.is_some() || end.is_some() || selector.is_some() {
             return Err(
@@ -111,7 +121,7 @@ fn source(flags: &ImportFlags) -> Result<ImportSource, Failure> {
                     .into(),
             );
         }
-        return Ok(ImportSource::Blocks(source.clone()));
+        return Ok(ImportSource::Blocks(source));
     }
     let (Some(start), Some(end)) = (start, end) else {
         return Err("importing from a Prometheus server requires --start and --end".into());
@@ -122,5 +132,5 @@ fn source(flags: &ImportFlags) -> Result<ImportSource, Failure> {
     }
     // Remote read requires a matcher, so the default is one that matches every series.
     let matchers = parse_selector(selector.as_deref().unwrap_or(r#"{__name__=~".+"}"#))?;
-    Ok(ImportSource::Server(RemoteRead { url: source.clone(), start, end, matchers }))
+    Ok(ImportSource::Server(RemoteRead { url: source, start, end, matchers }))
 }

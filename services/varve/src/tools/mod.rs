@@ -7,17 +7,19 @@ mod import;
 mod undo_import;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use clap::Subcommand;
 use prometheus::Registry;
-use varve_bucket::{Bucket, Catalog};
+use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
 use varve_migrate::commands::Context;
 use varve_model::{METRIC_NAME, Matcher};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
+use varve_runtime::config::Settings;
 
-use crate::cli::{Failure, print};
+use crate::cli::{Failure, print, print_warning};
 use crate::config::Config;
 
 /// Subcommands of `varve tools`.
@@ -65,13 +67,32 @@ fn writing_context(config: &Config) -> Result<Context, Failure> {
 
 /// Opens the configured bucket and its catalog.
 fn context(config: &Config) -> Result<Context, Failure> {
-    let bucket = Bucket::open(&config.bucket_url(), &config.bucket.client, &Registry::new())?;
+    let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &Registry::new())?;
+    let bucket_flag = match &config.bucket.objstore_config_file {
+        Some(path) => format!("--objstore-config-file {}", path.display()),
+        None => format!("--bucket-url {}", bucket.url()),
+    };
     Ok(Context {
         catalog: Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?,
-        bucket_client: config.bucket.client.clone(),
+        bucket_flag,
+        bucket_client: BucketConfig {
+            storage_class: String::new(),
+            ..config.bucket.client.clone()
+        },
         data_dir: config.data_dir.clone(),
         print,
     })
+}
+
+/// Reads the objstore file of an import source or an export destination. Returns its URL and its
+/// client settings, which have none of the provider options of Varve's bucket.
+fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), Failure> {
+    let Settings { value: objstore, warnings } =
+        Objstore::read(path, &mut config.variables.clone())?;
+    warnings.iter().for_each(|warning| print_warning(warning));
+    let (options, storage_class) = Default::default();
+    let base = BucketConfig { options, storage_class, ..config.bucket.client.clone() };
+    Ok((objstore.url().to_owned(), objstore.client(&base)))
 }
 
 /// Parses the value of `--match`.
