@@ -132,3 +132,22 @@ fn bucket_client_reloads_the_system_certificates() {
         recorder.has_received(" /metrics").then_some(())
     });
 }
+
+#[test]
+fn bucket_client_uses_the_certificates_of_an_objstore_file() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let recorder = Recorder::start(dir.path(), true);
+    let pem = &recorder.identity;
+    let objstore = json!({"type": "S3", "config": {
+        "bucket": "metrics", "endpoint": recorder.address, "access_key": "a", "secret_key": "b",
+        "http_config": {"tls_config": {"ca_file": pem, "cert_file": pem, "key_file": pem}},
+    }});
+    let file = dir.path().join("objstore.yml");
+    std::fs::write(&file, objstore.to_string()).expect("write the objstore file");
+    let mut varve = Varve::new(BINARY, "varve", dir.path())
+        .env("VARVE_OBJSTORE_CONFIG_FILE", &file.display().to_string());
+    varve.launch();
+    wait_for("a request arrives", WAIT_TIMEOUT, || {
+        recorder.has_received(" /metrics").then_some(())
+    });
+}

@@ -37,6 +37,7 @@ mod kubernetes;
 mod layouts;
 mod metric_limit;
 mod nodes;
+mod objstore;
 mod open_files;
 mod otlp;
 mod pages;

@@ -21,6 +21,8 @@ pub struct BucketRequest {
     pub method: Method,
     /// The path and the query, with `%2F` decoded.
     pub path: String,
+    /// The request headers.
+    pub headers: HeaderMap,
     /// Whether the request is a create-if-absent.
     pub is_create: bool,
     /// Whether the request asks for a byte range.
@@ -106,6 +108,7 @@ async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response
     let seen = BucketRequest {
         method: method.clone(),
         path: uri.replace("%2F", "/"),
+        headers: headers.clone(),
         is_create: CONDITIONS.iter().any(|name| headers.contains_key(*name)),
         is_ranged: headers.contains_key(header::RANGE),
     };

@@ -113,7 +113,9 @@ async fn handle(
     }
     let key = format!("{bucket}/{}", decode(key));
     if shared.read_only.load(Ordering::Relaxed) && !matches!(method, Method::GET | Method::HEAD) {
-        return status(StatusCode::FORBIDDEN);
+        let body = "<?xml version='1.0' encoding='UTF-8'?>\n\
+                    <Error><Code>AccessDenied</Code><Message>Access denied.</Message></Error>";
+        return respond(Response::builder().status(StatusCode::FORBIDDEN), body);
     }
     match method {
         Method::PUT | Method::POST => write(&mut store, key, &method, &query, &headers, body),

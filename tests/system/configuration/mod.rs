@@ -1,6 +1,8 @@
 //! Tests for configuration loading, mostly through `varve config check`.
 
+mod checks;
 mod deprecated_keys;
+mod variables;
 
 use std::path::Path;
 use std::process::{Command, Output};

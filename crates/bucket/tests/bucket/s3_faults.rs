@@ -4,7 +4,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
-use varve_bucket::{Bucket, ObjectPath};
+use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath};
+use varve_runtime::config::ByteSize;
 use varve_testkit::{BucketProxy, Fault};
 
 use crate::common::stores::{Shared, open};
@@ -61,4 +62,28 @@ fn delete_ignores_a_missing_key_but_no_other_error() {
         proxy.set_rule(move |_| Fault::Respond(body.clone()));
         assert_eq!(runtime.block_on(bucket.delete(&path)).is_ok(), is_ok, "{code}");
     }
+}
+
+#[test]
+fn multipart_upload_has_the_storage_class() {
+    let proxy = BucketProxy::start("http://127.0.0.1:1").unwrap();
+    let (class, classes) = mpsc::channel();
+    proxy.set_rule(move |request| {
+        let header = request.headers.get("x-amz-storage-class").cloned();
+        class.send((request.path.contains("?uploads"), header)).unwrap();
+        Fault::Status(403)
+    });
+    let options = [("aws_endpoint", proxy.url()), ("aws_skip_signature", "true")];
+    let config = BucketConfig {
+        options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        part_size: ByteSize(5 << 20),
+        storage_class: "GLACIER_IR".to_owned(),
+        ..BucketConfig::default()
+    };
+    let bucket = Bucket::open_with("s3://b", &config, Metrics::default()).unwrap();
+    let (runtime, file) = (Runtime::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    file.as_file().set_len(6 << 20).unwrap();
+    runtime.block_on(bucket.put_file(&ObjectPath::from_parts(["large"]), file.path())).unwrap_err();
+    let (is_multipart, header) = classes.try_recv().unwrap();
+    assert!(is_multipart && header.is_some_and(|class| class == "GLACIER_IR"));
 }

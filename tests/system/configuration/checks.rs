@@ -1,0 +1,69 @@
+//! Tests that `varve config check` finds the errors of `varve run`, and further mistakes.
+
+use std::time::Duration;
+
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+
+use super::check;
+use crate::BINARY;
+
+#[test]
+fn check_and_run_reject_the_same_settings_before_the_server_starts() {
+    for (yaml, expected) in [
+        ("store_gateway: {cache: {max_concurrent_fetches: 0}}", "max_concurrent_fetches must be"),
+        ("store_gateway: {cache: {page_size: 1024}}", "store_gateway.cache.page_size (1024)"),
+        ("store_gateway: {cache: {disk_dir: /dev/null/cache}}", "/dev/null is a file"),
+        ("querier: {query_log_file: /missing/query.log}", "querier.query_log_file: failed to open"),
+        ("ruler: {concurrency: 9223372036854775808}", "ruler.concurrency must be at most"),
+        ("server: {advertise_address: varve-0}", "invalid server.advertise_address"),
+        (
+            "{roles: [querier], ruler: {alerting: {alertmanagers: \
+             [{authorization: {credentials_file: /missing/token}}]}}}",
+            "ruler.alerting: failed to read /missing/token",
+        ),
+        ("bucket: {url: 'ftp://a'}", "scheme \"ftp\" is not one of"),
+        ("bucket: {url: 's3://a', client: {options: {aws_regoin: a}}}", "no option \"aws_regoin\""),
+        ("bucket: {url: 's3://a', client: {storage_class: GLACIER}}", "cannot read archived"),
+        ("bucket: {url: 's3://a', objstore_config_file: a}", "set only one of bucket.url"),
+    ] {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let error = check(dir.path(), yaml, &[]).expect_err(yaml);
+        assert!(error.contains(expected), "{yaml}: {error}");
+        let mut varve = Varve::new(BINARY, "varve", dir.path()).config(yaml);
+        varve.launch();
+        wait_for(yaml, Duration::from_secs(60), || {
+            varve.process().output().contains(&error).then_some(())
+        });
+        assert!(!varve.data_dir().exists(), "{yaml}: the server has started");
+    }
+}
+
+#[test]
+fn mistakes_fail_the_check_but_not_the_server() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let yaml = "
+bucket: {client: {options: {aws_regoin: a}}}
+ruler: {rule_files: ['/missing/*.yml']}
+limits:
+  inline:
+    defaults: {retention: 30d, raw_retention: 60d}
+    tenants:
+      own: {retention: 7d, raw_retention: 8d}
+      inherits: {retention: 7d}
+      forever: {retention: 0, raw_retention: 90d}
+      rules: {raw_retention: 90d, retention_rules: [{series: up, keep: 1y}]}";
+    let error = check(dir.path(), yaml, &[]).expect_err("the file has mistakes");
+    assert!(
+        error.contains("4 errors") && error.contains("no file matches /missing/*.yml"),
+        "{error}"
+    );
+    let log = Varve::new(BINARY, "varve", dir.path()).config(yaml).started().process().output();
+    for expected in [
+        "no provider has the option \"aws_regoin\"",
+        "limits of the defaults: raw_retention (60d) is longer than retention (30d)",
+        "limits of tenant own: raw_retention (8d)",
+    ] {
+        assert!(error.contains(expected) && log.contains(expected), "{expected}: {error}{log}");
+    }
+}
