@@ -14,7 +14,7 @@ use crate::routes::{Endpoint, routes};
 const METHODS: [Method; 4] = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
 
 /// Source files that read query parameters.
-const PARAMETER_SOURCES: [&str; 17] = [
+const PARAMETER_SOURCES: &[&str] = &[
     include_str!("../handlers/active_queries.rs"),
     include_str!("../handlers/cardinality.rs"),
     include_str!("../handlers/cluster.rs"),
