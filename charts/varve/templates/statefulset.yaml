@@ -1,4 +1,4 @@
-{{- if and (not .Values.bucket.url) (or (gt (int .Values.replicas) 1) .Values.workers) }}
+{{- if and (not (or .Values.bucket.url (dig "bucket" "objstore_config_file" "" .Values.config))) (or (gt (int .Values.replicas) 1) .Values.workers) }}
 {{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; to try Varve without a bucket, set replicas to 1 and define no workers" }}
 {{- end }}
 apiVersion: apps/v1
