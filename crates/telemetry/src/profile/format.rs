@@ -1,0 +1,132 @@
+//! Encodes a profile in the format of `go tool pprof`.
+//!
+//! The encoder of the `pprof` crate needs a second protobuf library, so the fields of
+//! `profile.proto` that Varve uses are declared here.
+
+use std::collections::HashMap;
+use std::io::{self, Write};
+use std::time::{Duration, UNIX_EPOCH};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use pprof::{Report, Symbol};
+use prost::Message;
+
+/// A profile. All strings in it are indexes into `string_table`.
+#[derive(Message)]
+struct Profile {
+    #[prost(message, repeated, tag = "1")]
+    sample_type: Vec<ValueType>,
+    #[prost(message, repeated, tag = "2")]
+    sample: Vec<Sample>,
+    #[prost(message, repeated, tag = "4")]
+    location: Vec<Location>,
+    #[prost(message, repeated, tag = "5")]
+    function: Vec<Function>,
+    #[prost(string, repeated, tag = "6")]
+    string_table: Vec<String>,
+    #[prost(int64, tag = "9")]
+    time_nanos: i64,
+    #[prost(int64, tag = "10")]
+    duration_nanos: i64,
+    #[prost(message, optional, tag = "11")]
+    period_type: Option<ValueType>,
+    #[prost(int64, tag = "12")]
+    period: i64,
+}
+
+#[derive(Clone, Copy, Message)]
+struct ValueType {
+    #[prost(uint64, tag = "1")]
+    kind: u64,
+    #[prost(uint64, tag = "2")]
+    unit: u64,
+}
+
+#[derive(Message)]
+struct Sample {
+    /// The stack, innermost function first.
+    #[prost(uint64, repeated, tag = "1")]
+    location_id: Vec<u64>,
+    /// One value per sample type.
+    #[prost(int64, repeated, tag = "2")]
+    value: Vec<i64>,
+}
+
+#[derive(Message)]
+struct Location {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(message, repeated, tag = "4")]
+    line: Vec<Line>,
+}
+
+#[derive(Message)]
+struct Line {
+    #[prost(uint64, tag = "1")]
+    function_id: u64,
+}
+
+#[derive(Message)]
+struct Function {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(uint64, tag = "2")]
+    name: u64,
+}
+
+impl Profile {
+    fn add_string(&mut self, text: String) -> u64 {
+        self.string_table.push(text);
+        self.string_table.len() as u64 - 1
+    }
+
+    fn value_type(&mut self, kind: &str, unit: &str) -> ValueType {
+        ValueType { kind: self.add_string(kind.to_owned()), unit: self.add_string(unit.to_owned()) }
+    }
+
+    /// Adds a function and its only location, and returns the ID of both.
+    fn add_function(&mut self, name: String) -> u64 {
+        let (id, name) = (self.function.len() as u64 + 1, self.add_string(name));
+        self.function.push(Function { id, name });
+        self.location.push(Location { id, line: vec![Line { function_id: id }] });
+        id
+    }
+}
+
+/// Returns the gzip-compressed profile.
+pub(super) fn encode(report: &Report) -> io::Result<Vec<u8>> {
+    let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+    let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
+    let mut profile = Profile {
+        // The format requires the first string to be empty.
+        string_table: vec![String::new()],
+        time_nanos: nanos(report.timing.start_time.duration_since(UNIX_EPOCH).unwrap_or_default()),
+        duration_nanos: nanos(report.timing.duration),
+        period,
+        ..Profile::default()
+    };
+    let cpu = profile.value_type("cpu", "nanoseconds");
+    profile.sample_type = vec![profile.value_type("samples", "count"), cpu];
+    profile.period_type = Some(cpu);
+    let mut ids = HashMap::new();
+    for (stack, count) in &report.data {
+        let symbols = stack.frames.iter().flatten().skip_while(|symbol| is_profiler(symbol));
+        let id = |symbol: &Symbol| {
+            *ids.entry(symbol.raw_name().to_vec())
+                .or_insert_with(|| profile.add_function(symbol.name()))
+        };
+        let (location_id, count) = (symbols.map(id).collect(), *count as i64);
+        profile.sample.push(Sample { location_id, value: vec![count, count * period] });
+    }
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
+    compressed.write_all(&profile.encode_to_vec())?;
+    compressed.finish()
+}
+
+/// Returns whether a function belongs to the code that takes a sample. It precedes the interrupted
+/// function in every stack.
+fn is_profiler(symbol: &Symbol) -> bool {
+    let name = symbol.name();
+    name.contains("backtrace::") || name.contains("pprof::")
+}
