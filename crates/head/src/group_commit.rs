@@ -22,6 +22,7 @@ use futures::future::join;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
+use varve_runtime::trace::Span;
 use varve_wal::{EntryKind, LogError, PartitionLog};
 
 use crate::decoded_batches::DecodedBatch;
@@ -64,6 +65,8 @@ struct QueuedBatch {
     decoded: DecodedBatch,
     samples: usize,
     is_wide: bool,
+    /// The span of the batch's append.
+    span: Span,
     reply: oneshot::Sender<Result<AppendOutcome>>,
 }
 
@@ -83,9 +86,17 @@ impl GroupCommit {
         let (reply, outcome) = oneshot::channel();
         let samples = decoded.batch.samples().max(decoded.batch.series.len());
         let is_wide = range_bits >= WIDE_RANGE_BITS;
+        let span = Span::current();
         let has_task = {
             let mut queue = self.queue.lock();
-            queue.batches.push_back(QueuedBatch { encoded, decoded, samples, is_wide, reply });
+            queue.batches.push_back(QueuedBatch {
+                encoded,
+                decoded,
+                samples,
+                is_wide,
+                span,
+                reply,
+            });
             std::mem::replace(&mut queue.has_task, true)
         };
         if !has_task {
@@ -108,13 +119,18 @@ impl GroupCommit {
         let pause_end = Instant::now() + WIDE_ENTRY_INTERVAL;
         let batches = group.iter().map(|batch| (batch.decoded.server, &batch.encoded[..]));
         let payload = BatchesEntry(batches.collect()).encode();
+        let spans = entry_spans(&group, payload.len());
         let (decoded, replies): (Vec<_>, Vec<_>) =
             group.into_iter().map(|batch| (batch.decoded, batch.reply)).unzip();
         let _offering = self.shared.offered.offer(&payload, decoded);
         self.shared.metrics.batches_per_entry.observe(replies.len() as f64);
 
         // The first poll determines the entry's position, so it must precede the next task.
-        let mut write = pin!(self.shared.waiters.append(&*self.log, EntryKind::Batches, payload));
+        let mut write = pin!(Span::shared(&spans).instrument(self.shared.waiters.append(
+            &*self.log,
+            EntryKind::Batches,
+            payload
+        )));
         let written = match is_full {
             true => write.as_mut().now_or_never(),
             false => timeout(MAX_WAIT, write.as_mut()).await.ok(),
@@ -138,6 +154,9 @@ impl GroupCommit {
                 Some(written) => written,
                 None => write.await,
             };
+            for span in spans {
+                written.as_ref().err().into_iter().for_each(|error| span.fail(error));
+            }
             self.reply(replies, written).await;
         };
         join(start_next, finish).await;
@@ -180,4 +199,15 @@ impl GroupCommit {
             drop(reply.send(result));
         }
     }
+}
+
+/// Starts a span for an entry of `bytes` bytes in the trace of each of its traced batches.
+fn entry_spans(group: &[QueuedBatch], bytes: usize) -> Vec<Span> {
+    let start = |batch: &QueuedBatch| {
+        let span = batch.span.child("commit log entry");
+        span.set_number("varve.batches", group.len());
+        span.set_number("varve.bytes", bytes);
+        span
+    };
+    group.iter().filter(|batch| batch.span.is_recording()).map(start).collect()
 }

@@ -10,6 +10,7 @@ use openraft::ReadPolicy;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use varve_runtime::trace;
 use varve_wal::{EntryKind, LogError, LogEvent, PartitionLog, Position};
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{RaftBeacon, RaftMessage};
@@ -170,7 +171,12 @@ impl PartitionLog for Group {
     async fn append(&self, kind: EntryKind, payload: Bytes) -> Result<Position, LogError> {
         self.member.store.wal().check_size(&payload)?;
         let (raft, started) = (self.leader()?, Instant::now());
-        let written = self.while_leading(raft.client_write(Payload::Loaded(kind, payload))).await?;
+        let parents = trace::shared_traceparents();
+        let payload = match parents.is_empty() {
+            true => Payload::Loaded(kind, payload),
+            false => Payload::Traced(kind, payload, parents.into()),
+        };
+        let written = self.while_leading(raft.client_write(payload)).await?;
         self.member.context.metrics.commit_seconds.observe(started.elapsed().as_secs_f64());
         Ok(types::position(Some(written.log_id)))
     }

@@ -13,6 +13,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use varve_runtime::trace::Span;
 use varve_wal::LogError;
 use varve_wire::v1::raft_message::Content;
 use varve_wire::v1::{self, RaftMessage};
@@ -190,7 +191,15 @@ impl<'a> Instance<'a> {
         }
     }
 
-    async fn append_entries(&self, request: v1::EntriesRequest) -> Option<Content> {
+    async fn append_entries(&self, mut request: v1::EntriesRequest) -> Option<Content> {
+        let start_span = |traceparent| {
+            let span = Span::for_message(traceparent, "follower append");
+            span.set_number("varve.partition", self.member.config.partition);
+            span.set_number("varve.replica", self.member.config.own);
+            span
+        };
+        let spans: Vec<Span> =
+            std::mem::take(&mut request.traceparents).into_iter().map(start_span).collect();
         let Some(request) = wire::decode_entries(request) else {
             let GroupConfig { partition, own: replica, .. } = self.member.config;
             tracing::error!(
@@ -202,6 +211,9 @@ impl<'a> Instance<'a> {
         };
         let previous = request.prev_log_id;
         let response = self.raft.append_entries(request).await.ok()?;
+        if !response.is_success() {
+            spans.iter().for_each(|span| span.fail("the follower rejected the entries"));
+        }
         wire::encode_entries_response(&response, previous).map(Content::EntriesResponse)
     }
 

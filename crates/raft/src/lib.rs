@@ -34,6 +34,7 @@ mod state_machine;
 mod subscribe;
 #[cfg(test)]
 mod tests;
+mod traced_entries;
 mod types;
 mod wire;
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use varve_wal::{LogError, PartitionLog, Position, Replica};
 
+use crate::traced_entries::TracedEntries;
 use crate::types::{self, Entry, LogId, Payload, Types, Vote};
 
 /// Maximum payload bytes of one read, unless its first entry is larger.
@@ -34,18 +35,24 @@ struct Shared {
     end: watch::Sender<u64>,
     /// The WAL error that caused all others since the last reset. Any error stops the openraft instance.
     error: Mutex<Option<LogError>>,
+    traced: TracedEntries,
 }
 
 impl LogStore {
     pub(crate) fn new(wal: Replica) -> Self {
         let end = watch::Sender::new(wal.end().index);
-        let (tail, pending_appends, error) = Default::default();
-        Self(Arc::new(Shared { wal, tail, pending_appends, end, error }))
+        let (tail, pending_appends, error, traced) = Default::default();
+        Self(Arc::new(Shared { wal, tail, pending_appends, end, error, traced }))
     }
 
     /// Returns the durable part of the log.
     pub(crate) fn wal(&self) -> &Replica {
         &self.0.wal
+    }
+
+    /// Returns the traces of the recently appended entries.
+    pub(crate) fn traced(&self) -> &TracedEntries {
+        &self.0.traced
     }
 
     /// Returns the index of the last appended entry, which may not be durable yet.
@@ -188,7 +195,11 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let entries: Option<Vec<_>> = entries.into_iter().map(types::entry_parts).collect();
+        let entries: Option<Vec<_>> = entries
+            .into_iter()
+            .inspect(|entry| self.0.traced.record(entry))
+            .map(types::entry_parts)
+            .collect();
         let entries = entries.ok_or_else(|| io::Error::other("entry has no storable payload"))?;
         let last = entries.last().map_or(self.end(), |(position, ..)| position.index);
         let queued = self.0.wal.append_at(entries.clone()).await;

@@ -13,6 +13,7 @@ use openraft::network::{NetStreamAppend, RPCOption};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use varve_runtime::trace;
 use varve_wal::Position;
 use varve_wire::v1;
 use varve_wire::v1::entries_response::Rejection;
@@ -163,7 +164,8 @@ impl<'a> Session<'a> {
         };
         let (vote, previous) = (request.vote, types::position(request.prev_log_id));
         let last = request.entries.last().map_or(previous, |e| types::position(Some(e.log_id)));
-        let request = wire::encode_entries(request).ok_or_else(|| call_error("unloaded entry"))?;
+        let mut request =
+            wire::encode_entries(request).ok_or_else(|| call_error("unloaded entry"))?;
         if request.entries.is_empty() {
             // This request ends at the same position as the one before. openraft matches responses
             // by position, so it would count the earlier response as a confirmation of leadership
@@ -171,6 +173,11 @@ impl<'a> Session<'a> {
             self.pending.pop_back();
         } else {
             self.sent = Some(last.index);
+            if trace::is_enabled() {
+                let (traced, indexes) =
+                    (self.client.member.store.traced(), previous.index + 1..=last.index);
+                request.traceparents = traced.traceparents(vote.leader_id.term, indexes);
+            }
         }
         self.next_sequence += 1;
         self.pending.push_back(Pending {

@@ -28,6 +28,8 @@ pub(crate) type Entry = EntryOf<Types>;
 pub(crate) enum Payload {
     /// The entry's kind and bytes, as stored in the WAL.
     Loaded(EntryKind, Bytes),
+    /// A proposed entry with the `traceparent` values of its requests, which are not stored.
+    Traced(EntryKind, Bytes, Box<[String]>),
     /// A placeholder in an entry that was read only for its position. Such an entry is never
     /// stored or sent.
     Omitted,
@@ -36,7 +38,9 @@ pub(crate) enum Payload {
 impl fmt::Display for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Loaded(kind, bytes) => write!(f, "{kind:?} of {} bytes", bytes.len()),
+            Self::Loaded(kind, bytes) | Self::Traced(kind, bytes, _) => {
+                write!(f, "{kind:?} of {} bytes", bytes.len())
+            }
             Self::Omitted => f.write_str("omitted"),
         }
     }
@@ -76,7 +80,9 @@ pub(crate) fn entry_parts(entry: Entry) -> Option<(Position, EntryKind, Bytes)> 
     let position = position(Some(entry.log_id));
     match entry.payload {
         EntryPayload::Blank => Some((position, EntryKind::Blank, Bytes::new())),
-        EntryPayload::Normal(Payload::Loaded(kind, bytes)) => Some((position, kind, bytes)),
+        EntryPayload::Normal(Payload::Loaded(kind, bytes) | Payload::Traced(kind, bytes, _)) => {
+            Some((position, kind, bytes))
+        }
         EntryPayload::Normal(Payload::Omitted) | EntryPayload::Membership(_) => None,
     }
 }
