@@ -17,6 +17,7 @@ use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectM
 use prometheus::Registry;
 use tokio::sync::{Mutex, OnceCell};
 use varve_disk::Disk;
+use varve_runtime::trace::Span;
 
 use crate::health::Health;
 use crate::hedge::Hedger;
@@ -235,7 +236,12 @@ impl Bucket {
         let Inner { plain, config, metrics, remote, .. } = &*self.0;
         let (options, receive) = (&options, &receive);
         let request = move |first_byte| async move {
-            receive(within(first_byte, plain.get_opts(path.inner(), options.clone())).await?).await
+            let got = within(first_byte, plain.get_opts(path.inner(), options.clone())).await?;
+            if !options.head {
+                Span::current()
+                    .set_number("varve.bytes", got.range.end.saturating_sub(got.range.start));
+            }
+            receive(got).await
         };
         let attempt = |number: u32| async move {
             let Some(Remote { hedger, .. }) = remote.as_deref() else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use object_store::Error as StoreError;
 use varve_runtime::Backoff;
+use varve_runtime::trace::Span;
 
 use crate::bucket::Inner;
 use crate::paths::ObjectPath;
@@ -41,10 +42,14 @@ impl Bucket {
         metrics.operations.with_label_values(&[operation]).inc();
         let _timer = metrics.seconds.with_label_values(&[operation]).start_timer();
         let mut backoff = Backoff::new(config.min_backoff.0, config.max_backoff.0);
+        let span = Span::start_call("bucket request");
+        span.set_text("varve.operation", operation);
+        span.set_text("varve.path", path);
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let error = match within(timeout, attempt(attempts)).await {
+            span.set_number("varve.attempts", attempts);
+            let error = match span.clone().instrument(within(timeout, attempt(attempts))).await {
                 Ok(done) => {
                     health.note(operation, None, &metrics.up);
                     return Ok(done);
@@ -54,6 +59,9 @@ impl Bucket {
             if attempts > config.max_retries || !is_transient(&error) {
                 metrics.errors.with_label_values(&[operation, error.kind().as_str()]).inc();
                 health.note(operation, Some(&error), &metrics.up);
+                if !error.is_not_found() {
+                    span.fail(&error);
+                }
                 return Err(error);
             }
             tracing::debug!(%error, "bucket operation failed, retrying");

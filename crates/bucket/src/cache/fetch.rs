@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, Shared, ready};
+use varve_runtime::trace;
 
 use super::{Inner, Object, key};
 use crate::paths::ObjectPath;
@@ -97,7 +98,7 @@ impl Inner {
         let (path, size, first_page) = (object.path.clone(), object.size, run.start);
         let readers = Arc::new(());
         let clones = Arc::downgrade(&readers);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(trace::inherit(async move {
             let _permit = inner.requests.acquire(tenant.as_str()).await;
             if inner.remove_if_abandoned(&path, &run, &clones) {
                 return Ok(Bytes::new());
@@ -106,7 +107,7 @@ impl Inner {
             let mut fetching = inner.fetching.lock();
             run.for_each(|number| drop(fetching.remove(&key(&path, number))));
             result
-        });
+        }));
         let path = object.path.clone();
         let ended = move |error| Err(Arc::new(BucketError::task_failed(&path, error)));
         let bytes = task.map(|result| result.unwrap_or_else(ended)).boxed().shared();

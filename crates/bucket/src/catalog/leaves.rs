@@ -10,6 +10,7 @@ use bytes::Bytes;
 use foyer::{Cache, CacheBuilder};
 
 use varve_model::TenantId;
+use varve_runtime::trace;
 
 use super::error::Result;
 use super::format::{Leaf, LeafRef};
@@ -52,6 +53,11 @@ impl Leaves {
         Self { bucket, cache, files: OnceLock::new() }
     }
 
+    /// Returns the memory used by the cached leaves, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.cache.usage()
+    }
+
     /// Reads the referenced leaf. Fails with `NotFound` if the leaf was garbage collected.
     pub(crate) async fn read(
         self: &Arc<Self>,
@@ -63,7 +69,7 @@ impl Leaves {
             return Ok(entry.value().clone());
         }
         // Decode in a separate task, so that reading many leaves uses all cores.
-        let task = tokio::spawn({
+        let task = tokio::spawn(trace::inherit({
             let (leaves, tenant) = (Arc::clone(self), tenant.clone());
             let (path, reference) = (path.clone(), reference.clone());
             async move {
@@ -78,7 +84,7 @@ impl Leaves {
                 leaves.remember(&tenant, &reference, leaf.clone(), bytes);
                 Ok(leaf)
             }
-        });
+        }));
         task.await.unwrap_or_else(|error| Err(BucketError::task_failed(&path, error).into()))
     }
 

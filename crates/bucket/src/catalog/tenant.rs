@@ -106,6 +106,11 @@ impl Catalog {
         &self.0.bucket
     }
 
+    /// Returns the memory used by the cache of leaves, in bytes.
+    pub fn cache_memory(&self) -> usize {
+        self.0.leaves.memory()
+    }
+
     /// Returns the catalog settings.
     pub fn config(&self) -> &CatalogConfig {
         &self.0.config
