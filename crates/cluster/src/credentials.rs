@@ -8,7 +8,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 use varve_model::ErrorKind;
-use varve_runtime::random_bytes;
+use varve_runtime::{random_bytes, trace};
 use varve_wire::status::status;
 
 /// The gRPC metadata key that carries the secret.
@@ -69,11 +69,17 @@ impl Credentials {
     }
 }
 
+/// Adds the secret and the current trace to an outgoing call.
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(secret) = self.0.get() {
             request.metadata_mut().insert(SECRET_METADATA_KEY, secret.clone());
         }
+        trace::inject(|name, value| {
+            if let Ok(value) = MetadataValue::<Ascii>::try_from(value) {
+                request.metadata_mut().insert(name, value);
+            }
+        });
         Ok(request)
     }
 }

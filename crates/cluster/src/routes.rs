@@ -5,16 +5,20 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use futures::future::{Either, Ready, ready};
+use futures::future::{BoxFuture, Either, FutureExt, TryFutureExt, ready};
 use http::{Request, Response};
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
 use varve_model::ErrorKind;
+use varve_runtime::trace::Span;
 use varve_wire::status::status;
 
 use crate::Credentials;
+
+/// Maximum length of the span name that is taken from the path of a call.
+const MAX_SPAN_NAME_CHARS: usize = 100;
 
 /// A set of gRPC routes that can be extended after the server has started. Clones share the routes.
 #[derive(Clone, Debug)]
@@ -81,7 +85,7 @@ impl Service<Request<Body>> for LateRoutes {
     type Error = Infallible;
     type Future = Either<
         <Routes as Service<Request<Body>>>::Future,
-        Ready<Result<Response<Body>, Infallible>>,
+        BoxFuture<'static, Result<Response<Body>, Infallible>>,
     >;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
@@ -90,9 +94,22 @@ impl Service<Request<Body>> for LateRoutes {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match self.find(&request) {
-            Ok(mut routes) => Either::Left(routes.call(request)),
-            Err(refusal) => Either::Right(ready(Ok(refusal.into_http()))),
+        let mut routes = match self.find(&request) {
+            Ok(routes) => routes,
+            Err(refusal) => return Either::Right(ready(Ok(refusal.into_http())).boxed()),
+        };
+        let name = || {
+            request.uri().path().trim_start_matches('/').chars().take(MAX_SPAN_NAME_CHARS).collect()
+        };
+        let span = Span::for_rpc(request.headers(), name);
+        if !span.is_recording() {
+            return Either::Left(routes.call(request));
         }
+        span.set_text("rpc.system", "grpc");
+        let response = span.clone().instrument(routes.call(request)).map_ok(move |response| {
+            span.fail_on_grpc_error(response.headers());
+            response.map(|body| Body::new(span.instrument(body)))
+        });
+        Either::Right(response.boxed())
     }
 }

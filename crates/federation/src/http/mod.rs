@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Subexpr};
+use varve_runtime::trace::{self, Span};
 use varve_runtime::watch_files;
 use varve_wire::OWN_DATA_HEADER;
 use varve_wire::v1::ExecuteResponse;
@@ -36,6 +37,7 @@ const ENTRY_OVERHEAD: usize = 64;
 pub(crate) struct HttpClient {
     /// Replaced when a certificate file changes.
     client: watch::Receiver<Arc<Client>>,
+    name: String,
     base: String,
     tenant: Option<TenantId>,
 }
@@ -75,7 +77,7 @@ impl HttpClient {
         });
         let client = client.map_err(|e| config.error("TLS settings", &e))?;
         let base = config.url.trim_end_matches('/').to_owned();
-        Ok(Self { client, base, tenant: config.tenant()? })
+        Ok(Self { client, name: config.label_value.clone(), base, tenant: config.tenant()? })
     }
 
     fn client(&self) -> Arc<Client> {
@@ -87,8 +89,17 @@ impl HttpClient {
         let tenant = self.tenant.as_ref().unwrap_or(tenant);
         let request =
             request.header("X-Scope-OrgID", tenant.as_str()).header(OWN_DATA_HEADER, "true");
-        let mut response = request.send().await.map_err(unavailable)?;
+        let span = Span::start_call("federated request");
+        span.set_text("varve.cluster", &self.name);
+        let mut headers = Vec::new();
+        span.in_scope(|| trace::inject(|name, value| headers.push((name, value))));
+        let request =
+            headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        let response = request.send().await;
+        let mut response =
+            response.inspect_err(|_| span.fail("no response")).map_err(unavailable)?;
         let status = response.status();
+        span.set_number("http.response.status_code", status.as_u16());
         if status.is_success() {
             return Ok(response);
         }

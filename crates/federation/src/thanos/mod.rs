@@ -11,12 +11,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Extensions, Request, Status};
 use tower::service_fn;
 use varve_model::{Error, Exemplar, Labels, MatchOp, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats};
+use varve_runtime::trace;
 use varve_tls::Connector;
 use varve_wire::thanos::info::InfoRequest;
 use varve_wire::thanos::info::info_client::InfoClient;
@@ -57,7 +58,13 @@ impl StoreClient {
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
-        Request::from_parts(self.metadata.clone(), Extensions::default(), message)
+        let mut metadata = self.metadata.clone();
+        trace::inject(|name, value| {
+            if let Ok(value) = MetadataValue::<Ascii>::try_from(value) {
+                metadata.insert(name, value);
+            }
+        });
+        Request::from_parts(metadata, Extensions::default(), message)
     }
 
     fn store(&self) -> store_client::StoreClient<Channel> {
