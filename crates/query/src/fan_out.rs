@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, FutureExt};
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, Matcher, TimeRange};
 use varve_promql::source::Rollups;
+use varve_runtime::trace::Span;
 use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
 
@@ -139,10 +140,18 @@ impl Session {
         let in_process =
             self.reader.in_process.clone().filter(|_| self.reader.pool.is_own(address));
         let call_timeout = CallTimeout(self.reader.config.call_timeout.0);
-        let response = call(Peer { client, in_process, call_timeout }, scope).await;
+        let span =
+            Span::start_call(if scope.blocks.is_empty() { "read heads" } else { "read blocks" });
+        span.set_text("server.address", address);
+        span.set_number("varve.blocks", scope.blocks.len());
+        let peer = Peer { client, in_process, call_timeout };
+        let response = span.clone().instrument(call(peer, scope)).await;
         let response = response.map_err(|e| Error::new(e.kind, format!("{name}: {e}")));
         // An ingester that refuses a probe as too large has not failed.
         let has_failed = response.as_ref().is_err_and(|e| e.kind != ErrorKind::TooLarge);
+        if let Some(error) = response.as_ref().err().filter(|_| has_failed) {
+            span.fail(error);
+        }
         let outcome = if has_failed { "error" } else { "ok" };
         self.reader.metrics.calls.with_label_values(&[kind, outcome]).inc();
         response

@@ -7,6 +7,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::rollup::RollupNeeds;
 use varve_model::{Error, LabelRewriter, Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Rollups, Selection, SeriesBatch};
+use varve_runtime::trace::Span;
 use varve_store_rpc::in_process::SelectPart;
 use varve_wire::{convert, v1};
 
@@ -120,6 +121,16 @@ impl Session {
     }
 }
 
+/// Adds the size of one source's response to the span of its call.
+fn record_in_span(parts: &[SelectPart]) {
+    let span = Span::current();
+    if span.is_recording() {
+        let series = parts.iter().map(|part| part.series.len() + part.rollups.len());
+        span.set_number("varve.series", series.sum::<usize>());
+        span.set_number("varve.bytes", parts.iter().map(SelectPart::memory).sum::<usize>());
+    }
+}
+
 /// Extends the left-open `range` to include its start timestamp. A sample at that timestamp is
 /// needed to detect whether the next histogram is a counter reset, even if the two samples are in
 /// different blocks.
@@ -163,6 +174,7 @@ fn select_call(
                 reserved.grow(bytes)?;
                 all.push(part);
             }
+            record_in_span(&all);
             Ok(SourceResponse { released_at, value: (all, reserved) })
         })
     })

@@ -87,6 +87,11 @@ impl ResultsCache {
         Self { engine, entries: CacheBuilder::new(bytes).with_weighter(weight).build() }
     }
 
+    /// Returns the memory used by the cached results, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.entries.usage()
+    }
+
     /// Returns the result of a range query whose steps are independent of each other. `evaluate` is
     /// called for the steps that are not cached.
     pub(crate) async fn get_or_evaluate<F: Future<Output = Result<QueryOutput, Error>>>(

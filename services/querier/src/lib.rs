@@ -25,6 +25,7 @@ mod result_memory;
 mod run;
 mod service;
 mod sources;
+mod spans;
 mod usage;
 
 pub use config::Config;

@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind};
 use varve_query::{ResultSender, Session};
+use varve_runtime::trace;
 use varve_service::{Batches, QueryResponse};
 
 use crate::Service;
@@ -33,14 +34,14 @@ impl Service {
         let (send, receiver) = mpsc::channel(BATCHES_AHEAD);
         let client = send.clone();
         let read = read(Arc::clone(&session), send);
-        let reading = tokio::spawn(self.instrumented(call, &tenant, async move {
+        let reading = tokio::spawn(trace::inherit(self.instrumented(call, &tenant, async move {
             tokio::select! {
                 result = read => result,
                 () = client.closed() => {
                     Err(Error::new(ErrorKind::Canceled, "the client disconnected"))
                 }
             }
-        }));
+        })));
         let batches = stream::unfold(Some((receiver, reading)), |state| async move {
             let (mut receiver, reading) = state?;
             if let Some(batch) = receiver.recv().await {

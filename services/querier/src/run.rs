@@ -12,9 +12,9 @@ use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
 use varve_service::{Caller, ClusterOptions, QueryResponse, Stats};
 
-use crate::Service;
 use crate::cache::ResultsCache;
 use crate::sources::Sources;
+use crate::{Service, spans};
 
 /// Cancels the evaluation when the request's future is dropped.
 struct CancelOnDrop(Cancel);
@@ -117,8 +117,11 @@ impl Service {
                 None => sources.with_restarts(|| evaluate(query.clone())).await,
             }
         };
-        let outcome = with_timeout("query", limit, work).await;
+        let span = spans::query(&tenant, &query);
+        let outcome = span.clone().instrument_result(with_timeout("query", limit, work)).await;
         let cost = outcome.as_ref().map(|output| output.stats.clone()).unwrap_or_default();
+        span.set_seconds("varve.queue_seconds", waited);
+        spans::record_stats(&span, &cost);
         let per_step = stats == Stats::All && self.engine.options().per_step_stats;
         let render = |per_step: bool| {
             let grid = per_step.then_some((query.start_ms, query.step_ms));
@@ -162,14 +165,18 @@ impl Service {
         let budget: Arc<dyn MemoryBudget> = session.budget();
         let running = self.metrics.running.clone();
         let token = cancel.clone();
-        let evaluation = varve_runtime::spawn_on_own_thread(async move || {
-            running.inc();
-            let result = match sharder {
-                Some(sharder) => engine.run_sharded(&query, source, sharder, budget, token).await,
-                None => engine.run(&query, source, budget, token).await,
-            };
-            running.dec();
-            result
+        let evaluation = spans::evaluation(&query).in_scope(|| {
+            varve_runtime::spawn_on_own_thread(async move || {
+                running.inc();
+                let result = match sharder {
+                    Some(sharder) => {
+                        engine.run_sharded(&query, source, sharder, budget, token).await
+                    }
+                    None => engine.run(&query, source, budget, token).await,
+                };
+                running.dec();
+                result
+            })
         });
         let expiry = async {
             tokio::time::sleep(limit).await;

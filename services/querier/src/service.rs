@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use varve_bucket::Bucket;
 use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
 use varve_query::{Reader, ShardService};
+use varve_runtime::trace::Span;
 use varve_runtime::{Clock, FairPermit, FairSemaphore, ShutdownToken, TooManyOutstanding};
 
 use crate::cache::ResultsCache;
@@ -78,6 +79,12 @@ pub fn start(
     let engine = Engine::new(options);
     let bytes = usize::try_from(config.results_cache_size.0).unwrap_or(usize::MAX);
     let cache = (bytes > 0).then(|| Arc::new(ResultsCache::new(engine.clone(), bytes)));
+    let cached = cache.clone();
+    registry.register(Box::new(PullingGauge::new(
+        "varve_querier_results_cache_bytes",
+        "Memory used by the results cache, in bytes.",
+        Box::new(move || cached.as_ref().map_or(0, |cache| cache.memory()) as f64),
+    )?))?;
     let concurrency = FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let metrics = Metrics::new(registry)?;
     let last_queried = Arc::new(LastQueried::new(bucket, Arc::clone(&clock)));
@@ -124,6 +131,7 @@ impl Service {
     /// # Errors
     /// Fails if the tenant already has too many running and queued queries.
     pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
+        let _span = Span::start("queue");
         self.concurrency.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
             let limit = self.config.max_outstanding_per_tenant;
             let text = format!(

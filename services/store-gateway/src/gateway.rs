@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use varve_bucket::FileCache;
 
 use crate::Config;
@@ -31,6 +31,12 @@ pub fn start(
     let metrics = Metrics::new(registry)?;
     let limit = usize::try_from(config.reader_cache_size.0).unwrap_or(usize::MAX);
     let readers = Readers::new(cache, limit);
+    let cached = readers.clone();
+    registry.register(Box::new(PullingGauge::new(
+        "varve_store_gateway_reader_cache_bytes",
+        "Memory used by the cached footers and decoded pages of blocks, in bytes.",
+        Box::new(move || cached.memory() as f64),
+    )?))?;
     let admission = Admission::new(config.max_inflight_bytes.0, metrics.inflight_bytes.clone());
     Ok(Gateway { readers, metrics, admission, blocks_in_flight: config.blocks_in_flight.max(1) })
 }

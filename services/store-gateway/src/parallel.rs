@@ -12,6 +12,7 @@ use std::task::Poll;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
 use tonic::Status;
+use varve_runtime::trace;
 use varve_store_rpc::stream::{Frames, channel};
 
 use crate::admission::RequestShare;
@@ -48,7 +49,7 @@ where
     F: Future<Output = Result<(), StopReason>> + Send + 'static,
 {
     let (send, end, receive) = channel();
-    tokio::spawn(async move {
+    tokio::spawn(trace::inherit(async move {
         let result = tokio::select! {
             result = run(queue, work, send.clone()) => result,
             // Detect cancellation even if no block has anything to send.
@@ -60,7 +61,7 @@ where
             // Returning without calling `end.finish()` ends the stream with an error.
             Err(StopReason::Canceled) => {}
         }
-    });
+    }));
     receive
 }
 
@@ -90,7 +91,7 @@ where
             outcome(tasks.join_next().await.ok_or(StopReason::Canceled)?)?;
         };
         let read = work(block, send.clone());
-        tasks.spawn(async move {
+        tasks.spawn(trace::inherit(async move {
             let (_permit, mut read) = (permit, pin!(read));
             let first = futures::poll!(read.as_mut());
             drop(slot);
@@ -98,7 +99,7 @@ where
                 Poll::Ready(result) => result,
                 Poll::Pending => read.await,
             }
-        });
+        }));
     }
     while let Some(joined) = tasks.join_next().await {
         outcome(joined)?;

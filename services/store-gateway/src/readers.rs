@@ -38,7 +38,7 @@ impl Readers {
     }
 
     /// Returns the memory usage in bytes.
-    fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.pool.memory()
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader, FILTER_FILE};
 use varve_model::{ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
+use varve_runtime::trace::Span;
 use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
@@ -87,6 +88,7 @@ impl Gateway {
             readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));
         }
         BlockReader::share_request(&mut readers);
+        Span::current().set_number("varve.blocks_read", readers.len());
         self.metrics.blocks.inc_by(readers.len() as u64);
         let (share, max_starting) = (self.admission.request(tenant), self.blocks_in_flight);
         Ok(Scope { readers, range, times, share, max_starting })

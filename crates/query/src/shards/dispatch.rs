@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind};
 use varve_promql::source::{MemoryBudget, Reservation, ShardOutput, ShardTask};
+use varve_runtime::trace::Span;
 use varve_wire::v1::shards_client::ShardsClient;
 use varve_wire::{convert, status, v1};
 
@@ -50,7 +51,11 @@ impl ShardedQuery {
         let start = |querier: Address| {
             *running_since.lock() = None;
             async move {
-                let result = self.attempt(task, &querier, budget, running_since).await;
+                let span = Span::start_call("shard");
+                span.set_text("server.address", &querier);
+                span.set_text("varve.hash_range", task.range);
+                let attempt = self.attempt(task, &querier, budget, running_since);
+                let result = span.instrument_result(attempt).await;
                 (querier, result)
             }
             .boxed()
@@ -122,11 +127,13 @@ impl ShardedQuery {
     ) -> Result<Evaluated, Error> {
         let create = || Arc::new(Semaphore::new(self.service.slots_per_querier()));
         let slots = Arc::clone(self.slots.lock().entry(querier.clone()).or_insert_with(create));
+        let queued = Span::start("queue");
         let _slot = slots.acquire().await;
         // Each call encodes its own copy of the request, which can contain the operand of a join.
         let copied = if *querier == Address::Local { 0 } else { task.request.len() };
         let permits = copied.min(self.service.max_inflight_request_bytes());
         let _permits = self.request_bytes.acquire_many(permits as u32).await;
+        drop(queued);
         let _copy = Reservation::new(budget, copied)?;
         let unavailable =
             |cause| Error::new(ErrorKind::Unavailable, format!("querier {querier} {cause}"));

@@ -33,6 +33,7 @@ use varve_promql::source::{
     MemoryBudget, SelectRequest, ShardOutput, ShardPlan, ShardTask, Sharder,
 };
 use varve_runtime::FairSemaphore;
+use varve_runtime::trace;
 
 pub use self::config::ShardingConfig;
 use self::placement::Placement;
@@ -131,7 +132,8 @@ impl Sharder for QuerySharder {
         // The shard runs in its own task, because the engine does not poll the future while it
         // merges results. Dropping the `JoinSet` cancels the shard.
         let mut running = JoinSet::new();
-        running.spawn(async move { query.dispatch(&task, &queriers, &budget).await });
+        running
+            .spawn(trace::inherit(async move { query.dispatch(&task, &queriers, &budget).await }));
         async move {
             let result = running.join_next().await.and_then(Result::ok);
             result.unwrap_or_else(|| Err(failed_unexpectedly()))

@@ -11,6 +11,7 @@ use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::Cancel;
 use varve_promql::source::{MemoryBudget, Reservation, ShardOutput};
+use varve_runtime::trace::Span;
 use varve_wire::v1::shards_server::{Shards, ShardsServer};
 use varve_wire::{convert, status, v1};
 
@@ -43,7 +44,8 @@ impl ShardService {
         task: Bytes,
         budget: Arc<dyn MemoryBudget>,
     ) -> Result<(ShardOutput, v1::ShardReport), Error> {
-        let permit = self.queue.acquire(session.tenant.as_str()).await;
+        let permit =
+            Span::start("queue").instrument(self.queue.acquire(session.tenant.as_str())).await;
         let permit = permit.map_err(|_| Error::new(ErrorKind::Unavailable, "too many shards"))?;
         let leaders = session.leaders().await?;
         let cancel = CancelOnDrop(Cancel::default());

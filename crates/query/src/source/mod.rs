@@ -13,6 +13,7 @@ use varve_model::Error;
 use varve_promql::source::{
     Estimate, MemoryBudget, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
+use varve_runtime::trace;
 
 use self::probe::Probes;
 pub(crate) use self::probe::SERIES_BYTES;
@@ -173,7 +174,8 @@ impl SeriesSource for SessionSource {
         let bounded = Cap::new(limit).apply(Arc::clone(&request.budget));
         // Dropping the `JoinSet` cancels the prefetch.
         let mut early = JoinSet::new();
-        early.spawn(self.session.reader.meter.measure(self.read(&request, bounded)));
+        early
+            .spawn(trace::inherit(self.session.reader.meter.measure(self.read(&request, bounded))));
         let late = self.read(&request, Arc::clone(&request.budget));
         let read = async move {
             match early.join_next().await {
