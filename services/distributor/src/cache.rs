@@ -128,6 +128,15 @@ impl ReferenceCache {
         }
     }
 
+    /// Returns the allocated memory in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        let bytes = |shard: &Mutex<Shard>| {
+            let shard = shard.lock();
+            shard.slots.capacity() * size_of::<Slot>() + shard.index.allocation_size()
+        };
+        self.shards.iter().map(bytes).sum()
+    }
+
     /// Advances the cache's clock, which determines when entries are idle.
     pub(crate) fn set_time(&self, now: Instant) {
         let seconds = now.saturating_duration_since(self.created).as_secs() + 1;
@@ -262,14 +271,6 @@ mod tests {
         series.filter(is_hit).count()
     }
 
-    fn allocated_bytes(cache: &ReferenceCache) -> usize {
-        let bytes = |shard: &Mutex<Shard>| {
-            let shard = shard.lock();
-            shard.slots.capacity() * size_of::<Slot>() + shard.index.allocation_size()
-        };
-        cache.shards.iter().map(bytes).sum()
-    }
-
     #[test]
     fn removed_entry_and_entry_cached_under_different_limits_are_misses() {
         let cache = cache(1 << 20);
@@ -287,12 +288,12 @@ mod tests {
         let cache = cache(1 << 30);
         scrape(&cache, 0, 0..50_000);
         assert_eq!(scrape(&cache, 20, 0..50_000), 50_000);
-        assert!(allocated_bytes(&cache) < 50_000 * 58, "{}", allocated_bytes(&cache));
+        assert!(cache.memory() < 50_000 * 58, "{}", cache.memory());
         for minute in [40, 60] {
             assert_eq!(scrape(&cache, minute, 0..10_000), 10_000);
         }
         assert_eq!(cache.metrics.entries.get(), 10_000);
-        assert!(allocated_bytes(&cache) < 10_000 * 58, "{}", allocated_bytes(&cache));
+        assert!(cache.memory() < 10_000 * 58, "{}", cache.memory());
     }
 
     #[test]
@@ -303,7 +304,7 @@ mod tests {
         scrape(&cache, 0, 0..40_000);
         assert_eq!(cache.metrics.rejections.get(), 40_000 - capacity as u64);
         assert_eq!(scrape(&cache, 1, 0..40_000), capacity);
-        assert!(allocated_bytes(&cache) <= 1 << 20, "{}", allocated_bytes(&cache));
+        assert!(cache.memory() <= 1 << 20, "{}", cache.memory());
         // All pods are replaced.
         scrape(&cache, 7, 40_000..45_000);
         assert_eq!(scrape(&cache, 8, 40_000..45_000), 5_000);

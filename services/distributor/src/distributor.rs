@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use tokio::sync::watch;
 use varve_runtime::{Clock, FairSemaphore, MemoryBudget, RateLimitedLog};
 use varve_service::TenantRegistry;
@@ -61,7 +61,25 @@ pub struct Distributor {
 /// Fails if its metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Arc<Distributor>, prometheus::Error> {
     let metrics = Metrics::new(&deps.registry)?;
-    Ok(Arc::new(Distributor::new(config, deps, metrics)))
+    let registry = deps.registry.clone();
+    let distributor = Arc::new(Distributor::new(config, deps, metrics));
+    let gauge = |name: &str, help: &str, bytes: fn(&Distributor) -> u64| {
+        let distributor = Arc::downgrade(&distributor);
+        let value =
+            move || distributor.upgrade().map_or(0, |distributor| bytes(&distributor)) as f64;
+        registry.register(Box::new(PullingGauge::new(name, help, Box::new(value))?))
+    };
+    gauge(
+        "varve_distributor_inflight_bytes",
+        "Memory reserved by in-flight write requests, in bytes.",
+        |distributor| distributor.inflight.held(),
+    )?;
+    gauge(
+        "varve_distributor_reference_cache_bytes",
+        "Memory used by the reference cache, in bytes.",
+        |distributor| distributor.references.memory() as u64,
+    )?;
+    Ok(distributor)
 }
 
 impl Distributor {

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Status};
 use varve_cluster::{Address, Channel, Group, MAX_MESSAGE, Pool, Topology};
 use varve_model::TenantId;
+use varve_runtime::trace::Span;
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::{AppendRequest, AppendResponse, AppendResult};
@@ -120,7 +121,15 @@ impl GrpcPartitions {
     }
 
     /// Sends an append to one ingester.
-    async fn append_to(
+    fn append_to(
+        &self,
+        address: &Address,
+        append: &AppendRequest,
+    ) -> impl Future<Output = Result<AppendResponse, Status>> {
+        call_span(address, 1).instrument_result(self.send_append(address, append))
+    }
+
+    async fn send_append(
         &self,
         address: &Address,
         append: &AppendRequest,
@@ -170,7 +179,8 @@ impl GrpcPartitions {
             let version = topology.version();
             let appends =
                 positions.iter().map(|at| AppendRequest { version, ..requests[*at].clone() });
-            let appends = SharedAppend::start(client, appends.collect(), self.deadline);
+            let span = call_span(leader, positions.len());
+            let appends = SharedAppend::start(client, appends.collect(), self.deadline, span);
             for (position, append) in positions.into_iter().zip(appends) {
                 let (topology, leader) = (Arc::clone(&topology), leader.clone());
                 attempts[position] = Some(SharedAttempt { topology, leader, append });
@@ -266,6 +276,14 @@ impl GrpcPartitions {
             }
         }
     }
+}
+
+/// Starts the span of a call that sends the given number of batches to an ingester.
+fn call_span(ingester: &Address, batches: usize) -> Span {
+    let span = Span::start_call("send batches");
+    span.set_text("server.address", ingester);
+    span.set_number("varve.batches", batches);
+    span
 }
 
 #[async_trait]

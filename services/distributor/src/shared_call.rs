@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 use varve_cluster::Channel;
+use varve_runtime::trace::Span;
 use varve_wire::status;
 use varve_wire::v1::append_result::Outcome;
 use varve_wire::v1::ingest_client::IngestClient;
@@ -23,28 +24,31 @@ pub(crate) struct SharedAppend {
 }
 
 impl SharedAppend {
-    /// Starts a call that fails after `deadline`. Returns one handle for each of `appends`.
+    /// Starts a call that fails after `deadline`, within `span`. Returns one handle for each of
+    /// `appends`.
     pub(crate) fn start(
         client: IngestClient<Channel>,
         appends: Vec<AppendRequest>,
         deadline: Duration,
+        span: Span,
     ) -> Vec<Self> {
         let (senders, receivers): (Vec<_>, Vec<_>) =
             appends.iter().map(|_| oneshot::channel()).unzip();
         let mut request = Request::new(AppendManyRequest { appends });
         request.set_timeout(deadline);
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        task.spawn(span.instrument(async move {
             let mut senders: Vec<_> = senders.into_iter().map(Some).collect();
             let error = match timeout(deadline, call(client, request, &mut senders)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
                 Err(_) => Status::deadline_exceeded("the request timed out"),
             };
+            Span::current().fail(error.message());
             for sender in senders.into_iter().flatten() {
                 drop(sender.send(Err(error.clone())));
             }
-        });
+        }));
         let task = Arc::new(task);
         receivers.into_iter().map(|result| Self { result, _call: Arc::clone(&task) }).collect()
     }

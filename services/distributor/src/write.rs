@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
 use varve_model::TenantId;
 use varve_runtime::Reservation;
+use varve_runtime::trace::Span;
 use varve_service::{Admission, RequestMemory, WriteFailure, WriteResult, Writer};
 use varve_wire::remote_write::RawRequest;
 
@@ -107,12 +108,14 @@ impl Distributor {
     ) -> Result<WriteResult, WriteError> {
         let request_timeout = self.config.request_timeout.0;
         let deadline = Instant::now() + request_timeout;
+        let queued = Span::start("queue");
         let Ok(Ok(permit)) =
             timeout(request_timeout / 2, self.concurrency.acquire(tenant.as_str())).await
         else {
             self.metrics.overloaded();
             return Err(WriteError::Busy(self.config.max_concurrent));
         };
+        drop(queued);
         let mut work = pin!(self.process(tenant, request, from_sender, deadline));
         if let Ok(written) = timeout(MAX_PERMIT_HOLD, &mut work).await {
             return written;
@@ -149,6 +152,7 @@ impl Distributor {
         .plan(request)?;
 
         let received = plan.received;
+        Span::current().set_number("varve.samples", received);
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
         self.check_rate(tenant, &limits, received).inspect_err(|error| {

@@ -9,6 +9,7 @@ use varve_head::{
     AppendContext, AppendLimits, AppendOutcome, HeadError, MetricLimits, RefusalReason,
 };
 use varve_raft::Group;
+use varve_runtime::trace::{self, Span};
 use varve_wal::LogError;
 use varve_wire::v1;
 
@@ -21,10 +22,17 @@ use crate::shipped_reads::EarlierSamples;
 const FIRST_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Ingester {
-    pub(crate) async fn run_append(
+    pub(crate) fn run_append(
         &self,
         request: v1::AppendRequest,
-    ) -> Result<v1::AppendResponse> {
+    ) -> impl Future<Output = Result<v1::AppendResponse>> {
+        let span = Span::start("append batch");
+        span.set_number("varve.partition", request.partition);
+        span.set_number("varve.bytes", request.batch.len());
+        span.instrument_result(self.append_batch(request))
+    }
+
+    async fn append_batch(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse> {
         let topology = self.pool.catch_up(&self.topology, request.version).await;
         let group = topology.group(request.partition);
         let Some(replica) = group.and_then(|group| group.member_at(&self.address)) else {
@@ -71,13 +79,13 @@ impl Ingester {
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
         let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(trace::inherit(async move {
             let ha_server = Some(request.ha_server).filter(|server| *server != 0);
             let context = AppendContext { ha_server, shipped: &shipped };
             let outcome = partition.append(request.batch, limits, context).await;
             drop(admitted);
             outcome
-        });
+        }));
         match task.await.map_err(|_| IngesterError::Interrupted("append"))? {
             Ok(outcome) => Ok(to_response(outcome)),
             // Leadership changed or the partition moved while the batch was in flight.
@@ -90,6 +98,7 @@ impl Ingester {
 
     /// Builds the response that redirects an append to the partition's leader.
     fn not_leader(&self, group: Option<&Group>) -> v1::AppendResponse {
+        Span::current().set_text("varve.outcome", "not_leader");
         let topology = Arc::clone(&self.topology.borrow());
         let leader = group.map_or(0, |group| group.status().leader);
         let members = topology.group_of(leader).into_iter().flat_map(|group| &group.members);

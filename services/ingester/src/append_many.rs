@@ -10,6 +10,7 @@ use futures::stream::{self, BoxStream, FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use varve_runtime::trace;
 use varve_wire::status;
 use varve_wire::v1::append_result::Outcome;
 use varve_wire::v1::{AppendRequest, AppendResponse, AppendResult};
@@ -40,13 +41,13 @@ where
     // The appends hold permits and locks that other calls need. They run in a task, because the
     // stream is not polled while the caller does not read. The channel can hold all results.
     let (sender, receiver) = mpsc::channel(count);
-    tokio::spawn(async move {
+    tokio::spawn(trace::inherit(async move {
         tokio::select! {
             biased;
             () = sender.closed() => {}
             () = chunks.for_each(|chunk| sender.send(chunk).map(drop)) => {}
         }
-    });
+    }));
     let mut chunks = ReceiverStream::new(receiver);
     let first = chunks.next().await;
     stream::iter(first).chain(chunks).flat_map(stream::iter).map(Ok).boxed()

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -213,6 +213,13 @@ pub fn start(
             metrics: varve_head::Metrics::new(&deps.registry)?,
             raft: Host::new(Arc::clone(&log), links, config.election_timeout.0, raft_metrics),
         };
+        let read_memory = MemoryBudget::new(config.max_inflight_read_bytes.0);
+        let reads = Arc::clone(&read_memory);
+        deps.registry.register(Box::new(PullingGauge::new(
+            "varve_ingester_inflight_read_bytes",
+            "Memory reserved by in-flight reads of the heads, in bytes.",
+            Box::new(move || reads.held() as f64),
+        )?))?;
         let (open_requests, open_receiver) = mpsc::channel(OPEN_QUEUE_LEN);
         let ingester = Ingester(Arc::new(Inner {
             admission: Admission::new(&config),
@@ -223,7 +230,7 @@ pub fn start(
             damage_found: tokio::sync::Notify::new(),
             open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
             selects: Arc::new(Semaphore::new(config.select_concurrency)),
-            read_memory: MemoryBudget::new(config.max_inflight_read_bytes.0),
+            read_memory,
             config,
             topology: deps.topology,
             address: deps.address,
