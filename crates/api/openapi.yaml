@@ -902,6 +902,14 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
+  /status/memory:
+    get:
+      operationId: getStatusMemory
+      tags: [Status]
+      summary: "Return the memory usage of this process by component."
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
   /status/self_metrics:
     get:
       operationId: getStatusSelfMetrics
@@ -1271,6 +1279,18 @@ paths:
       summary: "Return the effective configuration as plain YAML, with secrets masked."
       responses:
         '200': {description: The configuration as YAML.}
+  /debug/pprof/profile:
+    servers: [{url: /}]
+    get:
+      operationId: getDebugPprofProfile
+      tags: [Status]
+      summary: "Record a CPU profile of this process for `go tool pprof`."
+      parameters:
+        - $ref: '#/components/parameters/seconds'
+      responses:
+        '200': {description: The profile in the gzip-compressed pprof format.}
+        '409': {description: Another profile is being recorded.}
+        '503': {description: The process has too little free memory.}
   /openapi.yaml:
     get:
       operationId: getOpenapiYaml
@@ -1296,6 +1316,11 @@ components:
       in: query
       description: "Time until the data is removed, such as `7d` or `0`. Defaults to `tenants.deletion_grace_period`."
       schema: {type: string}
+    seconds:
+      name: "seconds"
+      in: query
+      description: "Duration of the profile in seconds."
+      schema: {type: integer, minimum: 1, maximum: 120, default: 30}
     query:
       name: "query"
       in: query

@@ -14,8 +14,8 @@ use varve_auth::Right::{Admin, Read, Write};
 use crate::handlers::query::{cost, execute};
 use crate::handlers::rules::{backfill, list, upload};
 use crate::handlers::{
-    active_queries, cardinality, cluster, deletions, federate, openapi, ops, otlp, pushgateway,
-    query, read, senders, series, status, tenants, ui, write,
+    active_queries, cardinality, cluster, deletions, federate, openapi, ops, otlp, profiling,
+    pushgateway, query, read, senders, series, status, tenants, ui, write,
 };
 use crate::permission::Permission::{
     self, AllSeries, AllTenants, Authenticated, Public, RuleConfig, Tenant,
@@ -101,6 +101,8 @@ pub(crate) fn routes() -> Vec<Route> {
         process(GET, "/api/v1/status/flags", Authenticated, status::flags),
         process(GET, "/api/v1/status/config", AllTenants(Admin), status::config),
         process(GET, "/api/v1/status/self_metrics", AllTenants(Read), status::self_metrics),
+        process(GET, "/api/v1/status/memory", AllTenants(Read), profiling::memory),
+        process(GET, "/debug/pprof/profile", AllTenants(Admin), profiling::cpu_profile),
         querier(GET, "/api/v1/features", Authenticated, status::features),
         querier(GET, "/api/v1/status/tsdb", AllSeries(Read), status::tsdb),
         querier(GET, "/api/v1/status/tsdb/blocks", AllSeries(Read), status::blocks),

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use serde::Serialize;
 use varve_model::{Error, Matcher, TenantId, TimeRange};
 use varve_wire::v1::ClusterStatus;
 
@@ -19,6 +20,16 @@ pub trait Admin: Send + Sync {
 
     /// Returns the effective configuration as YAML. Implementations must mask secrets.
     fn config_yaml(&self) -> String;
+
+    /// Returns the memory usage of this process by component.
+    fn memory(&self) -> MemoryUsage;
+
+    /// Records a CPU profile of this process for `duration`, and returns it in the pprof format.
+    ///
+    /// # Errors
+    /// Returns `Conflict` if another profile is being recorded, and `Unavailable` if the process
+    /// has too little free memory.
+    async fn cpu_profile(&self, duration: Duration) -> Result<Vec<u8>, Error>;
 
     /// Returns the settings that are currently in effect for `tenant`.
     fn settings(&self, tenant: &TenantId) -> Settings;
@@ -98,6 +109,34 @@ pub trait Admin: Send + Sync {
 
     /// Returns the tenant's deletion receipts, newest first.
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error>;
+}
+
+/// The memory usage of a process.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemoryUsage {
+    /// Resident memory, or 0 if it is unknown.
+    pub resident_bytes: u64,
+    /// The memory that the process may use.
+    pub limit_bytes: u64,
+    /// Resident memory that no component accounts for.
+    pub other_bytes: u64,
+    /// The components, largest first.
+    pub components: Vec<MemoryComponent>,
+}
+
+/// The memory that one component of a process uses or has reserved.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemoryComponent {
+    /// Name of the component.
+    pub name: &'static str,
+    /// Current usage.
+    pub bytes: u64,
+    /// Maximum usage, if the component has a limit.
+    pub limit_bytes: Option<u64>,
+    /// Key of the setting that defines the limit.
+    pub setting: Option<&'static str>,
 }
 
 /// The progress of a series deletion. Times are in milliseconds since the epoch.

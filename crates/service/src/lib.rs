@@ -26,7 +26,7 @@ mod writer;
 
 use std::sync::{Arc, OnceLock};
 
-pub use admin::{Admin, CompactionReport, DeletionReceipt, Settings};
+pub use admin::{Admin, CompactionReport, DeletionReceipt, MemoryComponent, MemoryUsage, Settings};
 pub use cardinality::{
     CardinalityQuery, LabelCardinality, LabelNameCount, LabelNamesCardinality, LabelValueCount,
     LabelValuesCardinality,

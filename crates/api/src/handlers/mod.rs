@@ -8,6 +8,7 @@ pub(crate) mod federate;
 pub(crate) mod openapi;
 pub(crate) mod ops;
 pub(crate) mod otlp;
+pub(crate) mod profiling;
 pub(crate) mod pushgateway;
 pub(crate) mod query;
 pub(crate) mod read;

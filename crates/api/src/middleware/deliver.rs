@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use varve_promql::source::MemoryBudget;
+use varve_runtime::trace;
 
 use crate::metrics::Metrics;
 use crate::response::offload::offload;
@@ -79,7 +80,7 @@ pub(crate) async fn deliver(
     let (client, receiver) = mpsc::channel(1);
     let transfer = Transfer { delivery, client, connection, budget, lag: Duration::ZERO };
     response.map(|body| {
-        tokio::spawn(transfer.run(body));
+        tokio::spawn(trace::inherit(transfer.run(body)));
         Body::from_stream(stream::try_unfold(Some(receiver), |receiver| async move {
             let Some(mut receiver) = receiver else { return Ok(None) };
             match receiver.recv().await {

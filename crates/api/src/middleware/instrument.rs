@@ -1,4 +1,4 @@
-//! Records the count and duration of requests by route.
+//! Records the count and duration of requests by route, and their trace spans.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use http::Method;
 use varve_runtime::Clock;
 
 use crate::metrics::Metrics;
+use crate::middleware::trace::{record_response, start_span};
 
 /// State of the [`instrument`] middleware.
 pub(crate) struct Instrumentation {
@@ -30,9 +31,10 @@ pub(crate) async fn instrument(
         _ => "other",
     };
     let started = state.clock.monotonic();
-    let response = next.run(request).await;
+    let span = start_span(&request, method, route.as_deref());
+    let response = span.clone().instrument(next.run(request)).await;
     let duration = state.clock.monotonic().saturating_duration_since(started);
     let route = route.as_deref().unwrap_or("none");
     state.metrics.observe_request(route, method, response.status().as_u16(), duration);
-    response
+    record_response(span, response)
 }

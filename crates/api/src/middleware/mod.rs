@@ -6,3 +6,4 @@ pub(crate) mod deliver;
 pub(crate) mod instrument;
 pub(crate) mod normalize_path;
 pub(crate) mod panic;
+pub(crate) mod trace;

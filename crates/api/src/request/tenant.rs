@@ -24,6 +24,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use serde::{Deserialize, Serialize};
 use varve_auth::Right;
 use varve_model::TenantId;
+use varve_runtime::trace::Span;
 use varve_service::TenantRegistry;
 
 use crate::permission::Permission;
@@ -130,6 +131,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let OptionalTenant(named) = OptionalTenant::from_request_parts(parts, state).await?;
         let tenant = named.unwrap_or_else(TenantId::anonymous);
+        Span::current().set_text("varve.tenant", &tenant);
         DeletionCheck::apply(parts, &tenant)?;
         Ok(Self(tenant))
     }

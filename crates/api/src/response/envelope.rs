@@ -13,6 +13,7 @@ use serde::Serialize;
 use varve_model::{Error, ErrorKind};
 use varve_service::QueryResponse;
 
+use crate::middleware::trace::with_trace_id;
 use crate::response::json::{push_list, push_string};
 
 /// Header that reports the completeness of a result as one line of JSON.
@@ -62,7 +63,7 @@ impl ApiError {
 
     /// Converts the error to a plain-text response, for routes that do not use the envelope.
     pub(crate) fn into_text(self) -> Response {
-        (self.status, self.message + "\n").into_response()
+        (self.status, with_trace_id(self.message) + "\n").into_response()
     }
 }
 
@@ -95,7 +96,7 @@ impl IntoResponse for ApiError {
         let mut body = String::from("{\"status\":\"error\",\"errorType\":");
         push_string(&mut body, self.kind);
         body.push_str(",\"error\":");
-        push_string(&mut body, &self.message);
+        push_string(&mut body, &with_trace_id(self.message));
         body.push('}');
         let mut response = json(self.status, body);
         if self.status == StatusCode::TOO_MANY_REQUESTS || self.kind == "unavailable" {

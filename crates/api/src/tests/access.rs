@@ -140,6 +140,8 @@ async fn routes_enforce_user_permissions() {
         (&get, "/config/v1/rules", "writer some"),
         (&post, "/config/v1/rules/x", "reader some"),
         (&get, "/metrics", "reader writer owner some"),
+        (&get, "/api/v1/status/memory", "reader writer owner some"),
+        (&get, "/debug/pprof/profile", "reader writer owner some"),
         (&get, "/config", "reader writer owner some"),
         (&get, "/api/v1/status/config", "reader writer owner some"),
         (&post, "/api/v1/admin/tsdb/delete_series?match[]=up", "reader writer some"),

@@ -577,6 +577,14 @@ impl Admin for Fake {
         "bucket: memory://\nsecret: <secret>\n".to_owned()
     }
 
+    fn memory(&self) -> varve_service::MemoryUsage {
+        varve_service::MemoryUsage::default()
+    }
+
+    async fn cpu_profile(&self, _: std::time::Duration) -> Result<Vec<u8>, Error> {
+        Ok(Vec::new())
+    }
+
     fn settings(&self, tenant: &TenantId) -> Settings {
         let days = if tenant.as_str() == "brief" { 14 } else { 0 };
         Settings {

@@ -20,6 +20,7 @@ const PARAMETER_SOURCES: &[&str] = &[
     include_str!("../handlers/cluster.rs"),
     include_str!("../handlers/federate/mod.rs"),
     include_str!("../handlers/ops.rs"),
+    include_str!("../handlers/profiling.rs"),
     include_str!("../handlers/query/cost.rs"),
     include_str!("../handlers/query/mod.rs"),
     include_str!("../handlers/query/params.rs"),

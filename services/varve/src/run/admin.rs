@@ -4,8 +4,10 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
+use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 use varve_bucket::BucketProblem;
@@ -16,12 +18,13 @@ use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_runtime::Shutdown;
-use varve_service::{Admin, CompactionReport, DeletionReceipt, Settings};
+use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Settings};
+use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{ClusterProblem, ClusterStatus};
 
 use super::delete::{Ingesters, delete_series};
 use super::ruler::RulerServices;
-use super::tasks;
+use super::{memory, tasks};
 use crate::config::{Config, Role};
 
 /// Maximum number of deletion receipts returned.
@@ -38,6 +41,8 @@ pub(crate) struct ProcessAdmin {
     /// Set once this process has joined the cluster.
     pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
     pub(crate) pool: Arc<Pool>,
+    pub(crate) registry: Registry,
+    pub(crate) trace_export: ExportStatus,
     pub(crate) ready: AtomicBool,
     /// Set once the bucket is open.
     pub(crate) catalog: OnceLock<Arc<Catalog>>,
@@ -88,6 +93,17 @@ impl Admin for ProcessAdmin {
         self.config
             .to_public_yaml()
             .unwrap_or_else(|e| format!("# failed to render the configuration: {e}"))
+    }
+
+    fn memory(&self) -> MemoryUsage {
+        memory::usage(&self.config, &self.registry)
+    }
+
+    async fn cpu_profile(&self, duration: Duration) -> Result<Vec<u8>, Error> {
+        let MemoryUsage { resident_bytes, limit_bytes, .. } = self.memory();
+        let (scratch, free) =
+            (self.config.data_dir.join("profiler"), limit_bytes.saturating_sub(resident_bytes));
+        self.until_shutdown(cpu_profile(duration, scratch, free)).await
     }
 
     fn settings(&self, tenant: &TenantId) -> Settings {
@@ -193,7 +209,8 @@ impl ProcessAdmin {
         let distributor = self.distributor.get().zip(self.cluster.get());
         let cache = distributor.and_then(|(distributor, c)| distributor.problem(&c.label()));
         let limited = self.distributor.get().into_iter().flat_map(|d| d.limited_metric_problems());
-        let own = [failure, self.stale_address_problem(), bucket, cache];
+        let own =
+            [failure, self.stale_address_problem(), bucket, cache, self.trace_export_problem()];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
         let compactor =
             compactor.map(|Problem { group, summary, impact, remedy }| ClusterProblem {
@@ -212,6 +229,17 @@ impl ProcessAdmin {
             .chain(limited)
             .chain(rule_problems)
             .collect()
+    }
+
+    fn trace_export_problem(&self) -> Option<ClusterProblem> {
+        let error = self.trace_export.failure()?;
+        Some(ClusterProblem {
+            summary: format!("{} cannot export traces to {error}", self.cluster.get()?.label()),
+            impact: "traces are incomplete; writes and queries are not affected".to_owned(),
+            remedy: "check the collector and the OTEL_EXPORTER_OTLP_* variables".to_owned(),
+            group: "nodes cannot export traces".to_owned(),
+            ..Default::default()
+        })
     }
 
     fn stale_address_problem(&self) -> Option<ClusterProblem> {

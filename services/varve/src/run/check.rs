@@ -73,6 +73,7 @@ fn startup_errors(
     let mut record = |setting: &str, error: Option<String>| {
         errors.extend(error.map(|error| format!("{setting}: {error}")));
     };
+    record("environment", varve_telemetry::ExportSettings::from_environment().err());
     record("log.filter", varve_runtime::parse_log_filter(&config.log.filter).err());
     record("limits", overrides.as_ref().err().cloned());
     let web = config.server.web_config_file.as_deref();

@@ -15,6 +15,7 @@ mod cluster;
 mod delete;
 mod limits;
 mod listen;
+mod memory;
 mod roles;
 mod ruler;
 mod store;
@@ -28,7 +29,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use tokio::sync::watch;
 use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
@@ -38,6 +39,7 @@ use varve_runtime::{
     Clock, Shutdown, SystemClock, configure_failpoints_from_env, init_tracing, watch_files,
 };
 use varve_service::{ServiceSlot, TenantRegistry, Tenants, UsageMeter};
+use varve_telemetry::{ExportSettings, ExportStatus, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
 use crate::config::{Config, Role};
@@ -96,6 +98,11 @@ async fn serve(config: Config) -> Result<(), Failure> {
     let registry = Registry::new();
     registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;
+    let trace_export = ExportStatus::new(&registry)?;
+    let instance = listeners.address.to_string();
+    let _traces = ExportSettings::from_environment()?
+        .map(|settings| TraceExport::start(&settings, &instance, trace_export.clone()))
+        .transpose()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let shutdown = Shutdown::new();
     let local = Arc::new(LocalNetwork::new());
@@ -116,6 +123,8 @@ async fn serve(config: Config) -> Result<(), Failure> {
         cluster: OnceLock::new(),
         topology: OnceLock::new(),
         pool: Arc::clone(&pool),
+        registry: registry.clone(),
+        trace_export,
         ready: AtomicBool::new(false),
         catalog: OnceLock::new(),
         compactor: OnceLock::new(),
@@ -181,6 +190,12 @@ async fn serve(config: Config) -> Result<(), Failure> {
     if config.has(Role::Querier) || config.has(Role::StoreGateway) {
         catalog.keep_leaves_in(config.catalog_dir());
     }
+    let cached = Arc::clone(&catalog);
+    registry.register(Box::new(PullingGauge::new(
+        "varve_catalog_leaf_cache_bytes",
+        "Memory used by the cached catalog leaves, in bytes.",
+        Box::new(move || cached.cache_memory() as f64),
+    )?))?;
     let _ = admin.catalog.set(Arc::clone(&catalog));
 
     let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
