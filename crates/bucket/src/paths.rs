@@ -24,6 +24,7 @@
 //! __varve/queried/<tenant>/<id>.json            selectors that queries have used
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
+//! __varve/kube-rules/<tenant>/<hash>.json       last valid PrometheusRule objects
 //! __varve/push-groups/<tenant>/<hash>/<name>    pushed metrics (docs/formats/pushed-groups.md)
 //! __varve/pushed/<hash>.json                    pushed metrics of earlier builds
 //! __varve/tenant-deletions/<tenant>/<n>.json    the nth state of a tenant's deletion
@@ -150,6 +151,11 @@ pub fn rules_state() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "rules-state"])
 }
 
+/// Returns the directory of the saved `PrometheusRule` objects of a tenant.
+pub fn kubernetes_rules(tenant: &TenantId) -> ObjectPath {
+    probe().join("kube-rules").join(tenant.as_str())
+}
+
 /// Returns the directory of the metrics pushed by batch jobs.
 pub fn push_groups() -> ObjectPath {
     probe().join("push-groups")
@@ -172,8 +178,13 @@ pub fn legacy_pushed() -> ObjectPath {
 
 /// Returns the directories under `__varve` that hold the rules, pushed metrics and queried selectors
 /// of a tenant.
-pub fn tenant_directories(tenant: &TenantId) -> [ObjectPath; 3] {
-    [rules().join(tenant.as_str()), push_groups().join(tenant.as_str()), queried(tenant)]
+pub fn tenant_directories(tenant: &TenantId) -> [ObjectPath; 4] {
+    [
+        rules().join(tenant.as_str()),
+        kubernetes_rules(tenant),
+        push_groups().join(tenant.as_str()),
+        queried(tenant),
+    ]
 }
 
 /// Returns the directory of the records of deleted tenants.

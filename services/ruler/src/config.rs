@@ -11,6 +11,8 @@ use varve_alerting::{AlertingConfig, Notifier};
 use varve_model::{Labels, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
 
+use crate::KubernetesConfig;
+
 /// Settings for rule evaluation, alerting, sender monitoring and pushed metrics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -18,6 +20,8 @@ pub struct Config {
     /// Rule files in the Prometheus format. Changed files are reloaded automatically. Relative
     /// paths are resolved against the working directory.
     pub rule_files: Vec<RuleFiles>,
+    /// Rules from the `PrometheusRule` objects of a Kubernetes cluster.
+    pub kubernetes: KubernetesConfig,
     /// Interval between evaluations of rule groups that do not set their own `interval`.
     pub evaluation_interval: HumanDuration,
     /// Time by which rule queries are shifted into the past, so that delayed samples are included.
@@ -55,6 +59,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             rule_files: Vec::new(),
+            kubernetes: KubernetesConfig::default(),
             evaluation_interval: HumanDuration::from_secs(60),
             query_offset: HumanDuration::from_secs(60),
             external_labels: BTreeMap::new(),
@@ -94,6 +99,7 @@ impl Config {
             tenant
                 .map_err(|e| format!("ruler.rule_files: invalid tenant for {}: {e}", files.path))?;
         }
+        self.kubernetes.validate()?;
         self.labels()?;
         self.alerting.validate()
     }

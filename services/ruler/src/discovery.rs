@@ -1,5 +1,5 @@
-//! Collects the rule groups from files and from the bucket, and expands `for_each` into one group
-//! per label value.
+//! Collects the rule groups from files, Kubernetes objects and the bucket, and expands `for_each`
+//! into one group per label value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use varve_model::TenantId;
 
+use crate::Ruler;
 use crate::for_each::{CLUSTER_LABEL, LabelQuery, LabelValues};
 use crate::rules::{CachedFile, ForEachValue, Group, GroupConfig, GroupKey, RuleStore, paths};
-use crate::{RuleFiles, Ruler};
 
 /// Interval between reads of the uploaded rules, in case a change notification was lost.
 const UPLOADED_REFRESH_INTERVAL: Duration = Duration::from_secs(600);
@@ -41,11 +41,19 @@ struct GroupCollector<'a> {
     groups: Groups,
 }
 
-/// An entry of `ruler.rule_files`, and the paths that currently match it.
-struct FileSource<'a> {
-    files: &'a RuleFiles,
+/// The current content of an entry of `ruler.rule_files`, or of a selection of Kubernetes objects.
+struct Source {
     tenant: TenantId,
-    paths: Vec<PathBuf>,
+    for_each: Option<String>,
+    /// The name and the groups of each file or object.
+    files: Vec<(String, Vec<GroupConfig>)>,
+}
+
+impl Source {
+    /// Returns the groups, each with the name of its file or object.
+    fn configs(&self) -> impl Iterator<Item = (&String, &GroupConfig)> {
+        self.files.iter().flat_map(|(file, groups)| groups.iter().map(move |group| (file, group)))
+    }
 }
 
 impl DiscoveryCache {
@@ -67,15 +75,9 @@ impl DiscoveryCache {
         self.uploaded_read_at = None;
     }
 
-    /// Returns the groups in the files of `source`, each with the path of its file.
-    fn configs<'a>(&'a self, source: &FileSource<'_>) -> Vec<(&'a PathBuf, &'a GroupConfig)> {
-        let files = source.paths.iter().filter_map(|path| self.files.get_key_value(path));
-        files.flat_map(|(path, file)| file.groups.iter().map(move |group| (path, group))).collect()
-    }
-
     /// Returns the `for_each` values of `source`, or a single `None` if `for_each` is not set.
-    fn for_each_values(&self, source: &FileSource<'_>) -> Vec<Option<ForEachValue>> {
-        let Some(label) = &source.files.for_each else { return vec![None] };
+    fn for_each_values(&self, source: &Source) -> Vec<Option<ForEachValue>> {
+        let Some(label) = &source.for_each else { return vec![None] };
         let values = self.label_values.get(&(source.tenant.clone(), label.clone()));
         let each =
             |value: &String| Some(ForEachValue { label: label.clone(), value: value.clone() });
@@ -88,15 +90,14 @@ impl DiscoveryCache {
     /// from recording rules, so only the output of the `for_each` groups is excluded.
     fn recorded_metrics(
         &self,
-        sources: &[FileSource<'_>],
+        sources: &[Source],
         (tenant, label): &(TenantId, String),
     ) -> BTreeSet<String> {
         let is_cluster = label == CLUSTER_LABEL;
         let sources = sources.iter().filter(|source| {
-            source.tenant == *tenant
-                && (is_cluster || source.files.for_each.as_ref() == Some(label))
+            source.tenant == *tenant && (is_cluster || source.for_each.as_ref() == Some(label))
         });
-        let in_files = sources.flat_map(|source| self.configs(source)).map(|(_, group)| group);
+        let in_files = sources.flat_map(Source::configs).map(|(_, group)| group);
         let uploaded = self.uploaded.iter().filter(|((owner, _), _)| is_cluster && owner == tenant);
         let groups = in_files.chain(uploaded.flat_map(|(_, groups)| groups));
         let names = groups.flat_map(|group| &group.rules).map(|rule| rule.record.clone());
@@ -119,17 +120,29 @@ impl Ruler {
                     "no file matches this entry of ruler.rule_files"
                 );
             }
+            let mut contents = Vec::new();
             for path in &matched {
                 let cached = cache.files.entry(path.clone()).or_default();
                 cached.refresh(path);
                 let message = |e| format!("failed to load rule file {}: {e}", path.display());
                 errors.extend(cached.error.as_ref().map(message));
+                contents.push((path.display().to_string(), cached.groups.clone()));
             }
             let tenant = files.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
             let tenant = tenant.unwrap_or_else(TenantId::anonymous);
-            sources.push(FileSource { files, tenant, paths: matched });
+            sources.push(Source { tenant, for_each: files.for_each.clone(), files: contents });
         }
         let file_errors = errors.len();
+        for selection in &self.selections {
+            // A node without the ruler role does not poll Kubernetes, so it needs the latest
+            // objects that a ruler has saved.
+            if !self.has_role {
+                selection.invalidate();
+            }
+            errors.extend(selection.restore(&self.shared.bucket).await.err());
+            let (tenant, for_each) = (selection.tenant.clone(), selection.for_each.clone());
+            sources.push(Source { tenant, for_each, files: selection.files() });
+        }
         let now = self.shared.clock.monotonic();
         if cache.uploaded_read_at.is_none_or(|uploaded_read_at| {
             now.saturating_duration_since(uploaded_read_at) > UPLOADED_REFRESH_INTERVAL
@@ -148,9 +161,9 @@ impl Ruler {
         let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
         for source in &sources {
             let each = cache.for_each_values(source);
-            for (path, config) in cache.configs(source) {
+            for (file, config) in source.configs() {
                 for each in &each {
-                    let (tenant, file) = (source.tenant.clone(), path.display().to_string());
+                    let (tenant, file) = (source.tenant.clone(), file.clone());
                     let name = config.name.clone();
                     let key = GroupKey { tenant, file, name, each: each.clone() };
                     self.add_group(key, config, &mut collector, &mut errors);
@@ -203,12 +216,12 @@ impl Ruler {
     async fn refresh_label_values(
         &self,
         cache: &mut DiscoveryCache,
-        sources: &[FileSource<'_>],
+        sources: &[Source],
         errors: &mut Vec<String>,
     ) {
         let keys: BTreeSet<(TenantId, String)> = sources
             .iter()
-            .filter_map(|source| Some((source.tenant.clone(), source.files.for_each.clone()?)))
+            .filter_map(|source| Some((source.tenant.clone(), source.for_each.clone()?)))
             .collect();
         for key in keys {
             let ((tenant, label), recorded) = (&key, cache.recorded_metrics(sources, &key));

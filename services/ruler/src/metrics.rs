@@ -9,6 +9,8 @@ pub(crate) struct Metrics {
     pub(crate) missed: IntCounter,
     pub(crate) groups: IntGauge,
     pub(crate) load_errors: IntGauge,
+    pub(crate) invalid_objects: IntGauge,
+    pub(crate) failed_listings: IntGauge,
 }
 
 impl Metrics {
@@ -53,6 +55,14 @@ impl Metrics {
             load_errors: gauge(
                 "varve_ruler_failed_rule_files",
                 "Number of rule files and rule groups that failed to load in the last attempt.",
+            )?,
+            invalid_objects: gauge(
+                "varve_ruler_kubernetes_invalid_objects",
+                "Number of selected PrometheusRule objects that are invalid.",
+            )?,
+            failed_listings: gauge(
+                "varve_ruler_kubernetes_failed_listings",
+                "Number of listings of PrometheusRule objects that failed in the last attempt.",
             )?,
         })
     }

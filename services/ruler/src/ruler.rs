@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Semaphore, watch};
@@ -21,6 +21,7 @@ use varve_wire::v1::ClusterProblem;
 
 use crate::discovery::DiscoveryCache;
 use crate::group::{GroupRunner, SearchCache, Shared};
+use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
 use crate::rules::{Group, GroupKey, RuleStore};
 use crate::storage::Storage;
@@ -90,6 +91,8 @@ pub struct Ruler {
     deleted: Mutex<BTreeMap<GroupKey, Arc<GroupRunner>>>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
     discovery: tokio::sync::Mutex<DiscoveryCache>,
+    /// The selected `PrometheusRule` objects.
+    pub(crate) selections: Vec<Selection>,
     /// The errors of the last attempt to load the rules.
     pub(crate) load_errors: Mutex<Vec<String>>,
 }
@@ -122,6 +125,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         catch_up_window: config.catch_up_window.as_ms(),
     };
     Ok(Ruler {
+        selections: kubernetes::selections(&config.kubernetes),
         config,
         shared: Arc::new(shared),
         rulers: deps.rulers,
@@ -163,7 +167,7 @@ impl Ruler {
                 "fix the error; the rules are reloaded automatically",
             )
         });
-        send_errors.chain(load_errors).collect()
+        send_errors.chain(load_errors).chain(self.kubernetes_problems()).collect()
     }
 
     /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then
@@ -184,7 +188,7 @@ impl Ruler {
                 tokio::time::sleep(SYNC_INTERVAL).await;
             }
         };
-        shutdown.token().run_until_cancelled(work).await;
+        shutdown.token().run_until_cancelled(join(work, Box::pin(self.poll_kubernetes()))).await;
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.values().for_each(|task| task.stop.cancel());
         for task in tasks.into_values() {

@@ -18,7 +18,8 @@ use varve_alerting::alerts::Durations;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupKey {
     pub(crate) tenant: TenantId,
-    /// The path of the rule file, or the namespace of an uploaded group.
+    /// The path of the rule file, the name of the Kubernetes object, or the namespace of an
+    /// uploaded group.
     pub(crate) file: String,
     pub(crate) name: String,
     pub(crate) each: Option<ForEachValue>,

@@ -130,12 +130,15 @@ impl RuleFile {
         if has_more {
             tracing::warn!(path, "rule file has several YAML documents, loading only the first");
         }
-        let mut seen = BTreeSet::new();
-        match file.groups.iter().find(|group| !seen.insert(&group.name)) {
-            Some(duplicate) => {
-                Err(format!("group {:?} is repeated in the same file", duplicate.name))
-            }
+        match file.repeated_name() {
+            Some(name) => Err(format!("group {name:?} is repeated in the same file")),
             None => Ok(file),
         }
+    }
+
+    /// Returns the first name that more than one group has.
+    pub(crate) fn repeated_name(&self) -> Option<&str> {
+        let mut seen = BTreeSet::new();
+        self.groups.iter().map(|group| group.name.as_str()).find(|name| !seen.insert(*name))
     }
 }

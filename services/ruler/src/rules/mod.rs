@@ -11,6 +11,6 @@ mod tests;
 
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
 pub(crate) use files::{CachedFile, paths};
-pub(crate) use format::{GroupConfig, Strategy};
+pub(crate) use format::{GroupConfig, RuleFile, Strategy};
 pub(crate) use signature::{Signature, predecessors};
 pub(crate) use stored::RuleStore;

@@ -1,0 +1,115 @@
+//! The `ruler.kubernetes` section of the configuration.
+
+use std::path::PathBuf;
+
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+use varve_model::TenantId;
+use varve_runtime::config::HumanDuration;
+
+/// Rules from the `PrometheusRule` objects of a Kubernetes cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct KubernetesConfig {
+    /// Selectors of the objects to load. If empty, Varve does not call the Kubernetes API.
+    pub prometheus_rules: Vec<PrometheusRuleSelector>,
+    /// Interval between listings of the objects.
+    pub refresh_interval: HumanDuration,
+    /// URL of the API server. If empty, the API server of the pod's cluster is used. With an
+    /// `http://` URL, as with `kubectl proxy`, no token is sent.
+    pub api_server: String,
+    /// Path of the bearer token for the API server. The file is read before each listing.
+    pub token_file: PathBuf,
+    /// Path of the CA certificates that verify the API server. The file is read before each listing.
+    pub ca_file: PathBuf,
+}
+
+/// A set of `PrometheusRule` objects, and the options with which their rules are evaluated.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct PrometheusRuleSelector {
+    /// Label selector in the syntax of `kubectl --selector`, such as `team=a,tier notin (test)`. If
+    /// empty, all objects match.
+    pub label_selector: String,
+    /// Namespaces of the objects. If empty, all namespaces are searched, which requires a
+    /// cluster-wide permission.
+    pub namespaces: Vec<String>,
+    /// Tenant whose series the rules read and write. Defaults to `anonymous`.
+    pub tenant: Option<String>,
+    /// A label name, such as `cluster`. If set, the rules are evaluated separately for each value
+    /// of the label.
+    pub for_each: Option<String>,
+}
+
+impl Default for KubernetesConfig {
+    fn default() -> Self {
+        let account = PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount");
+        Self {
+            prometheus_rules: Vec::new(),
+            refresh_interval: HumanDuration::from_secs(15),
+            api_server: String::new(),
+            token_file: account.join("token"),
+            ca_file: account.join("ca.crt"),
+        }
+    }
+}
+
+impl KubernetesConfig {
+    /// Checks the settings without reading any file.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        if self.refresh_interval.as_ms() == 0 {
+            return Err("ruler.kubernetes.refresh_interval must be greater than 0".to_owned());
+        }
+        let is_valid = |url: Url| {
+            matches!(url.scheme(), "http" | "https")
+                && url.username().is_empty()
+                && url.password().is_none()
+        };
+        if !self.api_server.is_empty() && !Url::parse(&self.api_server).is_ok_and(is_valid) {
+            return Err("ruler.kubernetes.api_server must be an http:// or https:// URL without \
+                        credentials"
+                .to_owned());
+        }
+        let setting = "ruler.kubernetes.prometheus_rules";
+        for selector in &self.prometheus_rules {
+            let tenant = selector.tenant.as_deref().map(TenantId::new).transpose();
+            tenant.map_err(|e| format!("{setting}: invalid tenant: {e}"))?;
+            if selector.for_each.as_deref() == Some("") {
+                return Err(format!("{setting}: for_each must be a label name"));
+            }
+            if let Some(name) = selector.namespaces.iter().find(|name| !is_namespace(name)) {
+                return Err(format!(
+                    "{setting}: invalid namespace {name:?}; to search all namespaces, list none"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_namespace(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_runtime::config::parse;
+
+    use super::*;
+
+    #[test]
+    fn invalid_settings_are_rejected() {
+        for (yaml, expected) in [
+            ("refresh_interval: 0", "refresh_interval"),
+            ("api_server: 'kubernetes:443'", "api_server"),
+            ("api_server: 'https://user:secret@kubernetes'", "api_server"),
+            ("prometheus_rules: [{namespaces: ['*']}]", "invalid namespace"),
+            ("prometheus_rules: [{namespaces: ['']}]", "invalid namespace"),
+            ("prometheus_rules: [{tenant: a/b}]", "invalid tenant"),
+            ("prometheus_rules: [{for_each: ''}]", "for_each"),
+        ] {
+            let error = parse::<KubernetesConfig>(yaml).unwrap().validate().expect_err(yaml);
+            assert!(error.contains(expected), "{yaml}: {error}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Rule groups from the `PrometheusRule` objects of a Kubernetes cluster.
+//!
+//! Each ruler lists the objects periodically, apart from its main loop, so that a slow API server
+//! delays no other rules. `discovery` then reads the last valid groups of each [`Selection`].
+
+mod client;
+mod config;
+mod selection;
+mod spec;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use varve_runtime::Watchdog;
+use varve_wire::v1::ClusterProblem;
+
+use self::client::Client;
+pub use self::config::{KubernetesConfig, PrometheusRuleSelector};
+pub(crate) use self::selection::Selection;
+use crate::Ruler;
+
+/// Maximum number of selections that are listed concurrently.
+const LIST_CONCURRENCY: usize = 4;
+/// How long a round of listings may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(1800);
+
+/// Returns the selections of all selectors in `config`.
+pub(crate) fn selections(config: &KubernetesConfig) -> Vec<Selection> {
+    config.prometheus_rules.iter().flat_map(Selection::split).collect()
+}
+
+impl Ruler {
+    /// Lists the objects periodically. Returns only if no selector is configured.
+    pub(crate) async fn poll_kubernetes(&self) {
+        if self.selections.is_empty() {
+            return;
+        }
+        let interval = self.config.kubernetes.refresh_interval.0;
+        let watchdog = Watchdog::start("kubernetes_rules", interval, LONGEST_ROUND);
+        loop {
+            let client = Client::new(&self.config.kubernetes);
+            let refresh =
+                |i: usize| self.selections[i].refresh(&client, &self.config, &self.shared);
+            let indexes = stream::iter(0..self.selections.len());
+            indexes.for_each_concurrent(LIST_CONCURRENCY, refresh).await;
+            let (listings, objects) = self.kubernetes_errors();
+            self.shared.metrics.failed_listings.set(listings.len() as i64);
+            self.shared.metrics.invalid_objects.set(objects.len() as i64);
+            watchdog.completed();
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    /// Returns one problem for each failed listing and each invalid object.
+    pub(crate) fn kubernetes_problems(&self) -> Vec<ClusterProblem> {
+        let problem = |summary, group: &str, impact: &str, remedy: &str| ClusterProblem {
+            summary,
+            group: group.to_owned(),
+            impact: impact.to_owned(),
+            remedy: remedy.to_owned(),
+            ..Default::default()
+        };
+        let (listings, objects) = self.kubernetes_errors();
+        let listings = listings.into_iter().map(|summary| {
+            problem(
+                summary,
+                "listings of PrometheusRule objects are failing",
+                "changes to these objects are not applied; the known rules stay in effect",
+                "check that the API server is reachable, and that Varve's service account may list \
+                 prometheusrules",
+            )
+        });
+        let objects = objects.into_iter().map(|summary| {
+            problem(
+                summary,
+                "PrometheusRule objects are invalid",
+                "the object is not loaded; its last valid version, if any, stays in effect",
+                "fix or delete the object; it is reloaded automatically",
+            )
+        });
+        listings.chain(objects).collect()
+    }
+
+    /// Returns the distinct errors of the listings and of the objects.
+    fn kubernetes_errors(&self) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut listings, mut objects) = (BTreeSet::new(), BTreeSet::new());
+        for errors in self.selections.iter().map(Selection::errors) {
+            listings.extend(errors.listing);
+            objects.extend(errors.objects);
+        }
+        (listings, objects)
+    }
+}

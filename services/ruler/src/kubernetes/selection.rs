@@ -1,0 +1,233 @@
+//! The objects that one selector matches in one namespace, or in all namespaces.
+//!
+//! The last valid version of each object is saved in the bucket. A ruler therefore has the rules
+//! even if it starts while the API server is unreachable or an object is invalid.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde_json::Value;
+use varve_bucket::Bucket;
+use varve_bucket::paths::{self, ObjectPath};
+use varve_model::TenantId;
+use xxhash_rust::xxh64::xxh64;
+
+use super::client::{Client, MAX_LISTING_BYTES};
+use super::{PrometheusRuleSelector, spec};
+use crate::Config;
+use crate::group::Shared;
+use crate::rules::{ForEachValue, Group, GroupConfig, GroupKey};
+
+/// Maximum size of the saved objects. They include the last valid versions of invalid objects, so
+/// they can be larger than a listing.
+const MAX_SAVED_BYTES: u64 = 2 * MAX_LISTING_BYTES as u64;
+/// Maximum number of characters of an object's error, which can list many rules.
+const MAX_ERROR_LENGTH: usize = 500;
+
+/// The last valid groups of each object, by `<namespace>/<name>`.
+type Objects = BTreeMap<String, Vec<GroupConfig>>;
+
+/// The result of the last listing.
+#[derive(Clone, Default)]
+pub(super) struct Errors {
+    /// The error that prevented the listing.
+    pub(super) listing: Option<String>,
+    /// One message for each invalid object.
+    pub(super) objects: Vec<String>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` until the objects have been listed, or restored from the bucket.
+    objects: Option<Arc<Objects>>,
+    /// The version that this process last read from the bucket or wrote to it.
+    saved: Option<Arc<Objects>>,
+    errors: Errors,
+}
+
+/// A unit of listing. Selections succeed and fail independently of each other.
+pub(crate) struct Selection {
+    pub(crate) tenant: TenantId,
+    pub(crate) for_each: Option<String>,
+    namespace: Option<String>,
+    label_selector: String,
+    state: Mutex<State>,
+}
+
+impl Selection {
+    /// Returns one selection for each namespace of `selector`, or one for all namespaces.
+    pub(super) fn split(selector: &PrometheusRuleSelector) -> Vec<Self> {
+        let tenant = selector.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
+        let tenant = tenant.unwrap_or_else(TenantId::anonymous);
+        let selection = |namespace: Option<&String>| Self {
+            tenant: tenant.clone(),
+            for_each: selector.for_each.clone(),
+            namespace: namespace.cloned(),
+            label_selector: selector.label_selector.clone(),
+            state: Mutex::default(),
+        };
+        match selector.namespaces.is_empty() {
+            true => vec![selection(None)],
+            false => selector.namespaces.iter().map(Some).map(selection).collect(),
+        }
+    }
+
+    /// Returns the groups of each object, with the file name under which the API lists them.
+    pub(crate) fn files(&self) -> Vec<(String, Vec<GroupConfig>)> {
+        let objects = self.state.lock().objects.clone().unwrap_or_default();
+        objects.iter().map(|(name, groups)| (file_name(name), groups.clone())).collect()
+    }
+
+    pub(super) fn errors(&self) -> Errors {
+        self.state.lock().errors.clone()
+    }
+
+    /// Forgets the objects, so that [`Self::restore`] reads them again.
+    pub(crate) fn invalidate(&self) {
+        self.state.lock().objects = None;
+    }
+
+    /// Reads the saved objects from the bucket, unless the objects are already known.
+    pub(crate) async fn restore(&self, bucket: &Bucket) -> Result<(), String> {
+        if self.state.lock().objects.is_some() {
+            return Ok(());
+        }
+        let path = self.path();
+        let bytes = match bucket.get(&path, MAX_SAVED_BYTES).await {
+            Ok(bytes) => bytes,
+            Err(error) if error.is_not_found() => return Ok(()),
+            Err(error) => {
+                return Err(format!("failed to read the saved PrometheusRule objects: {error}"));
+            }
+        };
+        let objects = serde_json::from_slice::<Objects>(&bytes).unwrap_or_else(|error| {
+            tracing::error!(%path, %error, "failed to parse the saved PrometheusRule objects, ignoring them");
+            Objects::new()
+        });
+        let mut state = self.state.lock();
+        // A listing that has finished meanwhile is newer.
+        if state.objects.is_none() {
+            state.objects = Some(Arc::new(objects));
+            state.saved = state.objects.clone();
+        }
+        Ok(())
+    }
+
+    /// Lists the objects and saves them. After a failure, the previous objects stay in effect.
+    pub(super) async fn refresh(
+        &self,
+        client: &Result<Client, String>,
+        config: &Config,
+        shared: &Shared,
+    ) {
+        // The purge of a tenant deletes the saved objects, so they must not be written again.
+        if shared.tenants.deleted.is_purged(&self.tenant) {
+            *self.state.lock() = State::default();
+            return;
+        }
+        let listed = async {
+            self.restore(&shared.bucket).await?;
+            client.as_ref()?.list(self.namespace.as_deref(), &self.label_selector).await
+        };
+        let previous = self.errors();
+        let errors = match listed.await {
+            Ok(specs) => Errors { listing: None, objects: self.update(specs, config, shared) },
+            Err(cause) => {
+                let scope = self.namespace.as_ref().map(|name| format!("namespace {name}"));
+                let scope = scope.as_deref().unwrap_or("all namespaces");
+                let error = format!("failed to list PrometheusRule objects in {scope}: {cause}");
+                Errors { listing: Some(error), objects: previous.objects.clone() }
+            }
+        };
+        let is_new = |error: &&String| {
+            previous.listing.as_ref() != Some(*error) && !previous.objects.contains(error)
+        };
+        for error in errors.listing.iter().chain(&errors.objects).filter(is_new) {
+            tracing::error!("{error}; keeping the last valid rules");
+        }
+        self.state.lock().errors = errors;
+        if let Err(error) = self.save(&shared.bucket).await {
+            tracing::warn!(error, "failed to save the PrometheusRule objects, retrying");
+        }
+    }
+
+    /// Replaces the objects with `specs`, and returns one message for each invalid object. Such an
+    /// object keeps its last valid version.
+    fn update(
+        &self,
+        specs: BTreeMap<String, Value>,
+        config: &Config,
+        shared: &Shared,
+    ) -> Vec<String> {
+        let previous = self.state.lock().objects.clone().unwrap_or_default();
+        let (mut objects, mut errors) = (Objects::new(), Vec::new());
+        for (name, value) in specs {
+            let last_valid = previous.get(&name);
+            let groups = spec::parse(value).and_then(|groups| {
+                if last_valid != Some(&groups) {
+                    self.validate(&name, &groups, config, shared)?;
+                }
+                Ok(groups)
+            });
+            match groups {
+                Ok(groups) => drop(objects.insert(name, groups)),
+                Err(error) => {
+                    let cause: String = error.chars().take(MAX_ERROR_LENGTH).collect();
+                    errors.push(format!("failed to load PrometheusRule {name}: {cause}"));
+                    objects.extend(last_valid.map(|groups| (name, groups.clone())));
+                }
+            }
+        }
+        self.state.lock().objects = Some(Arc::new(objects));
+        errors
+    }
+
+    fn validate(
+        &self,
+        object: &str,
+        groups: &[GroupConfig],
+        config: &Config,
+        shared: &Shared,
+    ) -> Result<(), String> {
+        // The `for_each` value does not affect whether the rules are valid.
+        let each = self.for_each.clone().map(|label| ForEachValue { label, value: "any".into() });
+        let parse_options = shared.storage.parse_options();
+        for group in groups {
+            let (tenant, file, name) = (self.tenant.clone(), file_name(object), group.name.clone());
+            let key = GroupKey { tenant, file, name, each: each.clone() };
+            Group::new(key, group, config, &parse_options)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the objects to the bucket if they have changed.
+    async fn save(&self, bucket: &Bucket) -> Result<(), String> {
+        let unsaved = {
+            let state = self.state.lock();
+            state.objects.clone().filter(|objects| state.saved.as_ref() != Some(objects))
+        };
+        let Some(objects) = unsaved else { return Ok(()) };
+        let json = serde_json::to_vec(&*objects).map_err(|e| e.to_string())?;
+        if json.len() as u64 > MAX_SAVED_BYTES {
+            return Err(format!("they exceed {MAX_SAVED_BYTES} bytes; fix the invalid objects"));
+        }
+        bucket.put(&self.path(), Bytes::from(json)).await.map_err(|e| e.to_string())?;
+        self.state.lock().saved = Some(objects);
+        Ok(())
+    }
+
+    /// Returns the path of the saved objects. The hashed text must not change between builds.
+    fn path(&self) -> ObjectPath {
+        let namespace = self.namespace.as_deref().unwrap_or_default();
+        let hash = xxh64(format!("{namespace}\n{}", self.label_selector).as_bytes(), 0);
+        paths::kubernetes_rules(&self.tenant).join(&format!("{hash:016x}.json"))
+    }
+}
+
+/// Returns the file name of an object's groups. It must not change, because it is part of the key
+/// under which their alerts are saved.
+fn file_name(object: &str) -> String {
+    format!("prometheusrule/{object}")
+}
