@@ -18,7 +18,7 @@ bucket:
 
 # Varve's configuration file. See docs/reference/configuration.md for all settings and defaults. The
 # chart sets data_dir, bucket.url, server.http_listen and server.grpc_listen with flags, which
-# override this file.
+# override this file. Helm rejects unknown keys here and in limits.
 config: {}
   # bucket:
   #   client:
@@ -35,6 +35,39 @@ limits: {}
   # tenants:
   #   team-a: {max_series: 1000000}
 
+# Recording and alerting rules that Varve evaluates (docs/operations/kubernetes-rules.md). Each entry
+# accepts tenant, which defaults to anonymous, and forEach, a label for whose values the rules are
+# evaluated separately. Pods reload changed rules; they restart when entries are added or removed.
+rules:
+  # Rule files, by name.
+  files: {}
+    # slo:
+    #   forEach: cluster
+    #   groups:
+    #     - name: availability
+    #       rules: [{record: "job:up:avg", expr: avg by (job) (up)}]
+  # Existing ConfigMaps in the release's namespace. Each key is a rule file.
+  configMaps: []
+    # - {name: team-a-rules, tenant: team-a}
+  # Selectors of PrometheusRule objects. An entry searches the release's namespace, unless it sets
+  # namespaces or allNamespaces: true. Without a selector, all objects match.
+  prometheusRules: []
+    # - selector: {matchLabels: {evaluated-by: varve}}
+    #   namespaces: [team-a, team-b]
+    #   forEach: cluster
+
+rbac:
+  # Whether to allow the service account to list the objects in rules.prometheusRules. Without such
+  # entries, the chart grants no permissions.
+  create: true
+
+# Name of the StatefulSet and the Service, and prefix of the other names. Defaults to the release
+# name, with "-varve" appended if it lacks "varve". Changing it creates pods with new volumes.
+fullnameOverride: ""
+
+# Additional labels of all objects and pods, except for volume claims.
+commonLabels: {}
+
 global:
   # Image registry for all charts of an umbrella chart. Overrides image.registry.
   imageRegistry: ""
@@ -47,6 +80,8 @@ image:
   repository: varve
   # Defaults to the chart's appVersion.
   tag: ""
+  # Digest that pins the image, such as sha256:…. The container runtime then ignores the tag.
+  digest: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
 
@@ -81,6 +116,35 @@ podAnnotations: {}
 # Additional environment variables, such as [{name: AZURE_CLIENT_ID, value: …}].
 env: []
 
+# Additional flags of `varve run` (docs/reference/cli.md).
+extraArgs: []
+
+# Additional volumes of all pods, and their mounts in the Varve container.
+extraVolumes: []
+extraVolumeMounts: []
+
+# Additional containers and init containers of all pods. The data volume is named data.
+extraContainers: []
+initContainers: []
+
+# Security context of all pods. Varve runs with any user ID. On OpenShift, which assigns the IDs,
+# set runAsUser, runAsGroup and fsGroup to null (examples/varve-openshift.yaml).
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# Security context of the Varve container.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
 # Whether pods also listen on IPv6. Required if the pods' primary address is IPv6. Do not enable it
 # on nodes whose kernel has IPv6 disabled.
 ipv6: false
@@ -90,6 +154,11 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# A constraint without a labelSelector applies separately to the stateful pods and to each entry of
+# workers.
+topologySpreadConstraints:
+  - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+  - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
 
 # Stateless Deployments that run selected roles in addition to the stateful pods. Use them to scale
 # queries or writes independently. Grafana's data sources point to the first workers with the
@@ -155,6 +224,10 @@ defaultRules:
   # Whether to create a PrometheusRule with alerts about Varve: true, false, or auto to create it if
   # the PrometheusRule CRD is installed.
   create: auto
+  # URL of docs/operations/runbooks.md in your copy of the repository or the book. Each alert's
+  # runbook_url points to its section. If empty, a placeholder is used, because the documentation is
+  # not published yet.
+  runbookUrl: ""
 
 serviceMonitor:
   # Whether to create a ServiceMonitor: true, false, or auto to create it if the ServiceMonitor CRD

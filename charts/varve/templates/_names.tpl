@@ -1,7 +1,8 @@
-{{/* The release name, with "varve" appended if it is missing. StatefulSet names are limited to 52 characters. */}}
+{{/* fullnameOverride, or the release name with "varve" appended if it is missing. StatefulSet names are limited to 52 characters. */}}
 {{- define "varve.name" -}}
 {{- $release := .Release.Name -}}
-{{- contains "varve" $release | ternary $release (printf "%s-varve" $release) | trunc 52 | trimSuffix "-" -}}
+{{- $name := contains "varve" $release | ternary $release (printf "%s-varve" $release) -}}
+{{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
 {{/* Selector labels of the stateful pods. Selectors are immutable, so these must never change. */}}
@@ -21,15 +22,32 @@ app.kubernetes.io/instance: {{ (index . 0).Release.Name }}
 {{- end -}}
 
 {{- define "varve.labels" -}}
-{{ include "varve.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- $own := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service -}}
+{{- merge (include "varve.selector" . | fromYaml) .Values.commonLabels $own | toYaml -}}
+{{- end -}}
+
+{{/* Labels of the ServiceMonitor and the PrometheusRule. */}}
+{{- define "varve.monitorLabels" -}}
+{{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "varve.labels" . | fromYaml) | toYaml -}}
 {{- end -}}
 
 {{/* The configuration file. Limits are in a separate file, which Varve reloads when it changes. */}}
 {{- define "varve.config" -}}
-{{- $limits := dict "limits" (dict "file" "/etc/varve/limits.yaml") -}}
-{{- toYaml (.Values.limits | empty | ternary .Values.config (merge $limits .Values.config)) -}}
+{{- $added := dict -}}
+{{- if .Values.limits -}}
+{{- $_ := set $added "limits" (dict "file" "/etc/varve/limits.yaml") -}}
+{{- end -}}
+{{- $config := .Values.config | default dict | deepCopy -}}
+{{- $ruler := $config.ruler | default dict -}}
+{{- $sources := include "varve.ruleSources" . | fromYaml -}}
+{{- with $sources.files -}}
+{{- $_ := set $added "ruler" (dict "rule_files" (concat ($ruler.rule_files | default list) .)) -}}
+{{- end -}}
+{{- with $sources.selectors -}}
+{{- $all := concat (($ruler.kubernetes).prometheus_rules | default list) . -}}
+{{- $_ := merge $added (dict "ruler" (dict "kubernetes" (dict "prometheus_rules" $all))) -}}
+{{- end -}}
+{{- toYaml (merge $added $config) -}}
 {{- end -}}
 
 {{- define "varve.scheme" -}}

@@ -3,20 +3,23 @@
 {{- $roles := .roles }}
 {{- $resources := .resources }}
 {{- $selector := .selector }}
+{{- $ruleConfigMaps := list }}
+{{- range .root.Values.rules.configMaps }}
+{{- $ruleConfigMaps = append $ruleConfigMaps .name | uniq }}
+{{- end }}
 {{- with .root -}}
 serviceAccountName: {{ include "varve.serviceAccount" . }}
-automountServiceAccountToken: false
+{{- $isRuler := or (not $roles) (has "ruler" $roles) }}
+{{- $selectors := (((include "varve.config" . | fromYaml).ruler).kubernetes).prometheus_rules }}
+# Only rulers that load PrometheusRule objects call the Kubernetes API.
+automountServiceAccountToken: {{ and $isRuler (not (empty $selectors)) }}
 # Keep Kubernetes from injecting service variables such as VARVE_PORT, which are not settings.
 enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+{{- with .Values.podSecurityContext }}
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
@@ -38,16 +41,17 @@ tolerations:
 affinity:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-# Spread pods over zones and nodes on a best-effort basis.
+{{- with .Values.topologySpreadConstraints }}
 topologySpreadConstraints:
-  {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-  - topologyKey: {{ . }}
-    maxSkew: 1
-    whenUnsatisfiable: ScheduleAnyway
-    labelSelector:
-      matchLabels:
-        {{- $selector | nindent 8 }}
+  {{- range . }}
+  {{- $pods := .labelSelector | default (dict "matchLabels" (fromYaml $selector)) }}
+  - {{- set (deepCopy .) "labelSelector" $pods | toYaml | nindent 4 }}
   {{- end }}
+{{- end }}
+{{- with .Values.initContainers }}
+initContainers:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 containers:
   - name: varve
     image: {{ include "varve.image" . }}
@@ -65,6 +69,9 @@ containers:
       - --http-listen={{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}:9009
       # This address is also advertised to other pods, so it must be unique to the pod.
       - --grpc-listen=$(POD_IP):9095
+      {{- with .Values.extraArgs }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
     env:
       - name: POD_IP
         valueFrom:
@@ -113,11 +120,10 @@ containers:
     resources:
       {{- toYaml . | nindent 6 }}
     {{- end }}
+    {{- with .Values.securityContext }}
     securityContext:
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities:
-        drop: [ALL]
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
     volumeMounts:
       - name: data
         mountPath: /data
@@ -128,6 +134,20 @@ containers:
         mountPath: /etc/varve-secrets/{{ $name }}
         readOnly: true
       {{- end }}
+      {{- if .Values.rules.files }}
+      - name: rule-files
+        mountPath: /etc/varve-rules/files
+      {{- end }}
+      {{- range $index, $name := $ruleConfigMaps }}
+      - name: rules-{{ $index }}
+        mountPath: /etc/varve-rules/configmaps/{{ $name }}
+      {{- end }}
+      {{- with .Values.extraVolumeMounts }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+  {{- with .Values.extraContainers }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 volumes:
   - name: config
     configMap:
@@ -138,17 +158,29 @@ volumes:
     secret:
       secretName: {{ $name }}
   {{- end }}
+  {{- if .Values.rules.files }}
+  - name: rule-files
+    configMap:
+      name: {{ include "varve.name" . }}-rule-files
+  {{- end }}
+  {{- range $index, $name := $ruleConfigMaps }}
+  - name: rules-{{ $index }}
+    configMap:
+      name: {{ quote $name }}
+      # A missing rule ConfigMap must not keep an ingester from starting.
+      optional: true
+  {{- end }}
+  {{- with .Values.extraVolumes }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 {{- end }}
 {{- end -}}
 
 {{/* Labels and annotations of all pods. Arguments: root, labels (the workload's own labels). */}}
 {{- define "varve.podMetadata" -}}
 labels:
-  {{- .labels | nindent 2 }}
-  app.kubernetes.io/part-of: varve
-  {{- with .root.Values.podLabels }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+  {{- $own := set (fromYaml .labels) "app.kubernetes.io/part-of" "varve" }}
+  {{- merge (dict) .root.Values.podLabels $own .root.Values.commonLabels | toYaml | nindent 2 }}
 annotations:
   # Varve reads its configuration only at startup, so a change must restart the pods.
   checksum/config: {{ include "varve.config" .root | sha256sum }}
@@ -160,5 +192,6 @@ annotations:
 {{- define "varve.image" -}}
 {{- $registry := .Values.global.imageRegistry | default .Values.image.registry -}}
 {{- $name := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- with .Values.image.digest }}{{ $name = printf "%s@%s" $name . }}{{ end -}}
 {{ $registry | empty | ternary $name (printf "%s/%s" $registry $name) }}
 {{- end -}}

@@ -24,4 +24,9 @@ spec:
         {{- with dig "federation" "store_api" "listen" "" .Values.config }}
         - port: {{ splitList ":" . | last }}
         {{- end }}
+        {{- range concat .Values.extraContainers .Values.initContainers }}
+        {{- range .ports }}
+        - {port: {{ int .containerPort }}, protocol: {{ .protocol | default "TCP" }}}
+        {{- end }}
+        {{- end }}
 {{- end }}

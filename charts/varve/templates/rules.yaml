@@ -1,13 +1,14 @@
-{{- if include "varve.monitored" (list . .Values.defaultRules.create "PrometheusRule") }}
-apiVersion: monitoring.coreos.com/v1
-kind: PrometheusRule
+{{- with .Values.rules.files }}
+# Separate from the configuration, because each ConfigMap is limited to 1 MiB.
+apiVersion: v1
+kind: ConfigMap
 metadata:
-  name: {{ include "varve.name" . }}
+  name: {{ include "varve.name" $ }}-rule-files
   labels:
-    {{- include "varve.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-spec:
-  {{- .Files.Get "alerts.yaml" | fromYaml | toYaml | nindent 2 }}
+    {{- include "varve.labels" $ | nindent 4 }}
+data:
+  {{- range $name, $file := . }}
+  {{ $name }}.yaml: |
+    {{- pick $file "groups" | toYaml | nindent 4 }}
+  {{- end }}
 {{- end }}

@@ -4,10 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "varve.name" . }}
   labels:
-    {{- include "varve.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "varve.monitorLabels" . | nindent 4 }}
 spec:
   # All pods share one job, named after the release, because the alerts aggregate by job.
   jobLabel: app.kubernetes.io/instance
