@@ -29,7 +29,7 @@ test-deps: ## Install the external programs that the tests use (Debian or Ubuntu
 oracle: ## Build the test oracle: Prometheus' engine, storage and API
 	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/release/deps/oracle .
 
-reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages in docs/reference
+reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages, and the chart's schema
 	VARVE_BLESS=1 bash tests/run.sh quick reference::
 
 book: ## Build the documentation into target/book and check its links

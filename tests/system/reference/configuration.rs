@@ -74,6 +74,7 @@ alertmanagers:
 write_relabel_configs: [{target_label: ' '}]";
 const RULER_EXAMPLE: &str = "
 rule_files: [{path: ''}]
+kubernetes: {prometheus_rules: [{}]}
 alerting:
   alert_relabel_configs: [{target_label: ' '}]
   alertmanagers:
@@ -91,6 +92,8 @@ const MEMORY_PART: u64 = 64 << 20;
 pub(super) struct Setting {
     pub(super) path: String,
     pub(super) description: String,
+    /// The type of the field, as written in the source code.
+    pub(super) rust_type: String,
     /// Whether the value is a map with user-defined keys.
     pub(super) is_map: bool,
     /// The default as Markdown. Empty for a section.
@@ -242,7 +245,15 @@ impl<'a> Collector<'a> {
                 (None, None) => format_default(value),
             };
             let prefix = format!("{path}{}.", if is_list { "[]" } else { "" });
-            self.settings.push(Setting { path, description, is_map, default, is_repeat });
+            let rust_type = field.rust_type.clone();
+            self.settings.push(Setting {
+                path,
+                description,
+                rust_type,
+                is_map,
+                default,
+                is_repeat,
+            });
             if let Some(child) = child {
                 self.collect(&prefix, child, example, is_repeat || repeats);
             }

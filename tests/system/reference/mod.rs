@@ -1,8 +1,10 @@
-//! Generators for the pages in `docs/reference`, and a check that all text refers to real settings.
+//! Generators for the pages in `docs/reference` and for the Helm chart's schema, and a check that
+//! all text refers to real settings.
 //!
 //! Each generator is a test that fails if its page is stale. `make reference` runs these tests with
 //! `VARVE_BLESS=1`, which rewrites the pages.
 
+mod chart_schema;
 mod cli;
 mod configuration;
 mod metrics;
@@ -14,18 +16,23 @@ mod deprecated;
 
 pub(crate) use deprecated::DEPRECATED_KEYS;
 
-/// Asserts that `docs/reference/<name>` has the given content. If `VARVE_BLESS` is set, overwrites
-/// the file with that content first.
+/// Calls [`assert_file`] for `docs/reference/<name>`.
 fn assert_page(name: &str, expected: &str) {
-    let path = source::root().join("docs/reference").join(name);
+    assert_file(&format!("docs/reference/{name}"), expected);
+}
+
+/// Asserts that a file of the repository has the given content. If `VARVE_BLESS` is set, overwrites
+/// the file with that content first.
+fn assert_file(name: &str, expected: &str) {
+    let path = source::root().join(name);
     if std::env::var_os("VARVE_BLESS").is_some() {
-        std::fs::write(&path, expected).expect("write the page");
+        std::fs::write(&path, expected).expect("write the file");
     }
     let actual = std::fs::read_to_string(&path).unwrap_or_default();
     let difference = actual.lines().zip(expected.lines()).find(|(a, b)| a != b);
     assert!(
         actual == expected,
-        "docs/reference/{name} is stale; run `make reference`. First difference: {difference:#?}"
+        "{name} is stale; run `make reference`. First difference: {difference:#?}"
     );
 }
 
