@@ -3,7 +3,7 @@
 #   apt   Prometheus, node_exporter, Alertmanager and Chromium
 #   pip   moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
 #   npm   Azurite and Playwright, which controls Chromium
-#   conda SeaweedFS, if micromamba is installed
+#   conda SeaweedFS, Kubernetes, etcd and Helm, if micromamba is installed
 #   Go    Prometheus 3, Thanos and the OpenTelemetry Collector, which have no packages
 #
 # The script is idempotent, skips installed programs and leaves no service running.
@@ -81,6 +81,15 @@ if ! have weed && [ ! -x "$tools/bin/weed" ] && have micromamba; then
     micromamba create --quiet --yes --prefix "$tools/seaweedfs" --channel conda-forge 'seaweedfs>=4.18'
     mkdir -p "$tools/bin"
     ln -sf "$tools/seaweedfs/bin/weed" "$tools/bin/weed"
+fi
+if have micromamba; then
+    [ -x "$tools/kubernetes/bin/kube-apiserver" ] ||
+        micromamba create --quiet --yes --prefix "$tools/kubernetes" --channel conda-forge \
+            kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+    mkdir -p "$tools/bin"
+    for program in kube-apiserver etcd helm; do
+        ln -sf "$tools/kubernetes/bin/$program" "$tools/bin/$program"
+    done
 fi
 
 # --- go --------------------------------------------------------------------

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs that run.sh needs in addition to those from tests/install-deps.sh:
 #   apt          runc, nftables and dnsmasq
-#   micromamba   Kubernetes, etcd and Helm
 #   Go           Prometheus and the Prometheus Operator (the build takes about 15 minutes)
 # Programs that are already installed are skipped.
 set -euo pipefail
@@ -13,8 +12,8 @@ if ! hash runc nft dnsmasq ip openssl sysctl 2>/dev/null; then
 fi
 
 if [ ! -x "$prefix/bin/kube-apiserver" ]; then
-  micromamba create -y -p "$prefix" -c conda-forge \
-    kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
+  echo "Kubernetes is not installed: install micromamba, then run \`make test-deps\`" >&2
+  exit 1
 fi
 
 # Usage: build BINARY PACKAGE...

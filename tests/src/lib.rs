@@ -12,6 +12,7 @@
 )]
 
 pub mod alertmanager;
+pub mod api_server;
 pub mod background_writer;
 pub mod certificates;
 pub mod client;

@@ -42,7 +42,9 @@ pub fn require_python(modules: &str) -> Option<PathBuf> {
 pub fn skip_not_installed(dependency: &str) {
     let remedy = match dependency {
         "go" => "install Go (https://go.dev/dl), then run `make test-deps`",
-        "weed" => "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`",
+        "weed" | "kube-apiserver" | "etcd" | "helm" => {
+            "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`"
+        }
         _ => "run `make test-deps`",
     };
     skip(&format!("{dependency} is not installed"), remedy);
