@@ -1,8 +1,8 @@
 # Alerts about Varve itself. Varve cannot alert on its own outage, so evaluate these rules in a
 # separate Prometheus server. docs/operations/runbooks.md has a runbook for each alert.
 #
-# The documentation is not published yet, so each runbook_url points to a placeholder. Replace it
-# with the URL of your copy. The Helm chart replaces it with defaultRules.runbookUrl.
+# Varve's documentation has no public address, so each runbook_url is a path in the repository. To
+# get links, replace the path with the URL of your copy, or set defaultRules.runbookUrl in the chart.
 groups:
   - name: varve
     rules:
@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: "A Varve process is down."
           description: "Prometheus cannot scrape {{ $labels.instance }} of job {{ $labels.job }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvedown
+          runbook_url: docs/operations/runbooks.md#varvedown
       - alert: VarveClusterProblem
         expr: max by (job) (varve_cluster_problems) > 0
         for: 10m
@@ -21,14 +21,14 @@ groups:
         annotations:
           summary: "The Varve cluster reports problems."
           description: "{{ $labels.job }} reports {{ $value }} problem(s). Run `varve cluster status` to see their impact and suggested fixes."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveclusterproblem
+          runbook_url: docs/operations/runbooks.md#varveclusterproblem
       - alert: VarveDataLoss
         expr: max by (job) (varve_cluster_data_losses) > 0
         labels: {severity: critical}
         annotations:
           summary: "Varve may have lost acknowledged samples."
           description: "{{ $labels.job }} lost the disks of a majority of some replicas. Run `varve cluster status` to see the affected time range."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvedataloss
+          runbook_url: docs/operations/runbooks.md#varvedataloss
       - alert: VarveNoLeader
         expr: sum by (job) (varve_raft_leaderless_groups) > 0
         for: 30s
@@ -36,7 +36,7 @@ groups:
         annotations:
           summary: "Some Varve partitions have no leader."
           description: "Replica groups of {{ $labels.job }} cannot elect a leader. Their tenants cannot write or query recent samples."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvenoleader
+          runbook_url: docs/operations/runbooks.md#varvenoleader
       - alert: VarveUnderReplicated
         expr: max by (job) (varve_cluster_under_replicated_partitions) > 0
         for: 30s
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: "Some Varve partitions have too few replicas."
           description: "{{ $value }} partition(s) of {{ $labels.job }} have fewer running replicas than expected."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveunderreplicated
+          runbook_url: docs/operations/runbooks.md#varveunderreplicated
       - alert: VarveReplicationLag
         expr: varve_raft_replication_lag_entries > 10000
         for: 5m
@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "A Varve follower is falling behind."
           description: "A follower of a group that {{ $labels.instance }} leads lacks {{ $value | humanize }} log entries."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvereplicationlag
+          runbook_url: docs/operations/runbooks.md#varvereplicationlag
       - alert: VarveFrequentLeaderChanges
         expr: sum by (job) (increase(varve_raft_leader_changes_total[30m])) > 10 * sum by (job) (varve_raft_led_groups > 0)
         for: 15m
@@ -60,7 +60,7 @@ groups:
         annotations:
           summary: "Leaders of Varve partitions change frequently."
           description: "The replica groups of {{ $labels.job }} changed leaders {{ $value | humanize }} times in 30 minutes."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvefrequentleaderchanges
+          runbook_url: docs/operations/runbooks.md#varvefrequentleaderchanges
       - alert: VarveSlowCommits
         expr: histogram_quantile(0.99, sum by (job, le) (rate(varve_raft_commit_duration_seconds_bucket[5m]))) > 1
         for: 10m
@@ -68,21 +68,21 @@ groups:
         annotations:
           summary: "Replicating writes in Varve is slow."
           description: "The 99th percentile of the commit latency of {{ $labels.job }} is {{ $value | humanizeDuration }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveslowcommits
+          runbook_url: docs/operations/runbooks.md#varveslowcommits
       - alert: VarveDiskStalled
         expr: varve_wal_pending_write_seconds > 5
         labels: {severity: critical}
         annotations:
           summary: "An ingester's disk is not responding."
           description: "A WAL write on {{ $labels.instance }} has been waiting for {{ $value | humanizeDuration }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvediskstalled
+          runbook_url: docs/operations/runbooks.md#varvediskstalled
       - alert: VarveDiskSlow
         expr: varve_wal_disk_slow == 1
         labels: {severity: warning}
         annotations:
           summary: "An ingester's disk is slow."
           description: "WAL writes on {{ $labels.instance }} repeatedly take 400 ms or more."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvediskslow
+          runbook_url: docs/operations/runbooks.md#varvediskslow
       - alert: VarveOutOfDiskSpace
         expr: varve_ingester_disk_full == 1
         for: 15s
@@ -90,21 +90,21 @@ groups:
         annotations:
           summary: "An ingester refuses writes because its disk is full."
           description: "{{ $labels.instance }} has no space for new samples."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveoutofdiskspace
+          runbook_url: docs/operations/runbooks.md#varveoutofdiskspace
       - alert: VarveReplicaDamaged
         expr: varve_ingester_failed_replicas > 0 or increase(varve_ingester_replicas_quarantined_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "An ingester has damaged files."
           description: "{{ $labels.instance }} has replicas that are damaged, cannot be opened or sealed, or were quarantined in the last hour."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvereplicadamaged
+          runbook_url: docs/operations/runbooks.md#varvereplicadamaged
       - alert: VarveNodeCannotReachBucket
         expr: varve_cluster_bucket_isolated == 1
         labels: {severity: warning}
         annotations:
           summary: "One Varve process cannot reach the bucket."
           description: "{{ $labels.instance }} cannot reach the bucket, but other processes can."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvenodecannotreachbucket
+          runbook_url: docs/operations/runbooks.md#varvenodecannotreachbucket
       - alert: VarveClockSkew
         expr: abs(varve_cluster_clock_offset_seconds) >= 10
         for: 15s
@@ -112,7 +112,7 @@ groups:
         annotations:
           summary: "The clock of a Varve process is wrong."
           description: "The clock of {{ $labels.instance }} differs from the other processes' clocks by {{ $value | humanizeDuration }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveclockskew
+          runbook_url: docs/operations/runbooks.md#varveclockskew
       - alert: VarveBucketUnavailable
         expr: min by (job) (varve_bucket_up) == 0
         for: 5m
@@ -120,7 +120,7 @@ groups:
         annotations:
           summary: "Varve cannot access its object storage bucket."
           description: "Bucket requests from {{ $labels.job }} are failing. Queries that need blocks may fail, and ingester disks are filling up."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvebucketunavailable
+          runbook_url: docs/operations/runbooks.md#varvebucketunavailable
       - alert: VarveDiskAlmostFull
         expr: varve_ingester_disk_used_ratio > 0.85
         for: 15m
@@ -128,7 +128,7 @@ groups:
         annotations:
           summary: "An ingester's disk is almost full."
           description: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. By default, the ingester refuses writes at 95%."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvediskalmostfull
+          runbook_url: docs/operations/runbooks.md#varvediskalmostfull
       - alert: VarveNotShipping
         expr: sum by (job, instance) (increase(varve_ingester_ship_failures_total[30m])) > 0 and on (job, instance) sum by (job, instance) (varve_ingester_unshipped_cuts) > 0
         for: 1h
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: "An ingester cannot ship blocks to the bucket."
           description: "{{ $labels.instance }} has been failing to ship blocks for an hour. The samples remain on its local disk."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvenotshipping
+          runbook_url: docs/operations/runbooks.md#varvenotshipping
       - alert: VarveWritesFailing
         expr: sum by (job) (rate(varve_distributor_requests_total{outcome!~"written|refused"}[5m])) / sum by (job) (rate(varve_distributor_requests_total[5m])) > 0.05
         for: 10m
@@ -144,7 +144,7 @@ groups:
         annotations:
           summary: "Write requests to Varve are failing."
           description: "{{ $value | humanizePercentage }} of write requests to {{ $labels.job }} are failing. Senders retry requests that fail with a 5xx status."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvewritesfailing
+          runbook_url: docs/operations/runbooks.md#varvewritesfailing
       - alert: VarveSamplesRefused
         expr: sum by (job, reason) (rate(varve_distributor_refused_total{reason!="duplicate_timestamp"}[10m])) > 0
         for: 30m
@@ -152,7 +152,7 @@ groups:
         annotations:
           summary: "Varve is permanently refusing samples."
           description: "{{ $labels.job }} is refusing samples with the reason {{ $labels.reason }}. Senders do not retry these samples."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvesamplesrefused
+          runbook_url: docs/operations/runbooks.md#varvesamplesrefused
       - alert: VarveReferenceCacheFull
         expr: sum by (job, instance) (rate(varve_distributor_reference_lookups_total{result="miss"}[10m])) / sum by (job, instance) (rate(varve_distributor_reference_lookups_total[10m])) > 0.1 and sum by (job, instance) (rate(varve_distributor_reference_cache_rejections_total[10m])) > 0
         for: 30m
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "A distributor's reference cache is too small for the active series."
           description: "{{ $value | humanizePercentage }} of the series lookups on {{ $labels.instance }} miss the full reference cache. Writes need more CPU, network traffic and WAL space."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvereferencecachefull
+          runbook_url: docs/operations/runbooks.md#varvereferencecachefull
       - alert: VarveCardinalitySpike
         expr: max by (job, tenant, sender_cluster, sender_prometheus) (varve_sender_series_growth) > 0
         for: 5m
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: "A sender's series count is growing rapidly."
           description: "Prometheus {{ $labels.sender_prometheus }} in cluster {{ $labels.sender_cluster }} has {{ $value | humanize }} more series than an hour ago."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvecardinalityspike
+          runbook_url: docs/operations/runbooks.md#varvecardinalityspike
       - alert: VarveTenantNearLimit
         expr: max by (job, tenant, limit) (varve_tenant_limit_utilization_ratio) > 0.8
         for: 15m
@@ -176,7 +176,7 @@ groups:
         annotations:
           summary: "A tenant is close to one of its limits."
           description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.limit }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvetenantnearlimit
+          runbook_url: docs/operations/runbooks.md#varvetenantnearlimit
       - alert: VarveQueriesFailing
         expr: sum by (job) (rate(varve_querier_queries_total{outcome=~"unavailable|timeout|corrupt|internal"}[5m])) / sum by (job) (rate(varve_querier_queries_total[5m])) > 0.05
         for: 10m
@@ -184,7 +184,7 @@ groups:
         annotations:
           summary: "Queries to Varve are failing."
           description: "{{ $value | humanizePercentage }} of queries to {{ $labels.job }} are failing with server errors or timeouts."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvequeriesfailing
+          runbook_url: docs/operations/runbooks.md#varvequeriesfailing
       - alert: VarveRulesFailing
         expr: sum by (job) (rate(varve_ruler_evaluations_total{outcome!="ok"}[10m])) > 0 or sum by (job) (rate(varve_ruler_missed_evaluations_total[10m])) > 0
         for: 15m
@@ -192,7 +192,7 @@ groups:
         annotations:
           summary: "Rule evaluations are failing or late."
           description: "{{ $labels.job }} is failing to evaluate some rules, or is missing their scheduled evaluations."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varverulesfailing
+          runbook_url: docs/operations/runbooks.md#varverulesfailing
       - alert: VarveAlertsNotSent
         expr: sum by (job, alertmanager) (rate(varve_ruler_alerts_dropped_total[5m])) > 0
         for: 5m
@@ -200,21 +200,21 @@ groups:
         annotations:
           summary: "Varve cannot send alerts to an Alertmanager."
           description: "{{ $labels.job }} is failing to send alerts to {{ $labels.alertmanager }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvealertsnotsent
+          runbook_url: docs/operations/runbooks.md#varvealertsnotsent
       - alert: VarveBlocksQuarantined
         expr: max by (job) (varve_compactor_quarantined_blocks) > 0 or sum by (job) (increase(varve_catalog_blocks_quarantined_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Varve has quarantined unreadable blocks."
           description: "{{ $labels.job }} has quarantined blocks. Queries over their time range return incomplete results with a warning."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveblocksquarantined
+          runbook_url: docs/operations/runbooks.md#varveblocksquarantined
       - alert: VarveBlocksStranded
         expr: max by (job) (varve_compactor_stranded_blocks) > 0
         labels: {severity: warning}
         annotations:
           summary: "The bucket has shipped blocks that no catalog lists."
           description: "{{ $labels.job }} has {{ $value }} blocks whose samples queries do not return."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveblocksstranded
+          runbook_url: docs/operations/runbooks.md#varveblocksstranded
       - alert: VarveCompactionJobsFailing
         expr: varve_compactor_failed_jobs > 0
         for: 1h
@@ -222,28 +222,28 @@ groups:
         annotations:
           summary: "A compactor cannot complete some of its jobs."
           description: "{{ $value }} compaction jobs failed in the last run of {{ $labels.instance }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvecompactionjobsfailing
+          runbook_url: docs/operations/runbooks.md#varvecompactionjobsfailing
       - alert: VarveCommitsLost
         expr: sum by (job) (increase(varve_ingester_lost_commits_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: "The bucket has lost catalog commits."
           description: "{{ $labels.job }} found shipped blocks missing from a catalog in the last hour, and shipped them again."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvecommitslost
+          runbook_url: docs/operations/runbooks.md#varvecommitslost
       - alert: VarveBackgroundTaskStalled
         expr: varve_background_task_age_seconds and varve_background_task_stalled == 1
         labels: {severity: warning}
         annotations:
           summary: "A background task has stopped making progress."
           description: "The {{ $labels.task }} task of {{ $labels.instance }} has not completed a round for {{ $value | humanizeDuration }}."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvebackgroundtaskstalled
+          runbook_url: docs/operations/runbooks.md#varvebackgroundtaskstalled
       - alert: VarveClockAheadOfBucket
         expr: varve_compactor_bucket_clock_offset_seconds > 600
         labels: {severity: warning}
         annotations:
           summary: "A compactor's clock is ahead of the bucket's clock."
           description: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead, so its compactor has paused."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveclockaheadofbucket
+          runbook_url: docs/operations/runbooks.md#varveclockaheadofbucket
       - alert: VarveRetentionDisagreement
         expr: max by (job) (varve_compactor_retention_disagreement) > 0
         for: 30m
@@ -251,7 +251,7 @@ groups:
         annotations:
           summary: "Compactors have different retention settings."
           description: "The compactors of {{ $labels.job }} apply the longest of their retention periods."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varveretentiondisagreement
+          runbook_url: docs/operations/runbooks.md#varveretentiondisagreement
       - alert: VarvePushedMetricsUnreadable
         expr: max by (job) (varve_pushgateway_unreadable_objects) > 0
         for: 5m
@@ -259,4 +259,4 @@ groups:
         annotations:
           summary: "Stored metrics of batch jobs cannot be read."
           description: "{{ $labels.job }} cannot read {{ $value }} objects with pushed metrics, so these metrics are missing."
-          runbook_url: https://docs.example.org/varve/operations/runbooks.html#varvepushedmetricsunreadable
+          runbook_url: docs/operations/runbooks.md#varvepushedmetricsunreadable

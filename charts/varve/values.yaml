@@ -225,8 +225,8 @@ defaultRules:
   # the PrometheusRule CRD is installed.
   create: auto
   # URL of docs/operations/runbooks.md in your copy of the repository or the book. Each alert's
-  # runbook_url points to its section. If empty, a placeholder is used, because the documentation is
-  # not published yet.
+  # runbook_url points to its section. If empty, runbook_url is the path in the repository, because
+  # the documentation has no public address.
   runbookUrl: ""
 
 serviceMonitor:

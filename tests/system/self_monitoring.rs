@@ -40,7 +40,7 @@ fn every_alert_has_a_runbook() {
 
 #[test]
 fn every_alert_links_to_its_runbook() {
-    const PAGE: &str = "https://docs.example.org/varve/operations/runbooks.html";
+    const PAGE: &str = "docs/operations/runbooks.md";
     let file: Value = varve_runtime::config::parse(CHART_ALERTS).expect("YAML");
     let groups = file["groups"].as_array().expect("groups");
     for rule in groups.iter().flat_map(|group| group["rules"].as_array().expect("rules")) {

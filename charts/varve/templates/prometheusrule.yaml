@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "varve.monitorLabels" . | nindent 4 }}
 spec:
-  {{- $placeholder := "https://docs.example.org/varve/operations/runbooks.html" }}
-  {{- $runbooks := .Values.defaultRules.runbookUrl | default $placeholder }}
-  {{- .Files.Get "alerts.yaml" | replace $placeholder $runbooks | fromYaml | toYaml | nindent 2 }}
+  {{- $path := "docs/operations/runbooks.md" }}
+  {{- $url := .Values.defaultRules.runbookUrl | default $path }}
+  {{- .Files.Get "alerts.yaml" | replace $path $url | fromYaml | toYaml | nindent 2 }}
 {{- end }}
