@@ -193,6 +193,14 @@ groups:
           summary: "Rule evaluations are failing or late."
           description: "{{ $labels.job }} is failing to evaluate some rules, or is missing their scheduled evaluations."
           runbook_url: docs/operations/runbooks.md#varverulesfailing
+      - alert: VarveRulesNotLoaded
+        expr: max by (job) (varve_ruler_failed_rule_files + varve_ruler_kubernetes_invalid_objects + varve_ruler_kubernetes_failed_listings) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Varve cannot load some rules."
+          description: "{{ $labels.job }} cannot load some rule files or PrometheusRule objects. Run `varve cluster status` to see the errors."
+          runbook_url: docs/operations/runbooks.md#varverulesnotloaded
       - alert: VarveAlertsNotSent
         expr: sum by (job, alertmanager) (rate(varve_ruler_alerts_dropped_total[5m])) > 0
         for: 5m
