@@ -20,11 +20,12 @@ import (
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
+	rbac "k8s.io/api/rbac/v1"
 	gateway "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 )
 
-// Objects holds the rendered objects, keyed by kind and name.
+// Objects holds the rendered objects, keyed by kind and name. An explicit namespace precedes the name.
 type Objects map[string]any
 
 // render renders the chart with the given values, for a cluster that also supports the given kinds.
@@ -68,12 +69,14 @@ func decode(t *testing.T, file, document string) (string, any) {
 	t.Helper()
 	var head struct {
 		Kind     string
-		Metadata struct{ Name string }
+		Metadata struct{ Name, Namespace string }
 	}
 	if err := yaml.Unmarshal([]byte(document), &head); err != nil {
 		t.Fatalf("%s: %v\n%s", file, err, document)
 	}
 	object := map[string]any{
+		"ClusterRole":             &rbac.ClusterRole{},
+		"ClusterRoleBinding":      &rbac.ClusterRoleBinding{},
 		"ConfigMap":               &core.ConfigMap{},
 		"Deployment":              &apps.Deployment{},
 		"HTTPRoute":               &gateway.HTTPRoute{},
@@ -82,6 +85,8 @@ func decode(t *testing.T, file, document string) (string, any) {
 		"NetworkPolicy":           &networking.NetworkPolicy{},
 		"PodDisruptionBudget":     &policy.PodDisruptionBudget{},
 		"PrometheusRule":          &monitoring.PrometheusRule{},
+		"Role":                    &rbac.Role{},
+		"RoleBinding":             &rbac.RoleBinding{},
 		"Service":                 &core.Service{},
 		"ServiceAccount":          &core.ServiceAccount{},
 		"ServiceMonitor":          &monitoring.ServiceMonitor{},
@@ -93,12 +98,12 @@ func decode(t *testing.T, file, document string) (string, any) {
 	if err := yaml.UnmarshalStrict([]byte(document), object); err != nil {
 		t.Fatalf("%s: %v\n%s", file, err, document)
 	}
-	return head.Kind + " " + head.Metadata.Name, object
+	return head.Kind + " " + path.Join(head.Metadata.Namespace, head.Metadata.Name), object
 }
 
 const shared = "bucket: {url: 's3://metrics/varve'}\n"
 
-// everything sets every value that is empty by default.
+// everything sets the values that are empty by default, except for rules and pod extensions.
 const everything = `
 replicas: 5
 bucket: {url: 's3://metrics/varve', existingSecret: keys}
@@ -264,6 +269,9 @@ func TestInvalidValuesProduceHelpfulErrors(t *testing.T) {
 		"{replicas: 1, workers: {a: {roles: [querier]}}}": "set bucket.url",
 
 		shared + "workers: {a: {roles: [querier], autoscaling: {maxReplicas: 2}}}": "requests.cpu",
+
+		shared + "rules: {prometheusRules: [{namespaces: [a], allNamespaces: true}]}": "remove one",
+		shared + "commonLabels: {app.kubernetes.io/name: a}":                          "app.kubernetes.io/name",
 	} {
 		_, err := render(t, values)
 		if err == nil || !strings.Contains(err.Error(), expected) {
