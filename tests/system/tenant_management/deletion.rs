@@ -38,9 +38,9 @@ fn count(varve: &Varve, tenant: &str) -> Result<u64, u16> {
     }
 }
 
-/// Returns whether the bucket has the tenant's blocks, rules, alert state, pushed groups and
-/// queried selectors.
-fn stored(bucket: &Path, tenant: &str) -> [bool; 5] {
+/// Returns whether the bucket has the tenant's blocks, rules, alert state, pushed groups,
+/// queried selectors and saved `PrometheusRule` objects.
+fn stored(bucket: &Path, tenant: &str) -> [bool; 6] {
     let has_files = |dir: String| !files(&bucket.join(dir)).is_empty();
     let group = format!("\"group\":\"{tenant}\\n");
     let states = files(&bucket.join("__varve/rules-state"));
@@ -50,6 +50,7 @@ fn stored(bucket: &Path, tenant: &str) -> [bool; 5] {
         states.iter().any(|(_, json)| String::from_utf8_lossy(json).contains(&group)),
         has_files(format!("__varve/push-groups/{tenant}")),
         has_files(format!("__varve/queried/{tenant}")),
+        has_files(format!("__varve/kube-rules/{tenant}")),
     ]
 }
 
@@ -71,9 +72,12 @@ fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
         assert_eq!(call(varve, tenant, ("POST", "/config/v1/rules/ns"), RULES).status, 202);
         assert_eq!(call(varve, tenant, PUSH, "size 1\n").status, 200);
         assert_eq!(count(varve, tenant), Ok(2));
+        let objects = bucket.join("__varve/kube-rules").join(tenant);
+        std::fs::create_dir_all(&objects).expect("create a directory");
+        std::fs::write(objects.join("0.json"), "{}").expect("write the saved objects");
     }
     wait_for("all kinds of data are stored", TIMEOUT, || {
-        (["team", "team-2"].map(|tenant| stored(&bucket, tenant)) == [[true; 5]; 2]).then_some(())
+        (["team", "team-2"].map(|tenant| stored(&bucket, tenant)) == [[true; 6]; 2]).then_some(())
     });
     let evaluations = r#"varve_tenant_rule_evaluations_total{outcome="ok",tenant="team"}"#;
     wait_for("rule evaluations are counted", TIMEOUT, || {
@@ -123,10 +127,10 @@ fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
         a.try_compact(&[]);
         let is_exported =
             |varve: &Varve| http::get(&varve.url("/metrics"), &[]).body.contains("tenant=\"team\"");
-        (stored(&bucket, "team") == [false; 5] && !cluster.all.iter().any(is_exported))
+        (stored(&bucket, "team") == [false; 6] && !cluster.all.iter().any(is_exported))
             .then_some(())
     });
-    assert_eq!((stored(&bucket, "team-2"), count(b, "team-2")), ([true; 5], Ok(2)));
+    assert_eq!((stored(&bucket, "team-2"), count(b, "team-2")), ([true; 6], Ok(2)));
 
     // The restored name is an empty tenant, and the missing blocks are not reported as lost.
     cli(c, &["restore", "team"]).expect("restore the name");
