@@ -1,14 +1,18 @@
 //! Deletes the tenant `team` while `team-2`, whose name starts with the same text, must stay intact.
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::json;
+use varve_testkit::blocks::sample_blocks;
 use varve_tests::http;
 use varve_tests::process::wait_for;
-use varve_tests::remote_write::series;
+use varve_tests::remote_write::{compress, send, series};
 use varve_tests::varve::{Varve, status};
+use varve_wire::prompb::v1::{MetricMetadata, WriteRequest};
 
 use super::{TIMEOUT, call, cli, files, recent_time, write};
+use crate::BINARY;
 use crate::cluster::Cluster;
 
 const CONFIG: &str = "
@@ -24,6 +28,31 @@ const PUSH: (&str, &str) = ("PUT", "/metrics/job/backup");
 
 fn write_sample(varve: &Varve, tenant: &str, time: i64) -> u16 {
     write(varve, tenant, vec![series(&[("__name__", "load")], &[(time, 1.0)])])
+}
+
+fn write_metadata(varve: &Varve, tenant: &str) -> u16 {
+    let family = |n: u32| MetricMetadata {
+        metric_family_name: format!("family_{n}"),
+        help: "Confidential.".to_owned(),
+        ..MetricMetadata::default()
+    };
+    let request = WriteRequest { metadata: (0..8).map(family).collect(), ..Default::default() };
+    send(&varve.write_url(), tenant, compress(&prost::Message::encode_to_vec(&request))).status
+}
+
+/// Returns the number of the tenant's metric families that have metadata.
+fn families(varve: &Varve, tenant: &str) -> usize {
+    wait_for("the cluster serves metadata", TIMEOUT, || {
+        let response = call(varve, tenant, ("GET", "/api/v1/metadata"), "").json();
+        response["data"].as_object().map(|families| families.len())
+    })
+}
+
+fn wait_for_state(varve: &Varve, state: &str) {
+    wait_for(state, TIMEOUT, || {
+        let response = http::get(&varve.url("/api/v1/admin/tenants/team"), &[]).json();
+        (response["data"]["tenants"][0]["deletion"]["state"] == state).then_some(())
+    });
 }
 
 /// Returns the tenant's number of samples, or the status of the failed query.
@@ -67,6 +96,7 @@ fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
     for tenant in ["team", "team-2"] {
         let varve = &cluster.all[0];
         assert_eq!(write_sample(varve, tenant, time), 204);
+        assert_eq!(write_metadata(varve, tenant), 204);
         cluster.ship();
         assert_eq!(write_sample(varve, tenant, time + 1), 204);
         assert_eq!(call(varve, tenant, ("POST", "/config/v1/rules/ns"), RULES).status, 202);
@@ -111,12 +141,6 @@ fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
 
     // A crash interrupts the purge.
     cli(a, &["delete", "team", "--yes", "--grace-period", "0"]).expect("schedule the deletion");
-    let wait_for_state = |varve: &Varve, state: &str| {
-        wait_for(state, TIMEOUT, || {
-            let response = http::get(&varve.url("/api/v1/admin/tenants/team"), &[]).json();
-            (response["data"]["tenants"][0]["deletion"]["state"] == state).then_some(())
-        });
-    };
     wait_for_state(b, "purging");
     assert!(cli(c, &["restore", "team"]).unwrap_err().contains("is being purged"));
     restart(&mut cluster);
@@ -139,8 +163,54 @@ fn deletion_can_be_canceled_and_then_removes_only_its_tenant() {
     assert_eq!(count(a, "team"), Ok(0));
     let names = call(b, "team", ("GET", "/api/v1/label/__name__/values"), "").json();
     assert_eq!(names["data"], json!([]), "{names}");
+    assert_eq!([families(a, "team"), families(a, "team-2")], [0, 8]);
     assert_eq!(call(c, "team", ("GET", "/config/v1/rules"), "").status, 404);
     assert_eq!((write_sample(c, "team", time + 4), count(a, "team")), (204, Ok(1)));
     cluster.settle();
     assert_eq!(status(a).expect("the cluster status").problems, []);
+}
+
+#[test]
+fn data_that_arrives_after_the_purge_does_not_return_with_the_name() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let bucket = dir.path().join("bucket");
+    let url = format!("file://{}", bucket.display());
+    let config = |poll_interval: &str| CONFIG.replace("500ms", poll_interval);
+    let reconfigure = |mut varve: Varve, poll_interval: &str| {
+        varve.kill();
+        varve.config(&config(poll_interval)).started()
+    };
+    let assert_restore_purges = |varve: &Varve| {
+        let error = cli(varve, &["restore", "team"]).expect_err("the tenant has data");
+        assert!(error.contains("is being purged again"), "{error}");
+    };
+    let varve = Varve::new(BINARY, "varve", dir.path()).bucket(&url);
+    let varve = varve.config(&config("200ms")).started();
+    assert_eq!(write_sample(&varve, "team", recent_time()), 204);
+    cli(&varve, &["delete", "team", "--yes", "--grace-period", "0"]).expect("delete the tenant");
+    wait_for_state(&varve, "deleted");
+
+    // A node that does not know the deletion accepts a sample.
+    let (records, hidden) = (bucket.join("__varve/tenant-deletions"), dir.path().join("hidden"));
+    std::fs::rename(&records, &hidden).expect("hide the records");
+    let varve = reconfigure(varve, "1h");
+    assert_eq!(write_sample(&varve, "team", recent_time() + 1), 204);
+    std::fs::rename(&hidden, &records).expect("move the records back");
+    assert_restore_purges(&varve);
+    let varve = reconfigure(varve, "200ms");
+    wait_for_state(&varve, "deleted");
+
+    // An import adds blocks without passing through an ingester.
+    let blocks = sample_blocks();
+    let block = blocks.iter().find(|block| block.kind == "deletions").expect("find the block");
+    let mut import = Command::new(BINARY);
+    import.args(["tools", "import", "--tenant", "team", "--bucket-url", &url]);
+    let output = import.arg(block.path.parent().expect("a parent")).output().expect("run varve");
+    assert!(output.status.success(), "{output:?}");
+    assert_restore_purges(&varve);
+    wait_for_state(&varve, "deleted");
+
+    cli(&varve, &["restore", "team"]).expect("restore the name");
+    let names = call(&varve, "team", ("GET", "/api/v1/label/__name__/values"), "").json();
+    assert_eq!(names["data"], json!([]), "{names}");
 }
