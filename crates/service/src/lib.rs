@@ -14,6 +14,7 @@
 //! | [`Admin`] | Reports readiness and runs maintenance operations. | `varve` |
 
 mod admin;
+mod blocked_query;
 mod cardinality;
 mod internal;
 mod label_origin;
@@ -27,6 +28,7 @@ mod writer;
 use std::sync::{Arc, OnceLock};
 
 pub use admin::{Admin, CompactionReport, DeletionReceipt, MemoryComponent, MemoryUsage, Settings};
+pub use blocked_query::{BlockedQuery, QueryIdentity};
 pub use cardinality::{
     CardinalityQuery, LabelCardinality, LabelNameCount, LabelNamesCardinality, LabelValueCount,
     LabelValuesCardinality,
@@ -37,7 +39,7 @@ pub use pushes::{Push, PushStore};
 pub use querier::{
     Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, Querier, Query,
     QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
-    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage,
+    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
 };
 pub use rules::{BackfillReport, BackfilledAlert, Rules};
 pub use senders::{InactiveClusters, Senders};

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use varve_alerting::AlertmanagerConfig;
 use varve_model::{TenantError, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_service::BlockedQuery;
 
 use crate::RetentionRule;
 
@@ -161,6 +162,9 @@ limits! {
     /// entry inherits no credentials or TLS settings, and its secrets must be in files. An empty list
     /// selects `ruler.alerting.alertmanagers`.
     alertmanagers: Vec<AlertmanagerConfig> = Vec::new();
+    /// Queries that fail with 422 without being evaluated. The list applies to all read requests
+    /// and to rules. A tenant's entries apply in addition to the default entries.
+    blocked_queries: Vec<BlockedQuery> = Vec::new();
     /// Number of partitions that the tenant's series are sharded across, up to
     /// `cluster.partitions`. Unless the number is a power of two, some partitions get twice as many
     /// series as the others. 0 scales automatically: 4 partitions above 200,000 active series, 8
@@ -267,7 +271,11 @@ impl Overrides {
         check_alertmanagers(&defaults, "the defaults")?;
         let mut tenants = HashMap::new();
         for (name, patch) in &config.tenants {
-            let limits = defaults.with(patch);
+            let mut limits = defaults.with(patch);
+            if patch.blocked_queries.is_some() {
+                // Blocking a query for one tenant must not lift the blocks for all tenants.
+                limits.blocked_queries.extend_from_slice(&defaults.blocked_queries);
+            }
             check(&limits)?;
             check_alertmanagers(&limits, &format!("tenant {name}"))?;
             tenants.insert(TenantId::new(name)?, limits);
@@ -332,6 +340,21 @@ mod tests {
         check(&format!("defaults: {{retention: 30d, {}}}", rule("90d")), "90d");
         check(&format!("defaults: {{retention: 30d, {}}}", rule("0")), "0");
         check(&format!("defaults: {{{}}}", rule("1d")), "0");
+    }
+
+    #[test]
+    fn invalid_blocked_queries_are_rejected() {
+        for (entry, expected) in [
+            ("{reason: x}", "set pattern or dashboard"),
+            ("{pattern: up, panel: 4}", "panel requires dashboard"),
+            ("{dashboard: a, regex: true}", "regex requires pattern"),
+            ("{pattern: '.*up.*'}", "add `regex: true`"),
+            ("{pattern: '(', regex: true}", "error parsing regexp"),
+        ] {
+            let yaml = format!("defaults: {{blocked_queries: [{entry}]}}");
+            let error = varve_runtime::config::parse::<OverridesConfig>(&yaml).unwrap_err();
+            assert!(error.to_string().contains(expected), "{entry}: {error}");
+        }
     }
 
     #[test]

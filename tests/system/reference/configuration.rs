@@ -63,6 +63,7 @@ const TABLE_HEADER: &str = "| Key | Default | Description |\n|---|---|---|\n";
 const AUTH_EXAMPLE: &str = "inline: {users: [{}], jwt: {}}";
 const FEDERATION_EXAMPLE: &str = "clusters: [{label_value: '', url: ''}]";
 const LIMITS_EXAMPLE: &str = "
+blocked_queries: [{dashboard: ' '}]
 retention_rules: [{series: up, keep: 1d}]
 alertmanagers:
   - basic_auth: {}
