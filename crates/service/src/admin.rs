@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::Serialize;
 use varve_model::{Error, Matcher, TenantId, TimeRange};
-use varve_wire::v1::ClusterStatus;
+use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 
 /// Status and maintenance operations of a process. The `varve` binary implements this trait.
 #[async_trait]
@@ -76,6 +76,23 @@ pub trait Admin: Send + Sync {
     /// Returns the nodes of the cluster and current problems, with their impact and suggested
     /// fixes.
     async fn cluster(&self) -> Result<ClusterStatus, Error>;
+
+    /// Returns the disk usage and compaction progress of all nodes, and names the unreachable nodes.
+    async fn resources(&self) -> Result<ClusterResources, Error>;
+
+    /// Returns the queries of `tenant`, or of all tenants, on all nodes, and names the unreachable
+    /// nodes. The load covers the last `minutes` minutes.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if `minutes` is out of range.
+    async fn queries(&self, tenant: Option<TenantId>, minutes: u64)
+    -> Result<QueryActivity, Error>;
+
+    /// Cancels a query on any node. If `tenant` is given, the query must belong to that tenant.
+    ///
+    /// # Errors
+    /// Returns `NotFound` if no such query is running, and `Unavailable` if its node is unreachable.
+    async fn cancel_query(&self, tenant: Option<TenantId>, id: &str) -> Result<(), Error>;
 
     /// Starts draining a node: its partitions move to other nodes, then it leaves the cluster. With
     /// `cancel`, stops a drain instead. Returns once the change is recorded, not when the drain

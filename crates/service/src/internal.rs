@@ -7,7 +7,7 @@ use varve_promql::value::Value;
 use varve_wire::prompb::RequestV2;
 use varve_wire::remote_write::{Protocol, RawRequest};
 
-use crate::{Caller, ClusterOptions, InstantQuery, Querier, Query, RefusalSummary, Stats, Writer};
+use crate::{ClusterOptions, InstantQuery, Querier, Query, RefusalSummary, Stats, Writer};
 
 /// A sample for [`write_samples`]. A value of `None` is a staleness marker.
 pub type OutputSample = (Labels, Option<Value>);
@@ -38,7 +38,6 @@ pub fn internal_query(
         limits: querier.query_limits(tenant),
         stats: Stats::None,
         analyze: false,
-        caller: Caller::default(),
     };
     Ok(InstantQuery { query, time: time_ms })
 }

@@ -47,12 +47,11 @@ pub struct Query {
     pub stats: Stats,
     /// Whether to measure the cost of each plan node; see [`QueryResponse::analysis`].
     pub analyze: bool,
-    /// Origin of the query.
-    pub caller: Caller,
 }
 
-/// The origin of a query, for the query log and the results cache. Unknown fields are empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The origin of a request, for logs, blocked queries and the results cache. Unknown fields are
+/// empty.
+#[derive(Clone, Debug, Default)]
 pub struct Caller {
     /// IP address of the connection's peer: the client, or the last proxy in front of Varve.
     pub address: String,
@@ -60,6 +59,24 @@ pub struct Caller {
     pub agent: String,
     /// Whether the query bypasses the results cache (`Cache-Control: no-store`).
     pub no_store: bool,
+    /// The Grafana user (`X-Grafana-User`).
+    pub user: String,
+    /// UID of the Grafana dashboard (`X-Dashboard-Uid`).
+    pub dashboard: String,
+    /// ID of the Grafana panel (`X-Panel-Id`).
+    pub panel: String,
+    /// The label matchers that access control adds to each selector of the request.
+    pub access_matchers: Arc<[Matcher]>,
+    /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
+    /// and their cost is not charged to the tenant.
+    pub is_builtin: bool,
+}
+
+/// Returns a querier for the requests of a built-in feature, to which `blocked_queries` does not
+/// apply.
+pub fn builtin_querier(querier: &Arc<dyn Querier>) -> Arc<dyn Querier> {
+    let caller = Caller { is_builtin: true, ..Caller::default() };
+    querier.for_caller(caller).unwrap_or_else(|| Arc::clone(querier))
 }
 
 /// Per-request overrides of the federation settings. `None` uses the configured value.
@@ -353,6 +370,12 @@ pub trait Querier: Send + Sync {
     /// methods, or `None` if that is unsupported. Its series have a `__tenant_id__` label.
     fn for_tenants(&self, tenants: Vec<TenantId>) -> Option<Arc<dyn Querier>> {
         drop(tenants);
+        None
+    }
+
+    /// Returns a querier that attributes its requests to `caller`, or `None` if that is unsupported.
+    fn for_caller(&self, caller: Caller) -> Option<Arc<dyn Querier>> {
+        drop(caller);
         None
     }
 

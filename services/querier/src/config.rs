@@ -47,6 +47,9 @@ pub struct Config {
     /// fields of Prometheus' query log, plus the tenant and the client's user agent. If empty,
     /// queries are not logged.
     pub query_log_file: Option<PathBuf>,
+    /// Minimum duration of a read request that is logged as a slow query, with its cost and its
+    /// origin. The duration includes the time in the queue. 0 disables the slow-query log.
+    pub slow_query_threshold: HumanDuration,
     /// Memory limits and timeouts for reading from ingesters and store-gateways.
     pub reads: QueryConfig,
     /// Division of large queries into shards.
@@ -76,6 +79,7 @@ impl Default for Config {
             remote_read_max_samples: 50_000_000,
             remote_read_frame_size: ByteSize(1 << 20),
             query_log_file: None,
+            slow_query_threshold: HumanDuration::from_secs(10),
             reads: QueryConfig::default(),
             sharding: ShardingConfig::default(),
         }

@@ -8,9 +8,14 @@
 //!
 //! The querier stores only the selectors of its queries, in the bucket (`last_queried/`).
 //!
+//! Each request is checked against `blocked_queries` (`admission.rs`). It is then tracked with its
+//! cost until it ends (`activity/`).
+//!
 //! Each query runs on a blocking thread, so that evaluation never delays other requests. A query is
 //! aborted when it times out, when its client disconnects, or when it exceeds its memory budget.
 
+mod activity;
+mod admission;
 mod cache;
 mod cardinality;
 mod config;
@@ -28,6 +33,7 @@ mod sources;
 mod spans;
 mod usage;
 
+pub use activity::{MAX_LOAD_MINUTES, merge_activity, parse_query_id};
 pub use config::Config;
 pub use features::{Features, UnknownFeature};
 pub use limits::CostLimits;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use varve_model::TenantId;
 use varve_promql::engine::ReadLimits;
-use varve_service::{Query, QueryLimits};
+use varve_service::{BlockedQuery, Query, QueryIdentity, QueryLimits};
 
 use crate::Service;
 
@@ -12,6 +12,9 @@ use crate::Service;
 pub trait CostLimits: Send + Sync {
     /// Returns the limits of one query. A zero duration means that `querier.timeout` applies.
     fn of(&self, tenant: &TenantId) -> QueryLimits;
+
+    /// Returns the first of the tenant's `blocked_queries` that matches a request.
+    fn find_block(&self, tenant: &TenantId, request: &QueryIdentity<'_>) -> Option<BlockedQuery>;
 }
 
 impl Service {

@@ -10,6 +10,8 @@ pub(crate) struct Metrics {
     pub seconds: HistogramVec,
     pub running: IntGauge,
     pub log_dropped: IntCounter,
+    pub slow: IntCounter,
+    pub blocked: IntCounterVec,
 }
 
 impl Metrics {
@@ -43,10 +45,24 @@ impl Metrics {
             "Query log lines that were dropped because the log file was too slow or could not be \
              written.",
         )?;
+        let slow = IntCounter::new(
+            "varve_querier_slow_queries_total",
+            "Read requests that took at least querier.slow_query_threshold.",
+        )?;
+        let blocked = IntCounterVec::new(
+            Opts::new(
+                "varve_querier_blocked_queries_total",
+                "Read requests that were rejected because of blocked_queries, by tenant. After 1,000 \
+                 tenants, further tenants share an empty tenant label.",
+            ),
+            &["tenant"],
+        )?;
+        registry.register(Box::new(slow.clone()))?;
+        registry.register(Box::new(blocked.clone()))?;
         registry.register(Box::new(log_dropped.clone()))?;
         registry.register(Box::new(queries.clone()))?;
         registry.register(Box::new(seconds.clone()))?;
         registry.register(Box::new(running.clone()))?;
-        Ok(Self { queries, seconds, running, log_dropped })
+        Ok(Self { queries, seconds, running, log_dropped, slow, blocked })
     }
 }

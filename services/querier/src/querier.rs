@@ -1,6 +1,7 @@
 //! The implementation of the [`Querier`] trait.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,13 +12,16 @@ use varve_model::{Error, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::engine::{self, EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
+use varve_query::CostSink;
 use varve_service::{
-    Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
+    Batches, BlockSummary, Caller, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
     LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, Querier, QueryLimits,
     QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery,
 };
 
+use crate::activity::CurrentRequest;
+use crate::admission::Subject;
 use crate::limits::{exceeds, read_limits, timeout_of};
 use crate::run::{RequestOptions, with_timeout};
 use crate::sources::with_coverage;
@@ -56,8 +60,8 @@ impl Service {
     }
 
     /// Returns the tenants that a request reads.
-    fn tenants_of<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
-        if self.tenants.is_empty() { std::slice::from_ref(tenant) } else { &self.tenants }
+    pub(crate) fn tenants_of<'a>(&'a self, tenant: &'a TenantId) -> &'a [TenantId] {
+        if self.tenants.is_empty() { slice::from_ref(tenant) } else { &self.tenants }
     }
 
     /// Fails if the request reads several tenants. `operation` names the request in the error.
@@ -73,18 +77,30 @@ impl Service {
         }
     }
 
-    /// Applies the timeout `limit` to a call and records its metrics.
+    /// Applies the timeout `limit` to a call, lets operators cancel it, and records its metrics and
+    /// its CPU time.
     fn instrumented_with_timeout<T, W: Future<Output = Result<T, Error>>>(
         &self,
         call: &'static str,
         limit: Duration,
         work: W,
     ) -> impl Future<Output = Result<T, Error>> + use<T, W> {
-        let metrics = self.metrics.clone();
+        let (metrics, request) = (self.metrics.clone(), self.request.clone());
+        let work = self.reader.meter().measure(work);
         async move {
             let start_time = Instant::now();
-            let result = with_timeout(call, limit, work).await;
+            let work = with_timeout(call, limit, work);
+            let result = match &request {
+                Some(request) => tokio::select! {
+                    result = work => result,
+                    error = request.canceled() => Err(error),
+                },
+                None => work.await,
+            };
             let outcome = result.as_ref().map_or_else(|e| e.kind.as_str(), |_| "ok");
+            if let Some(request) = request {
+                request.set_outcome(outcome);
+            }
             metrics.queries.with_label_values(&[call, outcome]).inc();
             metrics.seconds.with_label_values(&[call]).observe(start_time.elapsed().as_secs_f64());
             result
@@ -95,11 +111,16 @@ impl Service {
 #[async_trait]
 impl Querier for Service {
     fn local_querier(&self) -> Option<Arc<dyn Querier>> {
-        self.others.as_ref().map(|(_, own)| Arc::clone(own) as Arc<dyn Querier>)
+        self.others.as_ref()?;
+        Some(Arc::new(Self { others: None, ..self.clone() }))
     }
 
     fn for_tenants(&self, tenants: Vec<TenantId>) -> Option<Arc<dyn Querier>> {
         Some(Arc::new(Self { tenants: tenants.into(), ..self.clone() }))
+    }
+
+    fn for_caller(&self, caller: Caller) -> Option<Arc<dyn Querier>> {
+        Some(Arc::new(Self { caller: Arc::new(caller), ..self.clone() }))
     }
 
     fn engine_options(&self) -> EngineOptions {
@@ -112,10 +133,11 @@ impl Querier for Service {
         request: InstantQuery,
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let InstantQuery { query: q, time } = request;
+        let this = &self.admit("query", &tenant, Subject::Query(&q, (time, time, 0)))?;
         let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
-        self.last_queried.record(self.tenants_of(&tenant), &q.expr);
+        this.last_queried.record(this.tenants_of(&tenant), &q.expr);
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
-        self.instrumented_with_timeout("query", limit, self.run(tenant, query, limit, options))
+        this.instrumented_with_timeout("query", limit, this.run(tenant, query, limit, options))
             .await
     }
 
@@ -125,31 +147,40 @@ impl Querier for Service {
         queries: Vec<InstantQuery>,
     ) -> BoxStream<'a, Result<QueryResponse<QueryValue>, Error>> {
         let prepare = |InstantQuery { query: q, time }| {
-            let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
-            self.last_queried.record(self.tenants_of(tenant), &q.expr);
-            (query(RangeQuery { query: q, start: time, end: time, step: 0 }), limit, options)
+            (query(RangeQuery { query: q.clone(), start: time, end: time, step: 0 }), q)
         };
         let queries: Vec<_> = queries.into_iter().map(prepare).collect();
+        let current = Arc::new(CurrentRequest::default());
         let joint = (queries.len() > 1 && !self.has_multiple_sources()).then(|| {
-            Arc::new(self.shared_sources(tenant, queries.iter().map(|(query, ..)| query)))
+            let metered = self.metered(Arc::clone(&current) as Arc<dyn CostSink>);
+            Arc::new(metered.shared_sources(tenant, queries.iter().map(|(query, _)| query)))
         });
-        let run = move |(query, limit, options): (Query, Duration, RequestOptions)| {
-            let joint = joint.clone();
-            let run = async move {
-                if let Some(sources) = joint {
-                    let (tenant, query) = (tenant.clone(), query.clone());
-                    let result =
-                        self.run_with_sources(&sources, tenant, query, (limit, &options)).await;
-                    // A failure or warning may be caused by another query in the shared session.
-                    // Return only a clean result, and otherwise retry this query in its own
-                    // session.
-                    if result.is_ok() && sources.session().coverage().warnings().next().is_none() {
-                        return result;
+        let run = move |(query, q): (Query, varve_service::Query)| {
+            let (joint, current) = (joint.clone(), Arc::clone(&current));
+            async move {
+                let times = (query.start_ms, query.end_ms, 0);
+                let this = &self.admit("query", tenant, Subject::Query(&q, times))?;
+                current.set(this.request.as_ref());
+                let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
+                this.last_queried.record(this.tenants_of(tenant), &q.expr);
+                let run = async move {
+                    if let Some(sources) = joint {
+                        let (tenant, query) = (tenant.clone(), query.clone());
+                        let result =
+                            this.run_with_sources(&sources, tenant, query, (limit, &options)).await;
+                        // A failure or warning may be caused by another query in the shared
+                        // session. Return only a clean result, and otherwise retry this query in
+                        // its own session.
+                        if result.is_ok()
+                            && sources.session().coverage().warnings().next().is_none()
+                        {
+                            return result;
+                        }
                     }
-                }
-                self.run(tenant.clone(), query, limit, options).await
-            };
-            self.instrumented_with_timeout("query", limit, run)
+                    this.run(tenant.clone(), query, limit, options).await
+                };
+                this.instrumented_with_timeout("query", limit, run).await
+            }
         };
         stream::iter(queries).then(run).boxed()
     }
@@ -159,11 +190,12 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<QueryValue>, Error> {
+        let this = &self.admit("query_range", &tenant, Subject::range(&request))?;
         let q = &request.query;
         let (limit, options) = (timeout_of(q), RequestOptions::of(q));
-        self.last_queried.record(self.tenants_of(&tenant), &q.expr);
-        let run = self.run(tenant, query(request), limit, options);
-        self.instrumented_with_timeout("query_range", limit, run).await
+        this.last_queried.record(this.tenants_of(&tenant), &q.expr);
+        let run = this.run(tenant, query(request), limit, options);
+        this.instrumented_with_timeout("query_range", limit, run).await
     }
 
     async fn execute(
@@ -171,21 +203,20 @@ impl Querier for Service {
         tenant: TenantId,
         request: SubexprQuery,
     ) -> Result<QueryResponse<QueryValue>, Error> {
+        let this = &self.admit("execute", &tenant, Subject::range(&request.query))?;
         let SubexprQuery { query: whole, part, label: (name, value) } = request;
         let label = Some(SourceLabel::new(&name, &value));
-        let labeled = Self { label, ..self.clone() };
+        let labeled = Self { label, ..this.clone() };
         let limit = timeout_of(&whole.query);
-        let caller = whole.query.caller.clone();
         let options = RequestOptions {
             stats: Stats::None,
             clusters: ClusterOptions::default(),
-            caller,
             is_cacheable: false,
         };
-        self.last_queried.record(self.tenants_of(&tenant), &whole.query.expr);
+        this.last_queried.record(this.tenants_of(&tenant), &whole.query.expr);
         let query = engine::Query { subexpr: Some(part), ..query(whole) };
         let run = labeled.run(tenant, query, limit, options);
-        self.instrumented_with_timeout("execute", limit, run).await
+        this.instrumented_with_timeout("execute", limit, run).await
     }
 
     async fn explain(
@@ -193,16 +224,17 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<PlanNode>, Error> {
+        let this = &self.admit("explain", &tenant, Subject::range(&request))?;
         let limit = timeout_of(&request.query);
         let explain = async {
-            let _permit = self.acquire_permit(&tenant).await?;
-            let sources = self.sources(&tenant, &request.query.clusters);
+            let _permit = this.acquire_permit(&tenant).await?;
+            let sources = this.sources(&tenant, &request.query.clusters);
             let query = query(request);
             let plan =
-                sources.with_restarts(|| self.engine.explain(&query, sources.source(None))).await?;
+                sources.with_restarts(|| this.engine.explain(&query, sources.source(None))).await?;
             Ok(sources.with_coverage(plan))
         };
-        self.instrumented_with_timeout("explain", limit, explain).await
+        this.instrumented_with_timeout("explain", limit, explain).await
     }
 
     fn query_limits(&self, tenant: &TenantId) -> QueryLimits {
@@ -214,13 +246,14 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<ReadEstimate>, Error> {
+        let this = &self.admit("query_cost", &tenant, Subject::range(&request))?;
         let limit = timeout_of(&request.query);
         let estimate = async {
-            let _permit = self.acquire_permit(&tenant).await?;
-            let sources = self.sources(&tenant, &request.query.clusters);
+            let _permit = this.acquire_permit(&tenant).await?;
+            let sources = this.sources(&tenant, &request.query.clusters);
             let query = query(request);
             let estimate = sources
-                .with_restarts(|| self.engine.estimate(&query, sources.source(None)))
+                .with_restarts(|| this.engine.estimate(&query, sources.source(None)))
                 .await?;
             let mut result = sources.with_coverage(estimate);
             if estimate.incomplete {
@@ -228,7 +261,7 @@ impl Querier for Service {
             }
             Ok(result)
         };
-        self.instrumented_with_timeout("query_cost", limit, estimate).await
+        this.instrumented_with_timeout("query_cost", limit, estimate).await
     }
 
     fn read_limits(&self) -> ReadLimits {
@@ -241,27 +274,37 @@ impl Querier for Service {
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
         let SamplesQuery { selectors, range, label_rewriter } = query;
-        self.instrumented("read", &tenant, async {
-            self.require_single_tenant("remote read")?;
+        let this = &self.admit("read", &tenant, Subject::Selectors(&selectors, Some(range)))?;
+        this.instrumented("read", &tenant, async {
+            this.require_single_tenant("remote read")?;
             // The permit is released once the chunks are fetched, so that a slow client cannot
             // block other queries.
-            let _permit = self.acquire_permit(&tenant).await?;
+            let _permit = this.acquire_permit(&tenant).await?;
             selectors
                 .iter()
-                .for_each(|matchers| self.last_queried.record_selector(&tenant, matchers));
-            let session = self.reader.session(tenant.clone());
+                .for_each(|matchers| this.last_queried.record_selector(&tenant, matchers));
+            let session = this.reader.session(tenant.clone());
             let (series, batches) = session.sorted(&selectors, range, label_rewriter).await?;
-            let (limits, mut samples) = (read_limits(self.limits_of(&tenant)), 0);
+            let (limits, mut samples) = (read_limits(this.limits_of(&tenant)), 0);
             if exceeds(series as u64, limits.series) {
                 return Err(limits.series_error());
             }
+            // The request continues until the client has read the stream.
+            let (request, meter) = (this.request.clone(), this.reader.meter().clone());
             let batches = batches.map(move |batch| {
-                let batch = batch.decode()?;
-                samples += batch.series.iter().map(|one| one.len() as u64).sum::<u64>();
-                match exceeds(samples, limits.samples) {
-                    true => Err(limits.samples_error()),
-                    false => Ok(batch),
+                let result: Result<_, Error> = meter.time(|| {
+                    request.as_ref().map_or(Ok(()), |request| request.check())?;
+                    let batch = batch.decode()?;
+                    samples += batch.series.iter().map(|one| one.len() as u64).sum::<u64>();
+                    match exceeds(samples, limits.samples) {
+                        true => Err(limits.samples_error()),
+                        false => Ok(batch),
+                    }
+                });
+                if let (Some(request), Err(error)) = (&request, &result) {
+                    request.set_outcome(error.kind.as_str());
                 }
+                result
             });
             let coverage = session.coverage();
             let (coverage, is_complete) = (coverage.to_json(), coverage.is_complete());
@@ -286,9 +329,11 @@ impl Querier for Service {
         range: TimeRange,
         clusters: ClusterOptions,
     ) -> Result<QueryResponse<Vec<SeriesExemplars>>, Error> {
-        self.instrumented("query_exemplars", &tenant, async {
-            let sources = self.sources(&tenant, &clusters);
-            let find = || sources.lists(self).exemplars(selectors.clone(), range);
+        let this =
+            &self.admit("query_exemplars", &tenant, Subject::Selectors(&selectors, Some(range)))?;
+        this.instrumented("query_exemplars", &tenant, async {
+            let sources = this.sources(&tenant, &clusters);
+            let find = || sources.lists(this).exemplars(selectors.clone(), range);
             let items = sources.with_restarts(find).await?;
             let series = items
                 .into_iter()
@@ -304,13 +349,15 @@ impl Querier for Service {
         tenant: TenantId,
         query: SeriesQuery,
     ) -> Result<QueryResponse<Batches<Labels>>, Error> {
-        if self.has_multiple_sources() {
+        let this =
+            &self.admit("series", &tenant, Subject::Selectors(&query.selectors, query.range))?;
+        if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
-            return self.instrumented("series", &tenant, self.list_all(&tenant, query, list)).await;
+            return this.instrumented("series", &tenant, this.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("series", self.reader.session(tenant), |session, to| async move {
+        this.list("series", this.reader.session(tenant), |session, to| async move {
             session.series(&selectors, range, limit, &to).await
         })
         .await
@@ -321,13 +368,15 @@ impl Querier for Service {
         tenant: TenantId,
         query: SeriesQuery,
     ) -> Result<QueryResponse<Batches<String>>, Error> {
-        if self.has_multiple_sources() {
+        let this =
+            &self.admit("labels", &tenant, Subject::Selectors(&query.selectors, query.range))?;
+        if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.strings(None, query, budget);
-            return self.instrumented("labels", &tenant, self.list_all(&tenant, query, list)).await;
+            return this.instrumented("labels", &tenant, this.list_all(&tenant, query, list)).await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("labels", self.reader.session(tenant), |session, to| async move {
+        this.list("labels", this.reader.session(tenant), |session, to| async move {
             session.label_names(&selectors, range, limit, &to).await
         })
         .await
@@ -339,17 +388,22 @@ impl Querier for Service {
         name: String,
         query: SeriesQuery,
     ) -> Result<QueryResponse<Batches<String>>, Error> {
-        if self.has_multiple_sources() {
+        let this = &self.admit(
+            "label_values",
+            &tenant,
+            Subject::Selectors(&query.selectors, query.range),
+        )?;
+        if this.has_multiple_sources() {
             let name = Some(name);
             let list =
                 |all: Arc<dyn ListSource>, query, budget| all.strings(name.clone(), query, budget);
-            return self
-                .instrumented("label_values", &tenant, self.list_all(&tenant, query, list))
+            return this
+                .instrumented("label_values", &tenant, this.list_all(&tenant, query, list))
                 .await;
         }
         let SeriesQuery { selectors, range, limit, .. } = query;
         let range = range.unwrap_or(TimeRange::ALL);
-        self.list("label_values", self.reader.session(tenant), |session, to| async move {
+        this.list("label_values", this.reader.session(tenant), |session, to| async move {
             session.label_values(&name, &selectors, range, limit, &to).await
         })
         .await
@@ -400,10 +454,15 @@ impl Querier for Service {
         tenant: TenantId,
         query: CardinalityQuery,
     ) -> Result<QueryResponse<LabelNamesCardinality>, Error> {
-        self.instrumented("cardinality_label_names", &tenant, async {
-            self.require_single_tenant("cardinality")?;
-            let _permit = self.acquire_permit(&tenant).await?;
-            cardinality::label_names(&self.reader.head_session(tenant.clone()), &query).await
+        let this = &self.admit(
+            "cardinality_label_names",
+            &tenant,
+            Subject::Selectors(&[query.matchers()], Some(query.range)),
+        )?;
+        this.instrumented("cardinality_label_names", &tenant, async {
+            this.require_single_tenant("cardinality")?;
+            let _permit = this.acquire_permit(&tenant).await?;
+            cardinality::label_names(&this.reader.head_session(tenant.clone()), &query).await
         })
         .await
     }
@@ -414,10 +473,15 @@ impl Querier for Service {
         names: Vec<String>,
         query: CardinalityQuery,
     ) -> Result<QueryResponse<LabelValuesCardinality>, Error> {
-        self.instrumented("cardinality_label_values", &tenant, async {
-            self.require_single_tenant("cardinality")?;
-            let _permit = self.acquire_permit(&tenant).await?;
-            cardinality::label_values(&self.reader.head_session(tenant.clone()), names, &query)
+        let this = &self.admit(
+            "cardinality_label_values",
+            &tenant,
+            Subject::Selectors(&[query.matchers()], Some(query.range)),
+        )?;
+        this.instrumented("cardinality_label_values", &tenant, async {
+            this.require_single_tenant("cardinality")?;
+            let _permit = this.acquire_permit(&tenant).await?;
+            cardinality::label_values(&this.reader.head_session(tenant.clone()), names, &query)
                 .await
         })
         .await
@@ -429,8 +493,13 @@ impl Querier for Service {
         matchers: Vec<Matcher>,
         range: TimeRange,
     ) -> Result<QueryResponse<Batches<Labels>>, Error> {
-        self.require_single_tenant("cardinality")?;
-        self.list("active_series", self.reader.head_session(tenant), |session, to| async move {
+        let this = &self.admit(
+            "active_series",
+            &tenant,
+            Subject::Selectors(slice::from_ref(&matchers), Some(range)),
+        )?;
+        this.require_single_tenant("cardinality")?;
+        this.list("active_series", this.reader.head_session(tenant), |session, to| async move {
             session.series(&[matchers], range, 0, &to).await
         })
         .await
@@ -441,10 +510,15 @@ impl Querier for Service {
         tenant: TenantId,
         query: UsageQuery,
     ) -> Result<QueryResponse<StorageUsage>, Error> {
-        self.instrumented("usage", &tenant, async {
-            self.require_single_tenant("storage usage")?;
-            let _permit = self.acquire_permit(&tenant).await?;
-            self.storage_usage(tenant.clone(), query).await
+        let this = &self.admit(
+            "usage",
+            &tenant,
+            Subject::Selectors(slice::from_ref(&query.matchers), Some(query.range)),
+        )?;
+        this.instrumented("usage", &tenant, async {
+            this.require_single_tenant("storage usage")?;
+            let _permit = this.acquire_permit(&tenant).await?;
+            this.storage_usage(tenant.clone(), query).await
         })
         .await
     }

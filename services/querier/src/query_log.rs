@@ -76,7 +76,7 @@ impl QueryLog {
             "tenant": tenant.as_str(),
         });
         // Omit the HTTP request fields for rule evaluations, which have no client.
-        if *caller != Caller::default() {
+        if !caller.address.is_empty() {
             let Caller { address, agent, .. } = caller;
             line["httpRequest"] = json!({"clientIP": address, "userAgent": agent});
         }

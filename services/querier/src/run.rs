@@ -10,7 +10,7 @@ use varve_promql::engine::{Cancel, Query};
 use varve_promql::source::{MemoryBudget, SeriesSource, Sharder};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
-use varve_service::{Caller, ClusterOptions, QueryResponse, Stats};
+use varve_service::{ClusterOptions, QueryResponse, Stats};
 
 use crate::cache::ResultsCache;
 use crate::sources::Sources;
@@ -30,17 +30,16 @@ impl Drop for CancelOnDrop {
 pub(crate) struct RequestOptions {
     pub(crate) stats: Stats,
     pub(crate) clusters: ClusterOptions,
-    pub(crate) caller: Caller,
     /// Whether the results cache may be read and updated.
     pub(crate) is_cacheable: bool,
 }
 
 impl RequestOptions {
     pub(crate) fn of(query: &varve_service::Query) -> Self {
-        let varve_service::Query { stats, clusters, caller, .. } = query;
+        let varve_service::Query { stats, clusters, .. } = query;
         let is_measured = *stats != Stats::None || query.analyze;
-        let is_cacheable = !is_measured && !caller.no_store && query.expr.is_stepwise();
-        Self { stats: *stats, clusters: clusters.clone(), caller: caller.clone(), is_cacheable }
+        let is_cacheable = !is_measured && query.expr.is_stepwise();
+        Self { stats: *stats, clusters: clusters.clone(), is_cacheable }
     }
 }
 
@@ -107,7 +106,7 @@ impl Service {
                 }
                 self.evaluate(sources.session(), (source, sharder), query, remaining)
             };
-            match self.cache_for(&query).filter(|_| options.is_cacheable) {
+            match self.cache_for(&query).filter(|_| options.is_cacheable && !self.caller.no_store) {
                 Some(cache) => {
                     cache
                         .get_or_evaluate((&tenant, sources.session()), &query, evaluate)
@@ -129,7 +128,7 @@ impl Service {
         };
         if let Some(log) = &self.log {
             let error = outcome.as_ref().err().map(|e| e.message.as_str());
-            log.add((&tenant, &options.caller), &query, error, &render(false));
+            log.add((&tenant, &*self.caller), &query, error, &render(false));
         }
         let stats = (stats != Stats::None).then(|| render(per_step));
         let QueryOutput { value, warnings, infos, stats: _, plan: analysis } = outcome?;
@@ -164,16 +163,19 @@ impl Service {
         let engine = self.engine.clone();
         let budget: Arc<dyn MemoryBudget> = session.budget();
         let running = self.metrics.running.clone();
-        let token = cancel.clone();
+        let (token, meter) = (cancel.clone(), self.reader.meter().clone());
         let evaluation = spans::evaluation(&query).in_scope(|| {
             varve_runtime::spawn_on_own_thread(async move || {
                 running.inc();
-                let result = match sharder {
-                    Some(sharder) => {
-                        engine.run_sharded(&query, source, sharder, budget, token).await
+                let work = async {
+                    match sharder {
+                        Some(sharder) => {
+                            engine.run_sharded(&query, source, sharder, budget, token).await
+                        }
+                        None => engine.run(&query, source, budget, token).await,
                     }
-                    None => engine.run(&query, source, budget, token).await,
                 };
+                let result = meter.measure(work).await;
                 running.dec();
                 result
             })

@@ -8,10 +8,13 @@ use varve_bucket::Bucket;
 use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
-use varve_query::{Reader, ShardService};
+use varve_query::{Cost, Reader, ShardService};
 use varve_runtime::trace::Span;
 use varve_runtime::{Clock, FairPermit, FairSemaphore, ShutdownToken, TooManyOutstanding};
+use varve_service::Caller;
+use varve_wire::v1::QueryActivity;
 
+use crate::activity::{Activity, TrackedRequest};
 use crate::cache::ResultsCache;
 use crate::last_queried::LastQueried;
 use crate::metrics::Metrics;
@@ -31,8 +34,13 @@ pub struct Service {
     pub(crate) metrics: Metrics,
     pub(crate) log: Option<Arc<QueryLog>>,
     pub(crate) last_queried: Arc<LastQueried>,
-    /// The federated clusters, and a copy of this querier without federation.
-    pub(crate) others: Option<(Arc<Federation>, Arc<Self>)>,
+    pub(crate) activity: Arc<Activity>,
+    /// The origin of this querier's requests.
+    pub(crate) caller: Arc<Caller>,
+    /// The request that this copy of the querier serves; see [`Service::admit`].
+    pub(crate) request: Option<Arc<TrackedRequest>>,
+    /// The federated clusters.
+    pub(crate) others: Option<Arc<Federation>>,
     /// The tenants of a multi-tenant request. If empty, the request's own tenant is read.
     pub(crate) tenants: Arc<[TenantId]>,
     /// The label to add to all local series, if this querier evaluates part of a query for another
@@ -88,6 +96,8 @@ pub fn start(
     let concurrency = FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let metrics = Metrics::new(registry)?;
     let last_queried = Arc::new(LastQueried::new(bucket, Arc::clone(&clock)));
+    let activity =
+        Activity::new(Arc::clone(&clock), config.slow_query_threshold.0, metrics.clone());
     let open = |path: &PathBuf| {
         QueryLog::open(path, clock, metrics.log_dropped.clone())
             .map(Arc::new)
@@ -96,7 +106,7 @@ pub fn start(
     let log = config.query_log_file.as_ref().map(open).transpose()?;
     let sharding = config.sharding.clone();
     let shards = ShardService::new(sharding, reader.clone(), engine.clone(), config.max_concurrent);
-    let own = Service {
+    Ok(Arc::new(Service {
         config,
         limits,
         engine,
@@ -107,18 +117,38 @@ pub fn start(
         metrics,
         log,
         last_queried,
-        others: None,
+        activity: Arc::new(activity),
+        caller: Arc::default(),
+        request: None,
+        others: federation,
         tenants: Arc::default(),
         label: None,
-    };
-    let others = federation.map(|federation| (federation, Arc::new(own.clone())));
-    Ok(Arc::new(Service { others, ..own }))
+    }))
 }
 
 impl Service {
     /// Returns the service that evaluates query shards.
     pub fn shards(&self) -> &ShardService {
         &self.shards
+    }
+
+    /// Sets the function that receives the cost of each finished request, including failed and
+    /// canceled requests. The cost of a multi-tenant request is divided evenly among its tenants.
+    /// Only the first function is kept.
+    pub fn set_cost_observer(&self, observer: impl Fn(&TenantId, &Cost) + Send + Sync + 'static) {
+        let _ = self.activity.observer.set(Box::new(observer));
+    }
+
+    /// Returns the queries of `tenant`, or of all tenants if it is empty, and their load in the last
+    /// `minutes` minutes. `node` is the ID of this node.
+    pub fn activity(&self, node: u64, tenant: &str, minutes: u32) -> QueryActivity {
+        self.activity.snapshot(node, tenant, minutes)
+    }
+
+    /// Cancels the query with the given number, and returns whether it was running. Unless `tenant`
+    /// is empty, the query must belong to that tenant.
+    pub fn cancel(&self, tenant: &str, number: u64) -> bool {
+        self.activity.cancel(tenant, number)
     }
 
     /// Stores the selectors of this querier's queries in the bucket until shutdown.
@@ -132,6 +162,7 @@ impl Service {
     /// Fails if the tenant already has too many running and queued queries.
     pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
         let _span = Span::start("queue");
+        let _queued = self.request.as_deref().map(TrackedRequest::enter_queue);
         self.concurrency.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
             let limit = self.config.max_outstanding_per_tenant;
             let text = format!(

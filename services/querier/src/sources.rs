@@ -57,7 +57,7 @@ impl Service {
         let source = |tenant: &TenantId| Source {
             tenant: tenant.clone(),
             session: self.reader.session(tenant.clone()),
-            others: self.others.as_ref().map(|(all, _)| others(all, tenant)),
+            others: self.others.as_ref().map(|all| others(all, tenant)),
             shared: None,
         };
         Sources(match &self.tenants[..] {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
 use varve_promql::value::QueryValue;
-use varve_service::{LabelOrigin, SeriesQuery, internal_query, label_origin};
+use varve_service::{LabelOrigin, SeriesQuery, builtin_querier, internal_query, label_origin};
 
 use crate::group::Shared;
 
@@ -129,7 +129,7 @@ impl LabelQuery<'_> {
     async fn recent_values(&self, now: i64) -> Result<BTreeSet<String>, Error> {
         let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
         let query = SeriesQuery { range, ..SeriesQuery::default() };
-        let querier = &self.shared.storage.querier;
+        let querier = builtin_querier(&self.shared.storage.querier);
         let response = querier.label_values(self.tenant.clone(), self.label.to_owned(), query);
         let mut batches = response.await?.value;
         let mut values = BTreeSet::new();
@@ -147,7 +147,8 @@ impl LabelQuery<'_> {
         forgotten_ms: Option<i64>,
         now: i64,
     ) -> Result<Option<LabelOrigin>, Error> {
-        let (querier, is_input) = (&*self.shared.storage.querier, self.input_matcher()?);
+        let querier = &*builtin_querier(&self.shared.storage.querier);
+        let is_input = self.input_matcher()?;
         if let Some(forgotten_ms) = forgotten_ms {
             // Series lists match time ranges only approximately, so this check reads samples.
             let range = (now - forgotten_ms).clamp(1, LOOKBACK_MS);

@@ -1,0 +1,141 @@
+//! Admission of a read request: the check against `blocked_queries`, and the start of tracking.
+//!
+//! Every API reaches the querier through the `Querier` trait. Its methods admit a request before
+//! they use the queue, the results cache or any data.
+
+use std::sync::Arc;
+
+use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
+use varve_promql::print::{normalize, normalize_selector};
+use varve_query::{CostSink, Meter};
+use varve_service::{Query, QueryIdentity, RangeQuery};
+use varve_wire::v1::QueryRecord;
+
+use crate::Service;
+use crate::activity::Description;
+
+/// Length at which the text of a tracked request is truncated, in bytes.
+const MAX_TEXT_BYTES: usize = 4096;
+
+/// The data that a request selects.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    /// A PromQL query with its start, end and step.
+    Query(&'a Query, (i64, i64, i64)),
+    /// Series selectors and a time range.
+    Selectors(&'a [Vec<Matcher>], Option<TimeRange>),
+}
+
+impl<'a> Subject<'a> {
+    pub(crate) fn range(request: &'a RangeQuery) -> Self {
+        Self::Query(&request.query, (request.start, request.end, request.step))
+    }
+
+    /// Returns the normalized text without the matchers in `without`, followed by the text of each
+    /// selector if there are several.
+    fn normalized(self, without: &[Matcher]) -> Vec<String> {
+        match self {
+            Self::Query(query, _) => vec![normalize(&query.expr, without)],
+            Self::Selectors(selectors, _) => {
+                let mut texts: Vec<_> = selectors
+                    .iter()
+                    .map(|matchers| normalize_selector(matchers, without))
+                    .collect();
+                if texts.len() != 1 {
+                    texts.insert(0, texts.join(" or "));
+                }
+                texts
+            }
+        }
+    }
+
+    /// Returns the start, end and step. A range that is unbounded on either side is omitted.
+    fn times(self) -> (i64, i64, i64) {
+        match self {
+            Self::Query(_, times) => times,
+            Self::Selectors(_, Some(TimeRange { start, end }))
+                if start > i64::MIN && end < i64::MAX =>
+            {
+                (start + 1, end, 0)
+            }
+            Self::Selectors(..) => (0, 0, 0),
+        }
+    }
+}
+
+impl Service {
+    /// Starts tracking a request, and returns the querier that must serve it. The request ends when
+    /// that querier and all of its sessions have been dropped.
+    ///
+    /// # Errors
+    /// Fails if the request is blocked for any of its tenants.
+    pub(crate) fn admit(
+        &self,
+        call: &'static str,
+        tenant: &TenantId,
+        subject: Subject<'_>,
+    ) -> Result<Self, Error> {
+        let (tenants, caller) = (self.tenants_of(tenant), &*self.caller);
+        // The first text is the query as the user wrote it, apart from formatting.
+        let mut texts = subject.normalized(&caller.access_matchers);
+        if !caller.access_matchers.is_empty() {
+            texts.extend(subject.normalized(&[]));
+        }
+        let sent = match subject {
+            Subject::Query(query, _) => {
+                texts.push(query.text.clone());
+                &query.text
+            }
+            Subject::Selectors(..) => &texts[0],
+        };
+        let (start_ms, end_ms, step_ms) = subject.times();
+        let record = QueryRecord {
+            tenant: tenants.iter().map(TenantId::as_str).collect::<Vec<_>>().join("|"),
+            call: call.to_owned(),
+            query: truncated(sent),
+            start_ms,
+            end_ms,
+            step_ms,
+            address: caller.address.clone(),
+            agent: caller.agent.clone(),
+            user: caller.user.clone(),
+            dashboard: caller.dashboard.clone(),
+            panel: caller.panel.clone(),
+            trace_id: varve_runtime::trace::current_trace_id().unwrap_or_default(),
+            ..QueryRecord::default()
+        };
+        let description = Description { record, normalized: truncated(&texts[0]) };
+        let identity = QueryIdentity { texts: &texts, caller };
+        // The requests of built-in features are neither blocked nor charged to a tenant.
+        let tenants = if caller.is_builtin { &[] } else { tenants };
+        for tenant in tenants {
+            if let Some(block) = self.limits.find_block(tenant, &identity) {
+                self.activity.record_blocked(tenant, &description);
+                let text = format!(
+                    "query is blocked for tenant {tenant} by an administrator (blocked_queries): it \
+                     matches {}",
+                    block.describe()
+                );
+                return Err(Error::new(ErrorKind::CostLimit, text));
+            }
+        }
+        let request = Arc::new(self.activity.begin(tenants, description));
+        let mut admitted = self.metered(Arc::clone(&request) as Arc<dyn CostSink>);
+        admitted.request = Some(request);
+        Ok(admitted)
+    }
+
+    /// Returns a copy of this querier whose sessions report their costs to `sink`.
+    pub(crate) fn metered(&self, sink: Arc<dyn CostSink>) -> Self {
+        let mut copy = self.clone();
+        copy.reader = copy.reader.with_meter(Meter::new(sink));
+        copy
+    }
+}
+
+fn truncated(text: &str) -> String {
+    match text.len() <= MAX_TEXT_BYTES {
+        true => text.to_owned(),
+        false => format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]),
+    }
+}
