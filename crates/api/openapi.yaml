@@ -1074,6 +1074,16 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
+  /admin/cluster/nodes:
+    get:
+      operationId: getAdminClusterNodes
+      tags: [Administration]
+      summary: "Return the disk usage, memory usage and compaction progress of all nodes."
+      description: >-
+        Nodes that do not respond within 3 seconds are listed under `unreachable`.
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
   /admin/cluster/drain:
     post:
       operationId: postAdminClusterDrain
@@ -1129,7 +1139,13 @@ paths:
     get:
       operationId: getAdminQueries
       tags: [Administration]
-      summary: "List the queries running on this process and the slowest queries of the last hour."
+      summary: "List the running queries, the slowest queries and the recent query load of the cluster."
+      description: >-
+        Applies to the tenant of the request, or to all tenants if the request specifies none. The
+        load is summed by tenant, by dashboard and by query. Nodes that do not respond within 3
+        seconds are listed under `unreachable`.
+      parameters:
+        - $ref: '#/components/parameters/minutes'
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
@@ -1137,7 +1153,7 @@ paths:
     post:
       operationId: postAdminQueriesCancel
       tags: [Administration]
-      summary: "Cancel a query that is running on this process. Its client receives status 499."
+      summary: "Cancel a query that is running on any node. Its client receives status 499."
       parameters:
         - $ref: '#/components/parameters/id'
       responses:
@@ -1304,6 +1320,11 @@ components:
       name: "id"
       in: query
       description: "Query ID from `/api/v1/admin/queries`."
+      schema: {type: string}
+    minutes:
+      name: "minutes"
+      in: query
+      description: "Number of minutes over which the load is summed, from 1 to 15. The default is 5."
       schema: {type: integer}
     confirm:
       name: "confirm"

@@ -10,7 +10,6 @@
 //! 4. `handlers` parse the request (`request`), call a service and encode the result (`response`).
 //! 5. `middleware::deliver` encodes large responses on blocking threads while the client reads them.
 
-mod active_queries;
 mod handlers;
 mod metrics;
 mod middleware;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use varve_model::{Error, TenantId, TimeRange};
-use varve_service::{Querier, SeriesQuery};
+use varve_service::{Querier, SeriesQuery, builtin_querier};
 
 use crate::request::identity::AccessMatchers;
 use crate::restricted::RestrictedQuerier;
@@ -60,7 +60,7 @@ pub(crate) async fn readable_values(
     label: &str,
 ) -> Result<BTreeSet<String>, Error> {
     let Some(slot) = &state.querier else { return Ok(BTreeSet::new()) };
-    let querier = Arc::clone(slot.get().ok_or_else(|| not_started("querier"))?);
+    let querier = builtin_querier(slot.get().ok_or_else(|| not_started("querier"))?);
     let querier = RestrictedQuerier { querier, matchers: Arc::clone(&access.0) };
     let range = Some(TimeRange::new(state.clock.now_ms() - LOOKBACK_MS, i64::MAX));
     let query = SeriesQuery { range, ..SeriesQuery::default() };

@@ -45,7 +45,6 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         querier,
         clock: Arc::clone(&clock),
         admin: Arc::clone(&services.admin),
-        active_queries: Arc::default(),
     });
     let write_state = services.writer.map(|writer| {
         Arc::new(WriteState {

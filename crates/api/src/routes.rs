@@ -111,6 +111,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
         // Administration
         process(GET, "/api/v1/admin/cluster", AllTenants(Admin), cluster::status),
+        process(GET, "/api/v1/admin/cluster/nodes", AllTenants(Admin), cluster::nodes),
         process(POST, "/api/v1/admin/cluster/drain", AllTenants(Admin), cluster::drain),
         process(POST, "/api/v1/admin/cluster/forget", AllTenants(Admin), cluster::forget),
         process(POST, "/api/v1/admin/cluster/acknowledge_loss", AllTenants(Admin),
@@ -125,8 +126,8 @@ pub(crate) fn routes() -> Vec<Route> {
         process(POST, "/api/v1/admin/compact", AllSeries(Admin), ops::compact),
         process(POST, "/api/v1/admin/rules/backfill", AllSeries(Admin), backfill::backfill),
         process(POST, "/api/v1/admin/senders/forget", AllSeries(Admin), senders::forget),
-        querier(GET, "/api/v1/admin/queries", AllSeries(Admin), active_queries::list),
-        querier(POST, "/api/v1/admin/queries/cancel", AllSeries(Admin), active_queries::cancel),
+        process(GET, "/api/v1/admin/queries", AllSeries(Admin), active_queries::list),
+        process(POST, "/api/v1/admin/queries/cancel", AllSeries(Admin), active_queries::cancel),
         process(POST_PUT, "/api/v1/admin/tsdb/delete_series", AllSeries(Admin),
             deletions::delete_series),
         process(POST_PUT, "/api/v1/admin/tsdb/clean_tombstones", AllSeries(Admin),

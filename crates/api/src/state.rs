@@ -13,7 +13,7 @@ use varve_runtime::{Clock, RateLimitedLog};
 use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tenants, Writer};
 use varve_wire::OWN_DATA_HEADER;
 
-use crate::active_queries::ActiveQueries;
+use crate::request::caller::caller_from_headers;
 use crate::request::identity::identity;
 use crate::request::tenant::take_tenant_list;
 use crate::response::envelope::ApiError;
@@ -80,7 +80,6 @@ pub(crate) struct QueryRole {
     pub(crate) querier: ServiceSlot<dyn Querier>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) admin: Arc<dyn Admin>,
-    pub(crate) active_queries: Arc<ActiveQueries>,
 }
 
 /// The querier for one request, scoped to the request's tenants and the user's label matchers.
@@ -90,7 +89,6 @@ pub(crate) struct QueryState {
     pub(crate) querier: Arc<dyn Querier>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) admin: Arc<dyn Admin>,
-    pub(crate) active_queries: Arc<ActiveQueries>,
 }
 
 impl FromRequestParts<QueryRole> for QueryState {
@@ -103,12 +101,14 @@ impl FromRequestParts<QueryRole> for QueryState {
         if let Some(tenants) = take_tenant_list(parts).await? {
             querier = querier.for_tenants(tenants).unwrap_or(querier);
         }
-        let matchers = identity(parts).map(|user| Arc::clone(&user.matchers));
-        if let Some(matchers) = matchers.filter(|matchers| !matchers.is_empty()) {
+        let matchers = identity(parts).map(|user| Arc::clone(&user.matchers)).unwrap_or_default();
+        let caller = caller_from_headers(&parts.headers, Arc::clone(&matchers));
+        querier = querier.for_caller(caller).unwrap_or(querier);
+        if !matchers.is_empty() {
             querier = Arc::new(RestrictedQuerier { querier, matchers });
         }
-        let QueryRole { clock, admin, active_queries, .. } = role.clone();
-        Ok(Self { querier, clock, admin, active_queries })
+        let QueryRole { clock, admin, .. } = role.clone();
+        Ok(Self { querier, clock, admin })
     }
 }
 

@@ -23,6 +23,24 @@ pub struct Problem {
     pub remedy: String,
 }
 
+/// The work of a compactor since it started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// Number of jobs that are building or uploading blocks.
+    pub running_jobs: u64,
+    /// Number of jobs whose blocks have been committed.
+    pub completed_jobs: u64,
+    /// Number of jobs that failed in the last run.
+    pub failed_jobs: u64,
+    /// Total size of the source blocks, in bytes.
+    pub read_bytes: u64,
+    /// Total size of the new blocks, in bytes.
+    pub written_bytes: u64,
+    /// The end of the last run without errors, or the start of the compactor, in milliseconds since
+    /// the epoch.
+    pub last_success_ms: i64,
+}
+
 /// What the last runs have found.
 #[derive(Default)]
 pub(crate) struct Findings {
@@ -101,6 +119,19 @@ impl Compactor {
             None => all.remove(tenant),
         };
         self.metrics.failed_jobs.set(all.values().map(|failed| i64::from(failed.count)).sum());
+    }
+
+    /// Returns the work that this compactor has done and is doing.
+    pub fn progress(&self) -> Progress {
+        let (metrics, idle) = (&self.metrics, self.compactions.available_permits());
+        Progress {
+            running_jobs: self.config.compaction_concurrency.saturating_sub(idle) as u64,
+            completed_jobs: metrics.compactions.with_label_values(&["ok"]).get(),
+            failed_jobs: metrics.failed_jobs.get().unsigned_abs(),
+            read_bytes: metrics.bytes_read.get(),
+            written_bytes: metrics.bytes_written.get(),
+            last_success_ms: (metrics.last_success.get() * 1000.0) as i64,
+        }
     }
 
     /// Returns the problems that the last runs have found.

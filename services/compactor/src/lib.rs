@@ -43,7 +43,7 @@ mod tests;
 
 pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
-pub use health::Problem;
+pub use health::{Problem, Progress};
 pub use ownership::{Membership, MembershipFn};
 pub use restore::{Restored, restore_expired};
 pub use retention::{Retention, RetentionSource};

@@ -51,6 +51,12 @@ impl Ingester {
         })
     }
 
+    /// Returns the number of cuts that wait to be shipped, in the partitions that this node leads.
+    pub fn unshipped_cuts(&self) -> usize {
+        let led = self.hosted().into_iter().filter(|hosted| hosted.leads());
+        led.map(|hosted| hosted.partition.unfinished_cuts().len()).sum()
+    }
+
     /// Returns the problems with this ingester's disk and files. `node` is how they refer to it.
     pub fn problems(&self, node: &str) -> Vec<ClusterProblem> {
         let full = self.disk_problem().map(|cause| ClusterProblem {

@@ -12,6 +12,30 @@ use crate::cli::{Failure, print};
 pub(crate) enum ClusterCommand {
     /// Show node health and current problems, with their impact and suggested fixes.
     Status(ServerFlags),
+    /// Show the disk usage, memory usage and compaction progress of all nodes.
+    Nodes(ServerFlags),
+    /// Show the tenants, dashboards and queries that cause the most load, followed by the
+    /// running and the slowest queries of all nodes.
+    Queries {
+        /// Show only the queries of this tenant.
+        #[arg(long)]
+        tenant: Option<String>,
+        /// Number of minutes over which the load is summed, from 1 to 15.
+        #[arg(long, default_value_t = 5)]
+        minutes: u32,
+        /// Maximum number of rows per table.
+        #[arg(long, default_value_t = 10)]
+        limit: usize,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
+    /// Cancel a running query on any node.
+    CancelQuery {
+        /// Query ID, as shown by `varve cluster queries`.
+        id: String,
+        #[command(flatten)]
+        server: ServerFlags,
+    },
     /// Remove a node gracefully. The node moves its partitions to other nodes, ships
     /// its data, leaves the cluster and stops.
     Drain {
@@ -85,6 +109,13 @@ impl ClusterCommand {
     async fn run(self) -> Result<String, Failure> {
         match self {
             Self::Status(server) => commands::status(&server.client()?).await,
+            Self::Nodes(server) => commands::nodes(&server.client()?).await,
+            Self::Queries { tenant, minutes, limit, server } => {
+                commands::queries(&server.client()?, tenant.as_deref(), minutes, limit).await
+            }
+            Self::CancelQuery { id, server } => {
+                commands::cancel_query(&server.client()?, &id).await
+            }
             Self::Drain { node, cancel, server } => {
                 commands::drain(&server.client()?, &node, cancel).await
             }

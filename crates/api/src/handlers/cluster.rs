@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use crate::request::form::Form;
 use crate::request::params::unsigned;
-use crate::response::envelope::{ApiError, success};
+use crate::response::envelope::{ApiError, success, success_json};
 use crate::state::ProcessState;
 
 pub(crate) async fn status(State(state): State<Arc<ProcessState>>) -> Result<Response, ApiError> {
@@ -16,6 +16,10 @@ pub(crate) async fn status(State(state): State<Arc<ProcessState>>) -> Result<Res
     // Serializing strings and numbers cannot fail.
     let json = serde_json::to_string(&status).unwrap_or_default();
     Ok(success(|out| out.push_str(&json)))
+}
+
+pub(crate) async fn nodes(State(state): State<Arc<ProcessState>>) -> Result<Response, ApiError> {
+    Ok(success_json(&state.admin.resources().await?))
 }
 
 pub(crate) async fn drain(

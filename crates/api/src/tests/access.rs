@@ -246,3 +246,21 @@ async fn thanos_tenant_header_requires_access_to_the_tenant() {
         assert_eq!(server.calls.last(), "a write V1");
     }
 }
+
+#[tokio::test]
+async fn tenant_administrators_list_and_cancel_only_their_own_queries() {
+    let admin = |tenant| user_with(&[Right::Admin], tenant);
+    let server = auth_fixture(&[("owner", admin("a")), ("root", admin("*"))]);
+    for (method, uri, call) in [
+        (Method::GET, "/api/v1/admin/queries", "queries of {} for 5"),
+        (Method::POST, "/api/v1/admin/queries/cancel?id=1-f", "cancel 1-f of {}"),
+    ] {
+        for (user, scope) in [("owner", "a"), ("root", "all")] {
+            assert!(server.call(user, &method, uri, "").await.status.is_success());
+            assert_eq!(server.calls.last(), call.replace("{}", scope));
+        }
+        assert_eq!(server.call("owner", &method, uri, "b").await.status, 403);
+    }
+    let nodes = server.call("owner", &Method::GET, "/api/v1/admin/cluster/nodes", "").await;
+    assert_eq!(nodes.status, 403);
+}

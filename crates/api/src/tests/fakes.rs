@@ -254,9 +254,6 @@ impl Querier for Fake {
         if let Some(e) = failure(&query.text) {
             return Err(e);
         }
-        if query.text == "hangs" {
-            std::future::pending::<()>().await;
-        }
         let value = match query.text.as_str() {
             "scalar(x)" => QueryValue::Scalar { time_ms: q.time, value: f64::NEG_INFINITY },
             "\"text\"" => QueryValue::String { time_ms: q.time, value: b"te\"xt".to_vec() },
@@ -643,6 +640,26 @@ impl Admin for Fake {
         let (name, address) = ("varve-3".to_owned(), "a:1".to_owned());
         let nodes = vec![NodeStatus { node: 3, name, address, ..Default::default() }];
         Ok(ClusterStatus { version: 7, nodes, ..Default::default() })
+    }
+
+    async fn resources(&self) -> Result<varve_wire::v1::ClusterResources, Error> {
+        Ok(Default::default())
+    }
+
+    async fn queries(
+        &self,
+        tenant: Option<TenantId>,
+        minutes: u64,
+    ) -> Result<varve_wire::v1::QueryActivity, Error> {
+        let tenant = tenant.as_ref().map_or("all", TenantId::as_str);
+        self.0.push(format!("queries of {tenant} for {minutes}"));
+        Ok(Default::default())
+    }
+
+    async fn cancel_query(&self, tenant: Option<TenantId>, id: &str) -> Result<(), Error> {
+        let tenant = tenant.as_ref().map_or("all", TenantId::as_str);
+        self.0.push(format!("cancel {id} of {tenant}"));
+        Ok(())
     }
 
     async fn drain(&self, node: u64, cancel: bool) -> Result<(), Error> {

@@ -1,7 +1,6 @@
 //! Tests that send requests through the router to fake services.
 
 mod access;
-mod active_queries;
 mod cardinality;
 mod cost;
 mod deletions;

@@ -20,11 +20,11 @@ use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_runtime::Shutdown;
 use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Settings};
 use varve_telemetry::{ExportStatus, cpu_profile};
-use varve_wire::v1::{ClusterProblem, ClusterStatus};
+use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
 
 use super::delete::{Ingesters, delete_series};
 use super::ruler::RulerServices;
-use super::{memory, tasks};
+use super::{diagnostics, memory, tasks};
 use crate::config::{Config, Role};
 
 /// Maximum number of deletion receipts returned.
@@ -50,6 +50,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) compactor: OnceLock<Arc<Compactor>>,
     /// Set once the distributor has started, if this process runs one.
     pub(crate) distributor: OnceLock<Arc<Distributor>>,
+    /// Set once the querier has started, if this process runs one.
+    pub(crate) querier: OnceLock<Arc<varve_querier::Service>>,
     /// Set once the ruler has started, if this process has that role.
     pub(crate) ruler: OnceLock<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
@@ -158,6 +160,22 @@ impl Admin for ProcessAdmin {
 
     async fn cluster(&self) -> Result<ClusterStatus, Error> {
         Ok(self.cluster()?.status().await)
+    }
+
+    async fn resources(&self) -> Result<ClusterResources, Error> {
+        Ok(diagnostics::resources(self.cluster()?).await)
+    }
+
+    async fn queries(
+        &self,
+        tenant: Option<TenantId>,
+        minutes: u64,
+    ) -> Result<QueryActivity, Error> {
+        diagnostics::queries(self.cluster()?, tenant, minutes).await
+    }
+
+    async fn cancel_query(&self, tenant: Option<TenantId>, id: &str) -> Result<(), Error> {
+        diagnostics::cancel_query(self.cluster()?, tenant, id).await
     }
 
     async fn drain(&self, node: u64, cancel: bool) -> Result<(), Error> {

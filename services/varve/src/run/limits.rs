@@ -7,7 +7,7 @@ use varve_compactor::{Retention, RetentionSource};
 use varve_distributor::{Limits, Overrides};
 use varve_model::TenantId;
 use varve_querier::CostLimits;
-use varve_service::QueryLimits;
+use varve_service::{BlockedQuery, QueryIdentity, QueryLimits};
 
 /// The per-tenant limits currently in effect.
 pub(crate) struct TenantLimits(pub(crate) watch::Receiver<Arc<Overrides>>);
@@ -21,6 +21,17 @@ impl CostLimits for TenantLimits {
             samples: limits.query_max_samples_read,
             duration: limits.query_max_duration.0,
         }
+    }
+
+    fn find_block(&self, tenant: &TenantId, request: &QueryIdentity<'_>) -> Option<BlockedQuery> {
+        // Release the channel's lock before matching regular expressions.
+        let overrides = Arc::clone(&self.0.borrow());
+        overrides
+            .tenant(tenant)
+            .blocked_queries
+            .iter()
+            .find(|block| block.matches(request))
+            .cloned()
     }
 }
 

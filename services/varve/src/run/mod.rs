@@ -13,6 +13,7 @@ mod alertmanagers;
 mod check;
 mod cluster;
 mod delete;
+mod diagnostics;
 mod limits;
 mod listen;
 mod memory;
@@ -129,6 +130,7 @@ async fn serve(config: Config) -> Result<(), Failure> {
         catalog: OnceLock::new(),
         compactor: OnceLock::new(),
         distributor: OnceLock::new(),
+        querier: OnceLock::new(),
         ruler: OnceLock::new(),
         ingester: OnceLock::new(),
         shutdown: shutdown.clone(),
@@ -256,7 +258,8 @@ async fn serve(config: Config) -> Result<(), Failure> {
     // Deleted tenants must be known before the roles accept requests.
     let tenant_manager = tenants::start(&shared, Arc::clone(&admin)).await?;
     let started = roles::start(&shared, &slots, &admin).await?;
-    routes.complete(started.routes.add_service(Arc::clone(&tenant_manager).grpc()));
+    let services = started.routes.add_service(Arc::clone(&tenant_manager).grpc());
+    routes.complete(services.add_service(diagnostics::service(Arc::clone(&admin))));
     let _ = tenants_slot.set(tenant_manager);
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());

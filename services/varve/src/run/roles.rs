@@ -101,6 +101,9 @@ pub(super) async fn start(
         None
     };
     let own_querier = if rules.is_some() { Some(start_querier(shared, stores)?) } else { None };
+    if let Some(querier) = &own_querier {
+        let _ = admin.querier.set(Arc::clone(querier));
+    }
     // The slots are still empty, so `set` cannot fail.
     if let Some((role, writer)) = writer.as_ref().zip(own_writer.as_ref()) {
         routes.add_service(varve_distributor::service(Arc::clone(writer)));

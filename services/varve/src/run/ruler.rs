@@ -61,7 +61,7 @@ impl RulerServices {
             resend_delay: config.resend_delay,
         };
         let deps = varve_sender_monitor::Deps {
-            querier: Arc::clone(&querier),
+            querier: varve_service::builtin_querier(&querier),
             notifier: Arc::clone(&notifier),
             bucket: shared.bucket.clone(),
             rulers: Arc::clone(&rulers),

@@ -67,16 +67,9 @@ async fn run(params: QueryParams<'_>, mut query: RangeQuery, limit: usize) -> Re
     if comparison.is_some() && query.query.stats == Stats::None {
         query.query.stats = Stats::Sums;
     }
-    let context = (params.tenant, params.headers, &*params.state.clock);
     let result = match query.step {
-        0 => {
-            let instant = InstantQuery { time: query.start, query: query.query.clone() };
-            params.state.active_queries.run(context, &query, querier.instant(tenant, instant)).await
-        }
-        _ => {
-            let work = querier.range(tenant, query.clone());
-            params.state.active_queries.run(context, &query, work).await
-        }
+        0 => querier.instant(tenant, InstantQuery { time: query.start, query: query.query }).await,
+        _ => querier.range(tenant, query).await,
     };
     respond(result.map_err(query_error)?, limit, form, comparison).await
 }

@@ -10,7 +10,6 @@ use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::parse::{parse_expr, quote};
 use varve_service::{Query, QueryLimits, RangeQuery, Stats};
 
-use crate::request::caller::caller_from_headers;
 use crate::request::form::Form;
 use crate::request::params::{parse_bool, unsigned};
 use crate::request::time::{format_go_duration, parse_duration_ns, parse_time};
@@ -119,7 +118,6 @@ impl QueryParams<'_> {
             limits,
             stats,
             analyze,
-            caller: caller_from_headers(self.headers),
         })
     }
 
