@@ -206,6 +206,10 @@ fn start_querier(
     let reads = (reader, federation);
     let bucket = shared.catalog.bucket().clone();
     let querier = varve_querier::start(config, limits, reads, bucket, clock, &shared.registry)?;
+    let tenants = Arc::clone(&shared.tenants);
+    querier.set_cost_observer(move |tenant, cost| {
+        tenants.usage.record_query(tenant, cost.cpu, cost.bytes);
+    });
     let (token, running) = (shared.shutdown.register(STAGE_ROLES, "querier"), Arc::clone(&querier));
     tokio::spawn(async move { running.record_queries(token).await });
     Ok(querier)
