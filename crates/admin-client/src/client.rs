@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use varve_model::{TenantId, with_causes};
 use varve_runtime::Files;
 use varve_tls::ClientTls;
-use varve_wire::v1::ClusterStatus;
+use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 
 use crate::ClientError;
 
@@ -53,12 +53,29 @@ impl AdminClient {
 
     /// Returns the nodes of the cluster and its current problems.
     pub async fn status(&self) -> Result<ClusterStatus, ClientError> {
-        #[derive(Deserialize)]
-        struct StatusBody {
-            data: ClusterStatus,
-        }
-        let response = self.send(self.http.get(self.endpoint(""))).await?;
-        Ok(response.json::<StatusBody>().await?.data)
+        self.data(self.http.get(self.endpoint(""))).await
+    }
+
+    /// Returns the disk usage, memory usage and compaction progress of all nodes.
+    pub async fn resources(&self) -> Result<ClusterResources, ClientError> {
+        self.data(self.http.get(self.endpoint("/nodes"))).await
+    }
+
+    /// Returns the queries of `tenant`, or of all tenants, and their load in the last `minutes`.
+    pub async fn queries(
+        &self,
+        tenant: Option<&TenantId>,
+        minutes: u32,
+    ) -> Result<QueryActivity, ClientError> {
+        let prefix = tenant.map(|tenant| format!("/tenant/{tenant}")).unwrap_or_default();
+        let url = self.url(&format!("{prefix}/api/v1/admin/queries"));
+        self.data(self.http.get(url).query(&[("minutes", minutes)])).await
+    }
+
+    /// Cancels a running query on any node.
+    pub async fn cancel_query(&self, id: &str) -> Result<(), ClientError> {
+        let url = self.url("/api/v1/admin/queries/cancel");
+        self.send(self.http.post(url).query(&[("id", id)])).await.map(drop)
     }
 
     /// Starts draining `node`, or cancels its drain. Does not wait for the drain to finish.
@@ -88,12 +105,7 @@ impl AdminClient {
         path: &str,
         query: &[(&str, String)],
     ) -> Result<T, ClientError> {
-        #[derive(Deserialize)]
-        struct Body<T> {
-            data: T,
-        }
-        let request = self.http.request(method, self.tenants_endpoint(path)).query(query);
-        Ok(self.send(request).await?.json::<Body<T>>().await?.data)
+        self.data(self.http.request(method, self.tenants_endpoint(path)).query(query)).await
     }
 
     pub(crate) async fn restore_tenant(&self, tenant: &TenantId) -> Result<(), ClientError> {
@@ -102,7 +114,7 @@ impl AdminClient {
     }
 
     fn tenants_endpoint(&self, path: &str) -> String {
-        format!("{}/api/v1/admin/tenants{path}", self.url.trim_end_matches('/'))
+        self.url(&format!("/api/v1/admin/tenants{path}"))
     }
 
     async fn post(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {
@@ -110,7 +122,20 @@ impl AdminClient {
     }
 
     fn endpoint(&self, path: &str) -> String {
-        format!("{}/api/v1/admin/cluster{path}", self.url.trim_end_matches('/'))
+        self.url(&format!("/api/v1/admin/cluster{path}"))
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("{}{path}", self.url.trim_end_matches('/'))
+    }
+
+    /// Sends a request, and returns the `data` of the response.
+    async fn data<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, ClientError> {
+        #[derive(Deserialize)]
+        struct Body<T> {
+            data: T,
+        }
+        Ok(self.send(request).await?.json::<Body<T>>().await?.data)
     }
 
     async fn send(&self, mut request: RequestBuilder) -> Result<Response, ClientError> {

@@ -1,8 +1,11 @@
 //! The subcommands of `varve cluster`. Each returns the text to print.
 
+use varve_model::TenantId;
 use varve_wire::v1::NodeStatus;
 
 use crate::format::format_status;
+use crate::query_report::format_queries;
+use crate::resource_report::format_resources;
 use crate::{AdminClient, ClientError};
 
 /// Returns a table of all nodes, followed by the current problems.
@@ -11,6 +14,37 @@ use crate::{AdminClient, ClientError};
 /// Fails if the request fails.
 pub async fn status(client: &AdminClient) -> Result<String, ClientError> {
     Ok(format_status(&client.status().await?))
+}
+
+/// Returns tables of the disk usage, memory usage and compaction progress of all nodes.
+///
+/// # Errors
+/// Fails if the request fails.
+pub async fn nodes(client: &AdminClient) -> Result<String, ClientError> {
+    Ok(format_resources(&client.resources().await?))
+}
+
+/// Returns tables of the query load in the last `minutes`, the running queries and the slowest
+/// queries. Each table has at most `limit` rows.
+///
+/// # Errors
+/// Fails if `minutes` is out of range or the request fails.
+pub async fn queries(
+    client: &AdminClient,
+    tenant: Option<&TenantId>,
+    minutes: u32,
+    limit: usize,
+) -> Result<String, ClientError> {
+    Ok(format_queries(&client.queries(tenant, minutes).await?, limit))
+}
+
+/// Cancels a running query on any node.
+///
+/// # Errors
+/// Fails if the query is not running, its node is unreachable, or the request fails.
+pub async fn cancel_query(client: &AdminClient, id: &str) -> Result<String, ClientError> {
+    client.cancel_query(id).await?;
+    Ok(format!("canceled query {id}; to prevent it from running again, add it to blocked_queries"))
 }
 
 /// Starts or cancels the drain of the node with this name or ID. Warns if too few ingesters will

@@ -2,7 +2,11 @@
 
 use std::fmt::Write;
 
-use varve_wire::v1::{ClusterStatus, NodeStatus};
+use varve_wire::nodes::node_label;
+use varve_wire::v1::{ClusterProblem, ClusterStatus, NodeStatus, UnreachableNode};
+
+/// Maximum number of problems that are listed below the example of a merged entry.
+const MAX_LISTED_MEMBERS: usize = 5;
 
 /// Formats the cluster status as human-readable text.
 pub(crate) fn format_status(status: &ClusterStatus) -> String {
@@ -37,6 +41,30 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
                 let _ = writeln!(out, "  {heading}: {text}");
             }
         }
+        write_members(problem, &mut out);
+    }
+    out
+}
+
+/// Lists further problems of a merged entry. The entry's summary contains the first problem.
+fn write_members(problem: &ClusterProblem, out: &mut String) {
+    let listed = &problem.members[..problem.members.len().min(1 + MAX_LISTED_MEMBERS)];
+    for member in listed.iter().skip(1) {
+        let _ = writeln!(out, "  also: {}", member.summary);
+    }
+    if let more @ 1.. = (problem.count as usize).saturating_sub(listed.len()) {
+        let _ = writeln!(out, "  and {more} more; see the Health page or /api/v1/admin/cluster");
+    }
+}
+
+/// Returns one warning for each node whose data is missing from a response.
+pub(crate) fn format_unreachable(nodes: &[UnreachableNode]) -> String {
+    let mut out = String::new();
+    for UnreachableNode { node, name, error } in nodes {
+        let _ = match node {
+            0 => writeln!(out, "warning: the figures are incomplete: {error}"),
+            _ => writeln!(out, "warning: {} is not included: {error}", node_label(*node, name)),
+        };
     }
     out
 }

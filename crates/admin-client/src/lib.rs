@@ -6,6 +6,8 @@
 mod client;
 pub mod commands;
 mod format;
+mod query_report;
+mod resource_report;
 pub mod tenants;
 
 pub use client::{AdminClient, ClientOptions};

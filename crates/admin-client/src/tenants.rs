@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use reqwest::Method;
 use serde::Deserialize;
@@ -10,10 +9,9 @@ use serde_json::Value;
 use varve_model::TenantId;
 use varve_model::date::CivilTime;
 use varve_runtime::config::HumanDuration;
-use varve_wire::nodes::node_label;
 use varve_wire::v1::{TenantUsage, UnreachableNode};
 
-use crate::format::{format_bytes, write_table};
+use crate::format::{format_bytes, format_unreachable, write_table};
 use crate::{AdminClient, ClientError};
 
 /// The fraction of a limit from which a tenant is marked, as in the alert `VarveTenantNearLimit`.
@@ -63,7 +61,7 @@ pub async fn list(client: &AdminClient) -> Result<String, ClientError> {
     }));
     let mut out = String::new();
     write_table(&rows, &mut out);
-    Ok(out + &list.warnings())
+    Ok(out + &format_unreachable(&list.unreachable))
 }
 
 /// Returns the usage and all effective limits of a tenant.
@@ -102,7 +100,7 @@ pub async fn show(client: &AdminClient, tenant: &TenantId) -> Result<String, Cli
     rows.extend(tenant.limits.iter().map(|(key, value)| row(&format!("  {key}"), text(value))));
     let mut out = String::new();
     write_table(&rows, &mut out);
-    Ok(out + &list.warnings())
+    Ok(out + &format_unreachable(&list.unreachable))
 }
 
 /// Schedules the deletion of a tenant.
@@ -120,9 +118,9 @@ pub async fn delete(
         let list: TenantList = client.tenants(Method::GET, &format!("/{tenant}"), &[]).await?;
         let (series, stored) = (list.first()?.usage.active_series, list.first()?.stored());
         return Err(format!(
-            "this deletes tenant {tenant} with {series} active series, {stored} of stored data, its \
-             uploaded rules and its pushed metrics; add --yes to schedule the deletion{}",
-            list.warnings()
+            "{}this deletes tenant {tenant} with {series} active series, {stored} of stored data, \
+             its uploaded rules and its pushed metrics; add --yes to schedule the deletion",
+            format_unreachable(&list.unreachable)
         )
         .into());
     }
@@ -149,15 +147,6 @@ pub async fn restore(client: &AdminClient, tenant: &TenantId) -> Result<String, 
 impl TenantList {
     fn first(&self) -> Result<&Tenant, ClientError> {
         self.tenants.first().ok_or_else(|| "the response contains no tenant".into())
-    }
-
-    fn warnings(&self) -> String {
-        let mut out = String::new();
-        for UnreachableNode { node, name, error } in &self.unreachable {
-            let label = node_label(*node, name);
-            let _ = write!(out, "\nwarning: the usage on {label} is missing: {error}");
-        }
-        out
     }
 }
 

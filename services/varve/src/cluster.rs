@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use varve_admin_client::{AdminClient, ClientOptions, commands};
+use varve_model::TenantId;
 
 use crate::cli::{Failure, print};
 
@@ -111,7 +112,8 @@ impl ClusterCommand {
             Self::Status(server) => commands::status(&server.client()?).await,
             Self::Nodes(server) => commands::nodes(&server.client()?).await,
             Self::Queries { tenant, minutes, limit, server } => {
-                commands::queries(&server.client()?, tenant.as_deref(), minutes, limit).await
+                let tenant = tenant.as_deref().map(TenantId::new).transpose()?;
+                commands::queries(&server.client()?, tenant.as_ref(), minutes, limit).await
             }
             Self::CancelQuery { id, server } => {
                 commands::cancel_query(&server.client()?, &id).await
