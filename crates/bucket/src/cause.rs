@@ -15,7 +15,8 @@ const MAX_MESSAGE_LEN: usize = 400;
 pub(crate) fn describe(error: &object_store::Error, attempts: u32) -> String {
     let text = with_causes(error);
     // The format is "…Error performing METHOD URL in DURATION[, after N retries, …] - OUTCOME".
-    let request = text.split_once(" - ").filter(|(start, _)| start.contains("Error performing "));
+    // The object's path comes first, and can also contain " - ".
+    let request = text.find("Error performing ").and_then(|at| text[at..].split_once(" - "));
     let (cause, retries) = match request {
         Some((request, outcome)) => {
             let retries = between(request, ", after ", " retries").and_then(|n| n.parse().ok());
@@ -99,6 +100,17 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn path_with_a_dash_does_not_expose_the_response_body() {
+        let source = "Error performing PUT https://s3.example.org/b/a%20-%20b in 1ms - Server \
+                      returned non-2xx status code: 403 Forbidden: \
+                      <Error><Code>InvalidToken</Code><Token-0>hush</Token-0></Error>";
+        let error =
+            object_store::Error::PermissionDenied { path: "a - b".into(), source: source.into() };
+        let expected = "https://s3.example.org returned 403 Forbidden: InvalidToken";
+        assert_eq!(describe(&error, 1), expected);
+    }
 
     #[test]
     fn bodies_are_reduced_to_their_code_and_message() {
