@@ -123,7 +123,8 @@ pub(crate) async fn append(
     if checked.out_of_order != out_of_order_window || checked.first_reference.is_some() {
         let tenant = batch.tenant.clone();
         let first_reference = checked.first_reference.unwrap_or(0);
-        let entry = ConfigEntry { tenant, out_of_order_window, first_reference };
+        let entry =
+            ConfigEntry { tenant, out_of_order_window, first_reference, removes_metadata: false };
         inner.propose(EntryKind::Config, entry.encode()).await?;
     }
     let skipped = &mut checked.skipped;

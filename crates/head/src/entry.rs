@@ -47,7 +47,7 @@ pub(crate) struct ShippedEntry {
 }
 
 /// A log entry that sets a tenant's out-of-order window. It can also set the first series reference
-/// that an empty head assigns.
+/// that an empty head assigns, and remove the tenant's metric metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigEntry {
     pub(crate) tenant: TenantId,
@@ -55,6 +55,8 @@ pub(crate) struct ConfigEntry {
     pub(crate) out_of_order_window: i64,
     /// Lower bound for series references assigned after this entry.
     pub(crate) first_reference: u64,
+    /// Whether the tenant's metadata is removed. Earlier builds cannot decode such an entry.
+    pub(crate) removes_metadata: bool,
 }
 
 /// A log entry with one or more batches, which are applied in order. Each item is the HA server
@@ -158,6 +160,9 @@ impl ConfigEntry {
         put_bytes(&mut out, self.tenant.as_str().as_bytes());
         put_i64(&mut out, self.out_of_order_window);
         put_u64(&mut out, self.first_reference);
+        if self.removes_metadata {
+            out.push(1);
+        }
         out.into()
     }
 
@@ -165,8 +170,12 @@ impl ConfigEntry {
         let mut r = open(bytes)?;
         let (tenant, out_of_order_window) = (take_tenant(&mut r)?, r.i64()?);
         let first_reference = r.u64()?;
+        let (removes_metadata, invalid) = (r.remaining() > 0, r.fail("unknown flags"));
+        if removes_metadata && r.u8()? != 1 {
+            return Err(invalid);
+        }
         r.end()?;
-        Ok(Self { tenant, out_of_order_window, first_reference })
+        Ok(Self { tenant, out_of_order_window, first_reference, removes_metadata })
     }
 }
 
@@ -202,7 +211,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_round_trip(a: i64, b: i64, n: u64, v: u64) {
+        fn entries_round_trip(a: i64, b: i64, n: u64, v: u64, removes_metadata: bool) {
             let tenant = TenantId::anonymous();
             let seal = SealEntry { at_ms: a, release: vec![(b, n), (a, v)] };
             prop_assert_eq!(SealEntry::decode(&seal.encode()), Ok(seal));
@@ -211,7 +220,7 @@ mod tests {
             let versions = BTreeMap::from([(tenant.clone(), v)]);
             let shipped = ShippedEntry { window_end: a, number: n, at_ms: b, versions };
             prop_assert_eq!(ShippedEntry::decode(&shipped.encode()), Ok(shipped));
-            let config = ConfigEntry { tenant, out_of_order_window: a, first_reference: n };
+            let config = ConfigEntry { tenant, out_of_order_window: a, first_reference: n, removes_metadata };
             prop_assert_eq!(ConfigEntry::decode(&config.encode()), Ok(config));
             let bytes = v.to_le_bytes();
             let batches = BatchesEntry(vec![(Some(ServerId::of(n)), &bytes[..]), (None, &bytes[..3])]);

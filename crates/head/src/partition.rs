@@ -21,7 +21,7 @@ use varve_wire::v1::Cardinality;
 use crate::append::{self, AppendContext, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
-use crate::entry::{CutEntry, ShippedEntry};
+use crate::entry::{ConfigEntry, CutEntry, ShippedEntry};
 use crate::group_commit::GroupCommit;
 use crate::ha_dedup::HaDeduplicator;
 use crate::label_lookup;
@@ -303,6 +303,21 @@ impl Partition {
         limit: usize,
     ) -> HeadResult<FamilyMetadata> {
         self.inner.shared.state.read().metadata(tenant, metric, limit)
+    }
+
+    /// Removes all metric metadata of a tenant. The next seal removes it from the disk.
+    ///
+    /// # Errors
+    /// Fails if the log entry cannot be committed.
+    pub async fn remove_metadata(&self, tenant: &TenantId) -> Result<()> {
+        let out_of_order_window = match self.inner.shared.state.read().tenants.get(tenant) {
+            Some(tenant) if !tenant.metadata.is_empty() => tenant.out_of_order,
+            _ => return Ok(()),
+        };
+        let tenant = tenant.clone();
+        let entry =
+            ConfigEntry { tenant, out_of_order_window, first_reference: 0, removes_metadata: true };
+        self.inner.propose(EntryKind::Config, entry.encode()).await.map(drop)
     }
 
     /// Returns a tenant's cardinality statistics, with at most `limit` entries per list.

@@ -13,11 +13,13 @@ use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::HostedReplica;
+use crate::hosted::{HostedReplica, RetirementStage};
+use crate::replicas::catch_up_with_earlier_terms;
 
 /// A selection of one tenant's samples to delete.
 pub(crate) struct SelectedSamples {
     tenant: TenantId,
+    /// Empty if the whole tenant is selected, including its exemplars and metadata.
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
 }
@@ -29,9 +31,32 @@ impl SelectedSamples {
         Ok(Self { tenant, range, selectors: selectors.collect::<Result<_, _>>()? })
     }
 
-    /// Returns whether a partition holds any of the selected samples.
-    pub(crate) fn has_samples_in(&self, hosted: &HostedReplica) -> bool {
+    /// Returns the replicas among `all` that lead their partition and hold any of the selected data.
+    ///
+    /// # Errors
+    /// Fails if a new leader cannot apply the entries of earlier terms, which may hold such data.
+    pub(crate) async fn leaders(
+        &self,
+        all: Vec<Arc<HostedReplica>>,
+    ) -> Result<Vec<Arc<HostedReplica>>> {
+        let mut leaders = Vec::new();
+        for hosted in all.into_iter().filter(|hosted| hosted.leads()) {
+            if !hosted.is(RetirementStage::Shipped) && !catch_up_with_earlier_terms(&hosted).await {
+                return Err(IngesterError::NoLeader(hosted.id));
+            }
+            if self.has_data_in(&hosted) {
+                leaders.push(hosted);
+            }
+        }
+        Ok(leaders)
+    }
+
+    fn has_data_in(&self, hosted: &HostedReplica) -> bool {
         let Self { tenant, selectors, range } = self;
+        if selectors.is_empty() {
+            return hosted.partition.hash_range(tenant).is_some()
+                || !hosted.partition.metadata(tenant, None, 1).values.is_empty();
+        }
         let series = |matchers| hosted.partition.series(tenant, matchers, *range, HashRange::ALL);
         selectors.iter().any(|matchers| series(matchers).any(|slice| !slice.values.is_empty()))
     }
@@ -39,16 +64,17 @@ impl SelectedSamples {
 
 impl Ingester {
     /// Drops shipped samples immediately from each partition that this ingester leads and that
-    /// holds any of the selected samples.
+    /// holds any of the selected samples. If a whole tenant is selected, also drops its metadata.
     pub(crate) async fn run_release(
         &self,
         request: v1::ReleaseRequest,
     ) -> Result<v1::ReleaseResponse> {
         let samples = SelectedSamples::read(&request.samples.unwrap_or_default())?;
-        for hosted in self.hosted() {
-            if hosted.leads() && samples.has_samples_in(&hosted) {
-                self.release(&hosted).await?;
+        for hosted in samples.leaders(self.hosted()).await? {
+            if samples.selectors.is_empty() {
+                hosted.partition.remove_metadata(&samples.tenant).await?;
             }
+            self.release(&hosted).await?;
         }
         Ok(v1::ReleaseResponse::default())
     }

@@ -58,8 +58,7 @@ impl Ingester {
             }
         }
         if let Some(only) = request.only {
-            let samples = SelectedSamples::read(&only)?;
-            hosted.retain(|hosted| samples.has_samples_in(hosted));
+            hosted = SelectedSamples::read(&only)?.leaders(hosted).await?;
         }
         // Ship concurrently, so that the commits can share catalog versions.
         let shipped = join_all(hosted.iter().map(|hosted| self.ship_all(hosted))).await;
