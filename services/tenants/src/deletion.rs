@@ -100,6 +100,17 @@ impl TenantManager {
                 );
                 Err(Error::new(ErrorKind::Conflict, message))
             }
+            // Data that has arrived since the purge must not appear in the new tenant.
+            Some(DeletionState::Deleted) if self.has_data(tenant).await? => {
+                let (state, changed_ms) = (DeletionState::Purging, self.bucket_time_ms().await?);
+                let again = current.deletion.map(|old| TenantDeletion { state, changed_ms, ..old });
+                self.change(tenant, current, again).await?;
+                let message = format!(
+                    "tenant {tenant} has received data since its deletion and is being purged \
+                     again; restore its name afterward"
+                );
+                Err(Error::new(ErrorKind::Conflict, message))
+            }
             Some(state @ (DeletionState::Scheduled | DeletionState::Deleted)) => {
                 self.change(tenant, current, None).await?;
                 tracing::info!(%tenant, ?state, "restored a tenant");

@@ -3,7 +3,8 @@
 //! The samples take the path of a series deletion: ingesters ship them, the catalog records the
 //! deletion, and ingesters release them. The blocks are removed from the catalog instead of being
 //! rewritten, and garbage collection deletes their files. The empty catalog stays, because
-//! ingesters would report a missing catalog as data loss.
+//! ingesters would report a missing catalog as data loss. A purge is repeated until no data remains,
+//! because a partition can change its leader between two steps.
 //!
 //! Every step can be repeated, so any node can continue an interrupted purge. A stalled node must
 //! not remove data that was written after the name was restored. Each step therefore first lists
@@ -27,6 +28,11 @@ use crate::records::{self, Record};
 const PURGE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of objects that are deleted concurrently.
 const DELETE_CONCURRENCY: usize = 16;
+
+/// Returns the selection of all data that ingesters hold for a tenant.
+fn whole_tenant(tenant: &TenantId) -> v1::Samples {
+    v1::Samples { scope: Some(convert::scope(tenant, TimeRange::ALL)), selectors: Vec::new() }
+}
 
 impl TenantManager {
     /// Purges all tenants that are due.
@@ -64,8 +70,14 @@ impl TenantManager {
                 }
                 DeletionState::Scheduled => None,
                 DeletionState::Purging => Some(record),
-                // A node that could not read the deletions may have accepted writes.
-                DeletionState::Deleted => self.has_series(&tenant).then_some(record),
+                // A node that could not read the deletions may have accepted writes. If the check
+                // fails, the purge reports the cause.
+                DeletionState::Deleted
+                    if self.had_series(&tenant) && self.has_data(&tenant).await.unwrap_or(true) =>
+                {
+                    self.advance(&tenant, record, DeletionState::Purging).await?
+                }
+                DeletionState::Deleted => None,
             };
             due.extend(record.map(|record| (tenant, record)));
         }
@@ -77,8 +89,18 @@ impl TenantManager {
         Ok(self.deps.clock.now_ms() >= time_ms && self.bucket_time_ms().await? >= time_ms)
     }
 
-    fn has_series(&self, tenant: &TenantId) -> bool {
+    /// Returns whether the tenant had series at the last poll.
+    fn had_series(&self, tenant: &TenantId) -> bool {
         self.cluster_usage.lock().get(tenant.as_str()).is_some_and(|usage| usage.active_series > 0)
+    }
+
+    /// Returns whether the tenant has series in an ingester or blocks in its catalog. Ships its
+    /// series first, which fails unless all ingesters are up and all partitions have a leader.
+    pub(crate) async fn has_data(&self, tenant: &TenantId) -> Result<bool, Error> {
+        self.deps.roles.ship_samples(whole_tenant(tenant)).await?;
+        let (usage, _) = self.gather(tenant.as_str()).await;
+        Ok(usage.values().any(|usage| usage.active_series > 0)
+            || self.deps.catalog.refresh(tenant).await?.block_count() > 0)
     }
 
     /// Moves a deletion to `state`. Returns `None` if the deletion has changed since `record`.
@@ -103,36 +125,28 @@ impl TenantManager {
         record: Record,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let has_name = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "");
-            let all = vec![has_name.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?];
-            let samples = v1::Samples {
-                scope: Some(convert::scope(tenant, TimeRange::ALL)),
-                selectors: vec![v1::MatcherSet { matchers: convert::matchers(&all) }],
-            };
-            self.deps.roles.ship_samples(samples.clone()).await?;
-            self.remove_blocks(tenant, record, all).await?;
-            self.deps.roles.release_samples(samples).await?;
+            self.deps.roles.ship_samples(whole_tenant(tenant)).await?;
+            self.remove_blocks(tenant, record).await?;
+            self.deps.roles.release_samples(whole_tenant(tenant)).await?;
             self.remove_objects(tenant, record).await?;
+            if self.has_data(tenant).await? {
+                return Err(Error::new(ErrorKind::Unavailable, "data remains after the purge"));
+            }
             self.cluster_usage.lock().remove(tenant.as_str());
-            if record.deletion.is_some_and(|deletion| deletion.state == DeletionState::Purging)
-                && self.advance(tenant, record, DeletionState::Deleted).await?.is_some()
-            {
+            if self.advance(tenant, record, DeletionState::Deleted).await?.is_some() {
                 tracing::info!(%tenant, "purged a deleted tenant");
             }
             Ok(())
         })
     }
 
-    /// Removes all blocks from the catalog. A series deletion with the selector `all` covers the
-    /// blocks that the catalog does not list, and provides a receipt.
-    async fn remove_blocks(
-        &self,
-        tenant: &TenantId,
-        record: Record,
-        all: Vec<Matcher>,
-    ) -> Result<(), Error> {
+    /// Removes all blocks from the catalog. A deletion of all series covers the blocks that the
+    /// catalog does not list, and provides a receipt.
+    async fn remove_blocks(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
         let catalog = &self.deps.catalog;
-        let started_ms = record.deletion.map_or(0, |deletion| deletion.purge_at_ms);
+        let has_name = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "");
+        let all = vec![has_name.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?];
+        let started_ms = record.deletion.map_or(0, |deletion| deletion.changed_ms);
         let mut snapshot = catalog.refresh(tenant).await?;
         // An empty catalog that has changed during the purge already has the series deletion.
         let is_done = snapshot.version() == 0 || snapshot.created_ms() > started_ms;

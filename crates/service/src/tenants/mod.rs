@@ -45,6 +45,7 @@ pub trait Tenants: Send + Sync {
     ///
     /// # Errors
     /// Returns `NotFound` if the tenant has no deletion, and `Conflict` while it is being purged.
+    /// A deleted tenant that has received data is purged again.
     async fn restore(&self, tenant: TenantId) -> Result<(), Error>;
 }
 
