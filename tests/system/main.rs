@@ -24,6 +24,7 @@ mod configuration;
 mod crash;
 mod credentials;
 mod deletions;
+mod diagnostics;
 mod differential;
 mod end_to_end;
 mod federation;
