@@ -17,7 +17,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::{sleep, timeout};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, paths};
-use varve_model::{Error, ErrorKind, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{Error, ErrorKind, TenantId, TimeRange};
 use varve_service::{DeletionState, TenantDeletion};
 use varve_wire::{convert, v1};
 
@@ -144,14 +144,12 @@ impl TenantManager {
     /// catalog does not list, and provides a receipt.
     async fn remove_blocks(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
         let catalog = &self.deps.catalog;
-        let has_name = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "");
-        let all = vec![has_name.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?];
         let started_ms = record.deletion.map_or(0, |deletion| deletion.changed_ms);
         let mut snapshot = catalog.refresh(tenant).await?;
         // An empty catalog that has changed during the purge already has the series deletion.
         let is_done = snapshot.version() == 0 || snapshot.created_ms() > started_ms;
         if (snapshot.block_count() > 0 || !is_done) && self.is_unchanged(tenant, record).await? {
-            catalog.delete(tenant, vec![all], TimeRange::ALL).await?;
+            catalog.delete_all(tenant, snapshot.version()).await?;
         }
         // A concurrent compaction can replace blocks before they are removed.
         while snapshot.block_count() > 0 && self.is_unchanged(tenant, record).await? {

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
-use varve_model::{Deletion, Matcher, TenantId, TimeRange};
+use varve_model::{Deletion, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 
 use super::error::{CatalogError, Result};
 use super::format::{self, FORMAT, MAX_BYTES, Manifest};
@@ -67,6 +67,20 @@ impl Catalog {
         let committed = self.commit(tenant, Change::delete(requested.clone())).await?;
         let deletion = Deletion { version: committed.version(), ..requested.deletion };
         Ok(ListedDeletion { deletion, ..requested })
+    }
+
+    /// Deletes all samples of `tenant`, like [`Catalog::delete`], if `version` is still the newest
+    /// catalog version. Samples that were added after `version` are therefore never deleted.
+    ///
+    /// # Errors
+    /// Returns [`CatalogError::Changed`] if the catalog has another version.
+    pub async fn delete_all(&self, tenant: &TenantId, version: u64) -> Result<()> {
+        let has_name = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "")
+            .map_err(|error| CatalogError::Invalid(error.to_string()))?;
+        let deletion =
+            Deletion { version: 0, selectors: vec![vec![has_name]], range: TimeRange::ALL };
+        let change = Change::delete(ListedDeletion { id: self.0.token(), deletion });
+        self.commit(tenant, change.based_on(version)).await.map(drop)
     }
 }
 

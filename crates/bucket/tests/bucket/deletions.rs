@@ -198,3 +198,18 @@ async fn change_is_rejected_if_required_blocks_were_removed() {
     let now = Change::replace(Cause::Rollup, vec![rollup], []).requiring(&rig.blocks().await);
     rig.catalog.commit(&tenant(), now).await.unwrap();
 }
+
+#[tokio::test]
+async fn deletion_of_all_samples_is_rejected_if_the_catalog_has_changed() {
+    let Fixture { bucket, clock, catalog } = &Fixture::new(1).await;
+    let checked = catalog.refresh(&tenant()).await.unwrap().version();
+    let later = shipment(bucket, clock, cut(0, 1, 0)).await;
+    let newest = catalog.commit(&tenant(), later).await.unwrap().version();
+
+    let stalled = catalog.delete_all(&tenant(), checked).await;
+    assert!(matches!(stalled, Err(CatalogError::Changed { .. })), "{stalled:?}");
+    assert!(catalog.refresh(&tenant()).await.unwrap().deletions().is_empty());
+
+    catalog.delete_all(&tenant(), newest).await.unwrap();
+    assert_eq!(catalog.refresh(&tenant()).await.unwrap().deletions().len(), 1);
+}
