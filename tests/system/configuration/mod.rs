@@ -205,6 +205,17 @@ fn secrets_are_masked() {
 }
 
 #[test]
+fn passwords_in_inline_limits_are_not_shown_if_a_file_replaces_them() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = dir.path().join("limits.yaml");
+    std::fs::write(&file, "defaults: {}").expect("write the limits file");
+    let alertmanager = json!({"basic_auth": {"username": "ann", "password": "hush"}});
+    let inline = json!({"defaults": {"alertmanagers": [alertmanager]}});
+    let yaml = json!({"limits": {"file": file, "inline": inline}}).to_string();
+    assert!(!check(dir.path(), &yaml, &[]).expect("the configuration is valid").contains("hush"));
+}
+
+#[test]
 fn feature_flags_add_to_the_file() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let yaml = "querier: {features: [use-start-timestamps]}";

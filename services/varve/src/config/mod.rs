@@ -355,6 +355,10 @@ impl Config {
     /// Expanded values are shown as they are written in the file.
     pub(crate) fn to_public_yaml(&self) -> Result<String, Failure> {
         let mut masked = self.clone();
+        if masked.limits.file.is_some() {
+            // These limits are not in effect, so they were not checked for passwords.
+            masked.limits.inline = OverridesConfig::default();
+        }
         let headers = masked.federation.clusters.iter_mut().flat_map(|c| c.headers.values_mut());
         let alertmanagers = &mut masked.ruler.alerting.alertmanagers;
         let passwords = alertmanagers.iter_mut().flat_map(|entry| {
