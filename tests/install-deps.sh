@@ -117,6 +117,8 @@ fi
 if have go; then
     # Go's build cache makes this fast if the source is unchanged.
     (cd "$(dirname "$0")/collector" && CGO_ENABLED=0 go build -p 2 -o "$tools/bin/" .)
+    # Go builds pprof on first use. Do that now, so that no test waits for it.
+    CGO_ENABLED=0 go tool -n pprof >/dev/null
 fi
 
 # --- installed versions ----------------------------------------------------

@@ -71,6 +71,7 @@ mod small_disks;
 mod splits;
 mod storage_failures;
 mod storage_maintenance;
+mod telemetry;
 mod tenant_management;
 mod tenants;
 mod thanos;
