@@ -6,6 +6,18 @@ import { segmentedControl, filter, h, labels, hasSelection, show, type Child } f
 import { age, dateTime, long } from "./format";
 import { errorMessage, stat, state } from "./components";
 import { link, ruleTable, type Group, type StateFilter } from "./rules";
+import { choice, parameter, saveState } from "./url-state";
+
+const VIEWS = [
+  ["alerts", "Alerts"],
+  ["rules", "Rules"],
+] as const;
+
+const STATES = [
+  ["all", "All"],
+  ["firing", "Firing"],
+  ["pending", "Pending"],
+] as const;
 
 interface Alert {
   labels: Record<string, string>;
@@ -25,6 +37,11 @@ interface ApiAlert {
 }
 
 const key = (labelSet: Record<string, string>): string => JSON.stringify(Object.entries(labelSet).sort());
+
+const summaryOf = ({ annotations }: Alert): string | undefined =>
+  annotations.summary ?? annotations.description ?? annotations.message;
+
+const summary = (text: string | undefined): Child => text && h("div", { class: "summary" }, text);
 
 /** Returns the alerts in the `ALERTS` series that do not come from Varve's rules. */
 async function fetchRemoteAlerts(local: Alert[], signal: AbortSignal): Promise<Alert[]> {
@@ -52,17 +69,18 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
   let groups: Group[] = [];
   let all: Alert[] | null = null;
   let lastError: unknown = null;
-  let view: "alerts" | "rules" = location.search.includes("view=rules") ? "rules" : "alerts";
-  let stateFilter: StateFilter = "all";
-  let cluster = "";
-  let search = "";
+  let view = choice("view", VIEWS);
+  let stateFilter: StateFilter = choice("state", STATES);
+  let cluster = parameter("cluster");
+  let search = parameter("search");
+  const changed = (): void => (saveState({ view, state: stateFilter, cluster, search }), draw());
 
   const stats = h("div", { class: "stats" });
   const notes = h("div", null);
   const list = h("div", { class: "scroll" });
   const clusters = h("select", {
     "aria-label": "Cluster",
-    onchange: () => ((cluster = clusters.value), draw()),
+    onchange: () => ((cluster = clusters.value), changed()),
   });
   show(
     container,
@@ -71,39 +89,25 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
     h(
       "div",
       { class: "toolbar" },
-      segmentedControl(
-        "View",
-        [
-          ["alerts", "Alerts"],
-          ["rules", "Rules"],
-        ],
-        view,
-        (selected) => ((view = selected), draw()),
-      ),
-      segmentedControl(
-        "State",
-        [
-          ["all", "All"],
-          ["firing", "Firing"],
-          ["pending", "Pending"],
-        ],
-        stateFilter,
-        (selected) => ((stateFilter = selected), draw()),
-      ),
+      segmentedControl("View", VIEWS, view, (selected) => ((view = selected), changed())),
+      segmentedControl("State", STATES, stateFilter, (selected) => ((stateFilter = selected), changed())),
       clusters,
-      filter("Filter by name, label or text", (text) => ((search = text.toLowerCase()), draw())),
+      filter("Filter by name, label or text", (text) => ((search = text), changed()), search),
     ),
     list,
   );
 
   const matches = (...texts: string[]): boolean => {
     const text = texts.join(" ").toLowerCase();
-    return search.split(/\s+/).every((word) => text.includes(word));
+    return search
+      .toLowerCase()
+      .split(/\s+/)
+      .every((word) => text.includes(word));
   };
 
   function draw(): void {
     if (all === null || hasSelection(list)) return;
-    const names = [...new Set(all.map((alert) => alert.labels.cluster ?? ""))]
+    const names = [...new Set([cluster, ...all.map((alert) => alert.labels.cluster ?? "")])]
       .filter((name) => name !== "")
       .sort();
     if (clusters.childElementCount !== names.length + 1) {
@@ -112,7 +116,7 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
         h("option", { value: "" }, "All clusters"),
         names.map((name) => h("option", { value: name }, name)),
       );
-      clusters.value = names.includes(cluster) ? cluster : "";
+      clusters.value = cluster;
     }
     const rules = groups.flatMap((group) => group.rules);
     const failing = rules.filter((rule) => rule.health === "err").length;
@@ -160,7 +164,7 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
     );
   }
 
-  /** Renders a group of alerts. Labels common to the group are shown once. */
+  /** Renders a group of alerts. Labels and summaries that are common to the group are shown once. */
   function group(alerts: Alert[]): HTMLElement {
     const first = alerts[0]!.labels;
     const name = first.alertname ?? "";
@@ -178,11 +182,14 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
       (a, b) =>
         a.state.localeCompare(b.state) || clusterOf(a).localeCompare(clusterOf(b)) || a.since - b.since,
     );
+    const summaries = new Set(alerts.map(summaryOf));
+    const commonSummary = alerts.length > 1 && summaries.size === 1 ? [...summaries][0] : undefined;
     const title = h(
       "th",
       { rowspan: alerts.length, scope: "rowgroup" },
       h("a", { href: link(rule?.query ?? `ALERTS{alertname=${JSON.stringify(name)}}`) }, name),
       alerts.length > 1 && h("small", null, ` ${alerts.length}`),
+      summary(commonSummary),
       alerts.length > 1 && h("div", null, labels(common, "alertname", "cluster")),
     );
     return h(
@@ -191,7 +198,7 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
       alerts.map((alert, i) =>
         h(
           "tr",
-          { title: alert.annotations.summary ?? alert.annotations.description },
+          null,
           i === 0 && title,
           h("td", null, state(alert.state, alert.state === "firing" ? "bad" : "warn")),
           h("td", null, h("b", null, clusterOf(alert))),
@@ -200,7 +207,12 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
             { class: "n", title: alert.since > 0 ? `since ${dateTime(alert.since)}` : "" },
             alert.since > 0 && age((Date.now() - alert.since) / 1000),
           ),
-          h("td", { class: "wide" }, labels(alert.labels, ...hidden)),
+          h(
+            "td",
+            { class: "wide" },
+            labels(alert.labels, ...hidden),
+            commonSummary === undefined && summary(summaryOf(alert)),
+          ),
         ),
       ),
     );

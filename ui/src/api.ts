@@ -21,6 +21,13 @@ export interface Coverage {
   [more: string]: unknown;
 }
 
+/** A node that did not respond to a request for the whole cluster. */
+export interface Unreachable {
+  node: number;
+  name: string;
+  error: string;
+}
+
 /** An error response from the API, or a network error with status 0. */
 export class ApiError extends Error {
   constructor(
@@ -31,6 +38,13 @@ export class ApiError extends Error {
     super(message);
   }
 }
+
+/**
+ * Returns whether a request to a route for the whole cluster was denied. These routes require access to all
+ * tenants, and are not served under a tenant's path prefix.
+ */
+export const isInaccessible = (error: unknown): boolean =>
+  error instanceof ApiError && [403, 404].includes(error.status);
 
 export type Params = [string, string][] | Record<string, string>;
 
@@ -65,7 +79,7 @@ export async function call<T>(
     infos?: string[];
   };
   try {
-    body = JSON.parse(text);
+    body = response.status === 204 ? { status: "success" } : JSON.parse(text);
   } catch {
     throw new ApiError(response.status, "", `${response.status} ${text.slice(0, 500)}`);
   }
@@ -93,6 +107,13 @@ export interface Histogram {
   count: string;
   sum: string;
   buckets?: [number, string, string, string][];
+}
+
+/** One series of a range query. Times are in seconds. */
+export interface RangeSeries {
+  metric: Record<string, string>;
+  values?: [number, string][];
+  histograms?: [number, Histogram][];
 }
 
 /** Runs an instant query and returns its samples. */

@@ -1,6 +1,6 @@
 // Components shared by several pages.
 
-import { ApiError } from "./api";
+import { ApiError, type Unreachable } from "./api";
 import { h, type Child } from "./dom";
 
 /** Renders an error. A 404 gets a hint, because it usually means that this process lacks a role. */
@@ -23,11 +23,43 @@ export function state(word: string, kind: "good" | "bad" | "warn" | "idle"): HTM
   return h("span", { class: `state ${kind}` }, word);
 }
 
+/** Renders a share between 0 and 1 as a bar. The bar of a limit changes color as it fills. */
+export function meter(share: number, isLimit = false): HTMLElement {
+  const fill = h("i", { class: isLimit && (share >= 0.95 ? "bad" : share >= 0.8 && "warn") });
+  fill.style.width = `${Math.min(100, 100 * share) || 0}%`;
+  return h("span", { class: "bar" }, fill);
+}
+
+/** Renders a warning for each node that a result lacks. */
+export function unreachableNodes(nodes: Unreachable[]): Child {
+  return nodes.map(({ node, name, error }) =>
+    h("p", { class: "warning" }, `The figures omit node ${node} (${name}): ${error}`),
+  );
+}
+
+/** Opens a modal dialog. It is removed when it closes or when the user navigates away. */
+export function dialog(title: string, ...content: Child[]): HTMLDialogElement {
+  const close = h(
+    "button",
+    { type: "button", class: "plain", "aria-label": "Close", onclick: () => element.close() },
+    "✕",
+  );
+  const element = h(
+    "dialog",
+    { "aria-label": title, onclose: () => element.remove() },
+    h("div", { class: "dialog-title" }, h("h2", null, title), close),
+    content,
+  );
+  document.querySelector("main")!.append(element);
+  element.showModal();
+  return element;
+}
+
 /**
- * A table column: its name, its style (`n` for numbers, `wide` to fill the remaining width) and a
- * tooltip.
+ * A table column: its name, its style and a tooltip. The styles are `n` for numbers, `text` for text that
+ * can wrap, and `wide` for text that fills the remaining width.
  */
-export type Column = [name: string, kind?: "n" | "wide", title?: string];
+export type Column = [name: string, kind?: "n" | "text" | "wide", title?: string];
 
 /** Renders a table. On narrow screens its rows become cards. */
 export function table(columns: Column[], rows: { cells: Child[]; key?: string }[]): HTMLElement {

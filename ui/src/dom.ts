@@ -35,11 +35,25 @@ function append(to: Element, children: Child[]): void {
   }
 }
 
-/** Replaces the children of `container`. */
+const FOCUSABLE = "a, button, summary, [tabindex]";
+
+/** Returns a value that identifies a control across redraws. */
+const identity = (control: Element): string =>
+  JSON.stringify([
+    control.closest("[data-key]")?.getAttribute("data-key"),
+    control.getAttribute("aria-label") ?? control.textContent,
+  ]);
+
+/** Replaces the children of `container`. The keyboard focus moves to the equivalent new control. */
 export function show(container: Element, ...children: Child[]): void {
+  const active = document.activeElement;
+  const focused = active && container.contains(active) ? identity(active) : null;
   const staging = document.createElement("div");
   append(staging, children);
   container.replaceChildren(...staging.childNodes);
+  if (focused === null) return;
+  const controls = [...container.querySelectorAll<HTMLElement>(FOCUSABLE)];
+  controls.find((control) => identity(control) === focused)?.focus({ preventScroll: true });
 }
 
 /** Returns a code block with a copy button. */
@@ -115,6 +129,21 @@ export function segmentedControl<T extends string>(
     ),
   );
   return h("div", { class: "segmented", role: "group", "aria-label": name }, buttons);
+}
+
+/** Returns a drop-down list. */
+export function dropdown<T extends string>(
+  name: string,
+  options: readonly (readonly [T, string])[],
+  selected: T,
+  changed: (value: T) => void,
+): HTMLSelectElement {
+  const select = h(
+    "select",
+    { "aria-label": name, onchange: () => changed(select.value as T) },
+    options.map(([value, text]) => h("option", { value, selected: value === selected }, text)),
+  );
+  return select;
 }
 
 /** Returns whether the user has selected text in `container`. Redrawing would clear the selection. */

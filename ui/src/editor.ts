@@ -18,10 +18,15 @@ import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm
 
 import { call, ApiError } from "./api";
 import { h } from "./dom";
+import { tenant } from "./settings";
 
 export interface Editor {
   element: HTMLElement;
   text(): string;
+  /** Replaces the whole text and focuses the editor. The user can undo the change. */
+  replace(text: string): void;
+  /** Inserts text at the cursor and focuses the editor. */
+  insert(text: string): void;
   focus(): void;
   destroy(): void;
 }
@@ -31,7 +36,7 @@ function client(): PrometheusClient {
   const since = (): Record<string, string> => ({ start: String(Math.floor(Date.now() / 1000) - 12 * 3600) });
   const cache = new Map<string, { at: number; result: Promise<unknown> }>();
   const cachedCall = <T>(route: string, params: Record<string, string>, fallback: T): Promise<T> => {
-    const key = JSON.stringify([route, params["match[]"]]);
+    const key = JSON.stringify([tenant.value, route, params["match[]"]]);
     const cached = cache.get(key);
     if (cached && Date.now() - cached.at < 300_000) return cached.result as Promise<T>;
     const result = call<T>(route, params)
@@ -168,6 +173,15 @@ export function editor(text: string, run: () => void, changed: () => void): Edit
   return {
     element,
     text: () => view.state.doc.toString(),
+    replace: (text) => {
+      const changes = view.state.changes({ from: 0, to: view.state.doc.length, insert: text });
+      view.dispatch({ changes, selection: { anchor: changes.newLength } });
+      view.focus();
+    },
+    insert: (text) => {
+      view.dispatch(view.state.replaceSelection(text));
+      view.focus();
+    },
     focus: () => view.focus(),
     destroy: () => view.destroy(),
   };

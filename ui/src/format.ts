@@ -11,6 +11,22 @@ export const short = (n: number): string => compact.format(n);
 /** Formats 1234567 as `1,234,567`. */
 export const long = (n: number): string => integer.format(n);
 
+/** Formats a count with a regular noun, such as `1 block` or `2 blocks`. */
+export const plural = (n: number, noun: string): string => `${long(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+/** Formats a sample value with at most `digits` significant digits, such as `1.235M` or `0.0025`. */
+export function rounded(n: number, digits = 4): string {
+  if (!Number.isFinite(n)) return n > 0 ? "+Inf" : n < 0 ? "-Inf" : "NaN";
+  const size = Math.abs(n);
+  if (size >= 1e15 || (size > 0 && size < 1e-4)) return Number(n.toPrecision(digits)).toExponential();
+  const power = size < 1e4 ? 0 : Math.floor(Math.log10(size) / 3);
+  return `${Number((n / 1000 ** power).toPrecision(digits))}${["", "k", "M", "G", "T"][power]}`;
+}
+
+/** Parses a sample value or bucket bound, including `+Inf`. Returns NaN if invalid. */
+export const parseValue = (text: string): number =>
+  text === "" ? NaN : Number(text.replace(/Inf$/, "Infinity"));
+
 /** Formats a size in binary units. */
 export function bytes(n: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -21,7 +37,7 @@ export function bytes(n: number): string {
 
 /** Formats a duration in units from milliseconds to days. */
 export function duration(seconds: number): string {
-  if (seconds < 0) return "0 s";
+  if (seconds <= 0) return "0 s";
   if (seconds < 1) return `${seconds < 0.01 ? (seconds * 1000).toFixed(1) : Math.round(seconds * 1000)} ms`;
   if (seconds < 60) return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s`;
   if (seconds < 3600) return `${Math.floor(seconds / 60)} min ${Math.floor(seconds % 60)} s`;

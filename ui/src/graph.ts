@@ -1,19 +1,13 @@
-// The Graph view: a uPlot chart with a tooltip and a legend.
+// The line graph and the stacked graph of a range query.
 
 import uPlot from "uplot";
 
-import { h, labels, show } from "./dom";
-import { dateTime, dateParts } from "./format";
-import { zone } from "./settings";
+import type { RangeSeries } from "./api";
+import { chart, stepTimes } from "./chart";
+import { h, labels, show, type Child } from "./dom";
+import { dateTime, parseValue } from "./format";
+import { legend, type LegendState, type Line } from "./legend";
 import type { Range } from "./time-range";
-
-export interface Line {
-  metric: Record<string, string>;
-  values?: [number, string][];
-}
-
-/** Maximum number of series requested. More are unreadable and take seconds to draw. */
-export const MAX_LINES = 500;
 
 const COLORS = [
   "#2b8f86",
@@ -30,36 +24,8 @@ const COLORS = [
   "#87911f",
 ];
 
-const css = (name: string): string => getComputedStyle(document.documentElement).getPropertyValue(name);
-
-/** Resolves a CSS color variable, because uPlot draws on a canvas and cannot use variables. */
-function resolveColor(variable: string): string {
-  const probe = h("i", null);
-  probe.style.color = css(variable);
-  document.body.append(probe);
-  const resolved = getComputedStyle(probe).color;
-  probe.remove();
-  return resolved;
-}
-
-const number = (text: string): number | null => {
-  const value = Number(text.replace("Inf", "Infinity"));
-  return Number.isFinite(value) ? value : null;
-};
-
-/** Formats the time axis, adding the date to the first tick of each day. */
-function ticks(splits: number[], step: number): string[] {
-  let day = "";
-  return splits.map((at) => {
-    const [, month, date, hour, minute, second] = dateParts(at * 1000);
-    const pad2 = (n: number): string => String(n).padStart(2, "0");
-    const today = `${pad2(month)}-${pad2(date)}`;
-    const clock = `${pad2(hour)}:${pad2(minute)}${step < 60 ? `:${pad2(second)}` : ""}`;
-    const text = step >= 86400 ? today : day === today ? clock : `${clock}\n${today}`;
-    day = today;
-    return text;
-  });
-}
+/** Maximum distance in pixels between the pointer and the line that the tooltip describes. */
+const TOOLTIP_DISTANCE = 24;
 
 /** Formats the value axis with SI prefixes. */
 function scale(splits: number[]): string[] {
@@ -81,133 +47,116 @@ function scale(splits: number[]): string[] {
 }
 
 /**
- * Draws `lines` and calls `zoom` with the time range that the user drags over. Returns a function that
- * destroys the graph.
+ * Returns the outer edge of each line's area. Positive values are stacked upward, and negative values
+ * downward.
  */
-export function graph(
-  container: HTMLElement,
-  lines: Line[],
-  { start, end, step }: Range,
-  zoom: (from: number, to: number) => void,
-): () => void {
-  const times = Array.from(
-    { length: Math.floor((end - start) / step + 1e-6) + 1 },
-    (_, i) => start + i * step,
-  );
-  const columns = lines.map(({ values }) => {
-    const column: (number | null)[] = new Array(times.length).fill(null);
-    for (const [at, text] of values ?? []) column[Math.round((at - start) / step)] = number(text);
-    return column;
-  });
-
-  const common = Object.fromEntries(
-    Object.entries(lines[0]?.metric ?? {}).filter(
-      ([name, value]) => lines.length > 1 && lines.every((line) => line.metric[name] === value),
+function stack(lines: Line[], hidden: Set<string>, steps: number): Line["values"][] {
+  const [above, below] = [new Float64Array(steps), new Float64Array(steps)];
+  return lines.map(({ key, values }) =>
+    values.map((value, i) =>
+      value === null || hidden.has(key) ? null : ((value < 0 ? below : above)[i]! += value),
     ),
   );
-  const hidden = Object.keys(common);
-  const plot = h("div", { class: "plot" });
-  const tooltip = h("div", { class: "tooltip", hidden: true });
-  const entries = lines.map((line, i) => {
-    const swatch = h("i", { class: "swatch" });
-    swatch.style.background = COLORS[i % COLORS.length]!;
-    const rest = labels(line.metric, ...hidden);
-    return h(
-      "button",
-      { type: "button", class: "entry", onclick: () => toggleIsolate(i) },
-      swatch,
-      rest.childElementCount ? rest : "value",
-    );
+}
+
+/** Draws the float samples of `series` with a legend. Returns a function that destroys the graph. */
+export function graph(
+  container: HTMLElement,
+  series: RangeSeries[],
+  range: Range,
+  zoom: (from: number, to: number) => void,
+  stacked: boolean,
+  state: LegendState,
+): () => void {
+  const times = stepTimes(range);
+  const lines = series.map(({ metric, values: samples = [] }, i): Line => {
+    const values: Line["values"] = new Array(times.length).fill(null);
+    for (const [at, text] of samples) {
+      const value = parseValue(text);
+      if (Number.isFinite(value)) values[Math.round((at - range.start) / range.step)] = value;
+    }
+    return { key: JSON.stringify(metric), metric, values, color: COLORS[i % COLORS.length]! };
   });
-  show(
-    container,
-    plot,
-    hidden.length > 0 && h("p", { class: "common" }, "Common labels: ", labels(common)),
-    h("div", { class: "legend" }, entries),
-  );
+  if (lines.every(({ key }) => state.hidden.has(key))) state.hidden.clear();
+  const positions = (): Line["values"][] =>
+    stacked ? stack(lines, state.hidden, times.length) : lines.map(({ values }) => values);
+  let edges = positions();
+  let focused = -1;
 
-  let focused = 0;
-  const [line, soft] = [resolveColor("--line"), resolveColor("--soft")];
-  const axis = {
-    stroke: soft,
-    grid: { stroke: line, width: 1 },
-    ticks: { stroke: line, width: 1, size: 4 },
-    font: "11px system-ui, sans-serif",
-  };
-  const chart = new uPlot(
-    {
-      width: plot.clientWidth,
-      height: 300,
-      tzDate: (at) =>
-        zone.value === "utc" ? uPlot.tzDate(new Date(at * 1000), "Etc/UTC") : new Date(at * 1000),
-      legend: { show: false },
-      focus: { alpha: lines.length > 1 ? 0.25 : 1 },
-      cursor: { y: false, focus: { prox: 24 }, points: { size: 6 }, drag: { setScale: false } },
-      axes: [
-        { ...axis, values: (_, splits, _axis, _space, increment) => ticks(splits, increment) },
-        { ...axis, size: 62, values: (_, splits) => scale(splits) },
-      ],
-      scales: { x: { range: [start, end] } },
-      series: [
-        {},
-        ...lines.map((_, i) => ({
-          stroke: COLORS[i % COLORS.length],
-          width: 1.4,
-          points: { size: 4 },
-          spanGaps: false,
-        })),
-      ],
-      hooks: {
-        setSeries: [(_, series) => (focused = series ?? 0)],
-        setCursor: [updateTooltip],
-        setSelect: [
-          (plot) => {
-            const { left, width } = plot.select;
-            if (width > 4) zoom(plot.posToVal(left, "x"), plot.posToVal(left + width, "x"));
-          },
-        ],
-      },
-    },
-    [times, ...columns] as uPlot.AlignedData,
-    plot,
-  );
-  chart.over.append(tooltip);
+  /** Fills the area of each stacked line, leaving gaps where the line has no value. */
+  function paint(plot: uPlot): void {
+    if (!stacked) return;
+    const { ctx } = plot;
+    const xs = times.map((at) => plot.valToPos(at, "x", true));
+    lines.forEach(({ values, color }, line) => {
+      const edge = edges[line]!;
+      ctx.beginPath();
+      for (let from = 0, to = 0; from < times.length; from = ++to) {
+        for (; edge[to] != null; to++) ctx.lineTo(xs[to]!, plot.valToPos(edge[to]!, "y", true));
+        for (let i = to - 1; i >= from; i--)
+          ctx.lineTo(xs[i]!, plot.valToPos(edge[i]! - values[i]!, "y", true));
+        if (to === from) continue;
+        ctx.fillStyle = `${color}70`;
+        ctx.fill();
+        ctx.beginPath();
+      }
+    });
+  }
 
-  function updateTooltip(plot: uPlot): void {
-    const { idx, left = 0, top = 0 } = plot.cursor;
-    const value = idx == null ? null : plot.data[focused]?.[idx];
-    tooltip.hidden = focused === 0 || idx == null || value == null;
-    if (tooltip.hidden) return;
-    show(
-      tooltip,
-      h("b", null, String(value)),
+  /** Highlights a line, or no line for -1. */
+  function focus(line: number): void {
+    if (line === focused) return;
+    focused = line;
+    plot.setSeries(line < 0 ? null : line + 1, { focus: true });
+  }
+
+  function tooltip(plot: uPlot, step: number, top: number): Child {
+    let [nearest, minDistance] = [-1, TOOLTIP_DISTANCE];
+    lines.forEach(({ key, values }, line) => {
+      const edge = edges[line]![step];
+      if (edge == null || state.hidden.has(key)) return;
+      const outer = plot.valToPos(edge, "y");
+      const inner = stacked ? plot.valToPos(edge - values[step]!, "y") : outer;
+      const distance = Math.max(Math.min(inner, outer) - top, top - Math.max(inner, outer));
+      if (distance < minDistance) [nearest, minDistance] = [line, distance];
+    });
+    focus(nearest);
+    if (nearest < 0) return null;
+    const { values, metric } = lines[nearest]!;
+    return [
+      h("b", null, String(values[step])),
       " ",
-      dateTime(times[idx!]! * 1000),
+      dateTime(times[step]! * 1000),
       h("br", null),
-      labels(lines[focused - 1]!.metric),
-    );
-    const right = left > plot.over.clientWidth / 2;
-    tooltip.style.left = right ? "" : `${left + 14}px`;
-    tooltip.style.right = right ? `${plot.over.clientWidth - left + 14}px` : "";
-    tooltip.style.top = `${Math.max(0, Math.min(top, plot.over.clientHeight - tooltip.offsetHeight))}px`;
+      labels(metric),
+    ];
   }
 
-  let isolated = -1;
-  /** Isolates one series, or shows all series again if it was already isolated. */
-  function toggleIsolate(i: number): void {
-    isolated = isolated === i ? -1 : i;
-    chart.batch(() =>
-      lines.forEach((_, at) => chart.setSeries(at + 1, { show: isolated < 0 || at === isolated })),
-    );
-    entries.forEach((entry, at) => entry.classList.toggle("off", isolated >= 0 && at !== isolated));
+  function updateVisibility(): void {
+    edges = positions();
+    plot.batch(() => {
+      lines.forEach(({ key }, line) => plot.setSeries(line + 1, { show: !state.hidden.has(key) }));
+      plot.setData([times, ...edges]);
+    });
   }
 
-  const size = new ResizeObserver(
-    () => plot.clientWidth > 0 && chart.setSize({ width: plot.clientWidth, height: 300 }),
-  );
-  size.observe(plot);
-  return () => {
-    size.disconnect();
-    chart.destroy();
-  };
+  const area = h("div", { class: "plot", onmouseleave: () => focus(-1) });
+  const entries = legend(lines, state, updateVisibility, focus);
+  show(container, area, entries);
+  entries.scrollTop = state.scrollTop;
+  const plot = chart(area, {
+    range,
+    zoom,
+    series: lines.map(({ key, color }, line) => ({
+      style: { stroke: color, width: stacked ? 1 : 1.4, points: { size: 4 }, show: !state.hidden.has(key) },
+      values: edges[line]!,
+    })),
+    valueAxis: { values: (_, splits) => scale(splits) },
+    valueScale: stacked
+      ? { range: (_, min, max) => uPlot.rangeNum(Math.min(min, 0), Math.max(max, 0), 0.1, true) }
+      : {},
+    paint,
+    tooltip,
+  });
+  return () => plot.destroy();
 }

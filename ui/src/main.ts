@@ -2,14 +2,20 @@
 
 import "uplot/dist/uPlot.min.css";
 import "./style.css";
+import "./query.css";
+import "./operations.css";
 
+import { activity } from "./activity";
 import { alerts } from "./alerts";
+import { blocks } from "./blocks";
 import { h, show } from "./dom";
 import { health } from "./health";
 import { queries } from "./query";
 import { senders } from "./senders";
 import { series } from "./series";
 import { onSettingsChange, root, tenant, defaultTenant, theme, zone } from "./settings";
+import { tenants } from "./tenants";
+import { discardState, flushState } from "./url-state";
 
 /** Renders a page into `container`. The signal aborts when the user navigates away. */
 export type Page = (container: HTMLElement, signal: AbortSignal) => void;
@@ -19,16 +25,31 @@ const PAGES: [string, string, Page][] = [
   ["query", "Query", queries],
   ["alerts", "Alerts", alerts],
   ["health", "Health", health],
+  ["activity", "Activity", activity],
   ["series", "Series", series],
+  ["blocks", "Blocks", blocks],
+  ["tenants", "Tenants", tenants],
 ];
 
 const main = h("main", null);
 const links = PAGES.map(([path, name]) => h("a", { href: new URL(`./${path}`, root).href }, name));
+const tenantInput = h("input", {
+  id: "tenant",
+  size: "10",
+  placeholder: defaultTenant,
+  spellcheck: "false",
+  autocomplete: "off",
+  title: "Tenant to query (X-Scope-OrgID). Separate several tenants with |",
+  onchange: () => (tenant.value = tenantInput.value.trim()),
+});
 let pageLifetime = new AbortController();
 
 function open(): void {
   pageLifetime.abort();
   pageLifetime = new AbortController();
+  tenant.override(new URLSearchParams(location.search).get("tenant") ?? tenant.value);
+  tenantInput.value = tenant.value;
+  flushState();
   const segment = location.pathname.replace(/\/+$/, "").split("/").pop();
   // Links in alerts point to `graph`, as in Prometheus.
   const path = segment === "graph" ? "query" : segment;
@@ -59,23 +80,10 @@ function onLinkClick(event: MouseEvent): void {
   const name = to.href.startsWith(root.href) ? to.pathname.slice(root.pathname.length) : "external";
   if (link.target !== "" || !PAGES.some(([path]) => path === name)) return;
   event.preventDefault();
+  flushState();
   history.pushState(null, "", to);
   open();
   scrollTo(0, 0);
-}
-
-function tenantField(): HTMLElement {
-  const input = h("input", {
-    id: "tenant",
-    size: "10",
-    placeholder: defaultTenant,
-    value: tenant.value,
-    spellcheck: "false",
-    autocomplete: "off",
-    title: "Tenant to query (X-Scope-OrgID). Separate several tenants with |",
-    onchange: () => (tenant.value = input.value.trim()),
-  });
-  return h("label", { class: "tenant" }, h("span", null, "Tenant "), input);
 }
 
 function toggles(): HTMLElement {
@@ -106,13 +114,20 @@ document.body.append(
       "Varve",
     ),
     h("nav", { "aria-label": "Pages" }, links),
-    h("span", { class: "right" }, tenantField(), toggles()),
+    h(
+      "span",
+      { class: "right" },
+      h("label", { class: "tenant" }, h("span", null, "Tenant "), tenantInput),
+      toggles(),
+    ),
   ),
   main,
 );
 document.addEventListener("click", onLinkClick);
-addEventListener("popstate", open);
-onSettingsChange(open);
+const reopen = (): void => (flushState(), open());
+// Each history entry has its tenant in the URL, so an entry without a tenant uses the default.
+addEventListener("popstate", () => (discardState(), tenant.override(""), open()));
+onSettingsChange(reopen);
 // Graphs are drawn on a canvas, so redraw them when the system theme changes.
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", open);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", reopen);
 open();

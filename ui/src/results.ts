@@ -1,13 +1,13 @@
 // The Table view: the result of an instant query.
 
-import type { Histogram, Sample } from "./api";
+import type { Histogram, RangeSeries, Sample } from "./api";
 import { h, labels, type Child } from "./dom";
 import { dateTime } from "./format";
 import { table } from "./components";
 
 export interface Result {
   resultType: "vector" | "matrix" | "scalar" | "string";
-  result: (Sample & { values?: [number, string][]; histograms?: [number, Histogram][] })[] | [number, string];
+  result: (Sample & RangeSeries)[] | [number, string];
 }
 
 /** Maximum number of series requested and of samples shown per series. More would take seconds to render. */

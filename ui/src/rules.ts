@@ -3,7 +3,7 @@
 import { h, labels, type Child } from "./dom";
 import { age, dateTime, duration, long } from "./format";
 import { state, table, type Column } from "./components";
-import { root } from "./settings";
+import { pageUrl } from "./url-state";
 
 interface Rule {
   type: "alerting" | "recording";
@@ -38,11 +38,8 @@ const COLUMNS: Column[] = [
 ];
 
 /** Returns the URL of the Query page for an expression. */
-export function link(expression: string): string {
-  const url = new URL("query", root);
-  url.search = new URLSearchParams({ "g0.expr": expression, "g0.tab": "0" }).toString();
-  return url.href;
-}
+export const link = (expression: string): string =>
+  pageUrl("query", { "g0.expr": expression, "g0.tab": "0" });
 
 function stateOf({ health, state: alertState }: Rule): HTMLElement {
   if (health === "err") return state("failing", "bad");

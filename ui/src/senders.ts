@@ -2,9 +2,10 @@
 
 import { call, every, query } from "./api";
 import { segmentedControl, filter, h, hasSelection, show, type Child } from "./dom";
-import { age, dateTime, long, short } from "./format";
+import { age, dateTime, long, plural, short } from "./format";
 import { errorMessage, stat, state, table, type Column } from "./components";
 import { setup } from "./setup";
+import { sparkline } from "./sparkline";
 
 /** Lag in seconds above which a sender is shown as behind. */
 const BEHIND_SECONDS = 120;
@@ -18,6 +19,8 @@ interface Sender {
   lag: number;
   lastWrite: string;
   samplesPerSecond: number;
+  /** Samples per second for each recent minute. Nodes of earlier versions omit it. */
+  rateHistory?: number[];
   samples: number;
   refused: Record<string, number>;
   lastRefusal: string;
@@ -44,6 +47,7 @@ const COLUMNS: Column[] = [
   ["Replica"],
   ["Newest sample", "n", "Age of the newest sample"],
   ["Samples/s", "n"],
+  ["Last hour", "n", "Samples per second in each minute of the last hour"],
   ["Series", "n", "Series in the last scrape of the sender's targets"],
   ["24h change", "n"],
   ["Refused samples", "wide"],
@@ -156,6 +160,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
       named(sender.replica),
       h("span", { title: dateTime(Date.parse(sender.newestSample)) }, age(sender.lag)),
       short(sender.samplesPerSecond),
+      rateGraph(sender),
       size ? short(size.now) : "–",
       growth(size),
       refused.length > 0 && [
@@ -202,6 +207,12 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
 
   every(3, signal, refresh);
   every(60, signal, refreshSeriesCounts);
+}
+
+/** Renders the sender's ingestion rate over the last hour. */
+function rateGraph({ rateHistory: rates = [] }: Sender): Child {
+  const description = `Between ${short(Math.min(...rates))} and ${short(Math.max(...rates))} samples/s in the last ${plural(rates.length, "minute")}`;
+  return rates.length > 0 && sparkline(rates, 60, description);
 }
 
 /** Renders the change in a sender's series count over the last day. */

@@ -2,11 +2,13 @@
 // query, and relabeling rules to drop metrics.
 
 import { call, every } from "./api";
-import { segmentedControl, filter, h, hasSelection, show, type Child } from "./dom";
+import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child } from "./dom";
 import { age, bytes, dateTime, long, short, formatDuration } from "./format";
-import { errorMessage, stat, table, type Column } from "./components";
+import { errorMessage, meter, stat, table, type Column } from "./components";
 import { relabeling } from "./relabeling";
+import { seriesLimit } from "./series-limit";
 import { TimeRangePicker } from "./time-range";
+import { choice, parameter, saveState } from "./url-state";
 
 interface Sums {
   series: number;
@@ -28,7 +30,6 @@ interface Usage {
   queriesTrackedSinceMs: number | null;
 }
 
-type By = "metric" | "cluster" | "label";
 const VIEWS = [
   ["metric", "Metrics"],
   ["cluster", "Clusters"],
@@ -66,15 +67,15 @@ function formatGrowth(item: Sums): string {
 
 export function series(container: HTMLElement, signal: AbortSignal): void {
   let usage: Usage | null = null;
-  let by: By = "metric";
-  let order: Order = "series";
-  let search = "";
-  let cluster = "";
-  let label = "job";
-  let earlier = "";
+  let by = choice("by", VIEWS);
+  let order = choice("order", ORDERS);
+  let search = parameter("search");
+  let cluster = parameter("cluster");
+  let label = parameter("label") || "job";
+  let earlier = choice("offset", OFFSETS);
   /** Aborts the current request when a newer one starts. */
   let request = new AbortController();
-  const times = TimeRangePicker.from(new URLSearchParams());
+  const times = TimeRangePicker.from(new URLSearchParams(location.search), "");
   const selected = new Set<string>();
 
   const stats = h("div", { class: "stats" });
@@ -91,19 +92,11 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
     size: 12,
     value: label,
     spellcheck: "false",
-    hidden: true,
+    hidden: by !== "label",
     onchange: () => ((label = labelInput.value.trim() || "job"), void refresh()),
   });
-  const orders = h(
-    "select",
-    { "aria-label": "Order", onchange: () => ((order = orders.value as Order), draw()) },
-    ORDERS.map(([value, text]) => h("option", { value }, text)),
-  );
-  const before = h(
-    "select",
-    { "aria-label": "Growth", onchange: () => ((earlier = before.value), void refresh()) },
-    OFFSETS.map(([value, text]) => h("option", { value }, text)),
-  );
+  const orders = dropdown("Order", ORDERS, order, (next) => ((order = next), save(), draw()));
+  const before = dropdown("Growth", OFFSETS, earlier, (next) => ((earlier = next), void refresh()));
   show(
     container,
     h("div", { class: "title" }, h("h1", null, "Series"), stats),
@@ -120,11 +113,18 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       clusterSelect,
       before,
       orders,
-      filter("Filter by name", (text) => ((search = text.toLowerCase()), draw())),
+      filter("Filter by name", (text) => ((search = text), save(), draw()), search),
     ),
     notes,
     h("div", { class: "split" }, list, drop),
   );
+
+  function save(): void {
+    const state = { by, order, search, cluster, label: by === "label" ? label : "", offset: earlier };
+    const params = new URLSearchParams(Object.entries(state).filter(([, value]) => value !== ""));
+    times.write(params, "");
+    saveState(params);
+  }
 
   function draw(): void {
     if (usage === null || hasSelection(container)) return;
@@ -144,7 +144,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       queried: (a, b) => lastQueried(a) - lastQueried(b) || b.series - a.series,
     };
     const visible = values
-      .filter(({ value }) => value.toLowerCase().includes(search))
+      .filter(({ value }) => value.toLowerCase().includes(search.toLowerCase()))
       .sort(comparators[by === "metric" || order !== "queried" ? order : "series"]);
     const columns: Column[] = [
       [{ metric: "Metric", cluster: "Cluster", label }[by], "wide"],
@@ -173,23 +173,27 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
         visible.length > MAX_ROWS && `${long(visible.length - MAX_ROWS)} more. `,
         count > values.length && `Showing the top ${long(values.length)} of ${long(count)} by series count. `,
         visible.length === 0 && (count === 0 ? "No data in this time range. " : "No matches. "),
-        by === "metric" && count > 0 && tracking,
+        by === "metric" &&
+          count > 0 &&
+          `Select metrics to generate a rule that drops them or limits their series. ${tracking}`,
       ),
     );
     drawDrop();
   }
 
   function drawDrop(): void {
-    show(drop, by === "metric" && relabeling([...selected], cluster));
+    show(
+      drop,
+      by === "metric" &&
+        selected.size > 0 && [relabeling([...selected], cluster), seriesLimit([...selected])],
+    );
   }
 
   function row(item: Value, total: Sums): { cells: Child[]; key: string } {
-    const bar = h("i", null);
-    bar.style.width = `${Math.min(100, (100 * item.series) / total.series)}%`;
     const name = item.value === "" ? h("span", { class: "muted" }, "none") : item.value;
     const title =
       by === "metric" && item.value !== "" ? metric(item.value) : h("span", { class: "mono" }, name);
-    const cells: Child[] = [title, [long(item.series), h("span", { class: "bar" }, bar)]];
+    const cells: Child[] = [title, [long(item.series), meter(item.series / total.series)]];
     cells.push(formatGrowth(item), bytes(item.bytes));
     if (by === "metric") {
       const seconds = (Date.now() - (item.lastQueriedMs ?? 0)) / 1000;
@@ -225,16 +229,10 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
     return [h("label", { class: "mono" }, box, " ", name), " ", labelsButton, details];
   }
 
-  /** Returns the selected time range as request parameters. */
-  function range(): { start: string; end: string } {
-    const end = times.end();
-    return { start: String(end - times.length()), end: String(end) };
-  }
-
   async function toggleLabelCounts(name: string, details: HTMLElement): Promise<void> {
     if (details.childElementCount > 0) return show(details);
     const selector = `{__name__=${JSON.stringify(name)}${cluster && `,cluster=${JSON.stringify(cluster)}`}}`;
-    const params = { "match[]": selector, ...range() };
+    const params = { "match[]": selector, ...times.bounds() };
     try {
       const names = (await call<string[]>("labels", params, signal)).data.filter(
         (label) => label !== "__name__",
@@ -269,7 +267,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
 
   /** Fills the cluster selector with the clusters in the selected time range. */
   async function clusters(requestSignal: AbortSignal): Promise<void> {
-    const names = (await call<string[]>("label/cluster/values", range(), requestSignal)).data;
+    const names = (await call<string[]>("label/cluster/values", times.bounds(), requestSignal)).data;
     if (cluster !== "" && !names.includes(cluster)) names.push(cluster);
     show(
       clusterSelect,
@@ -280,11 +278,12 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
   }
 
   async function refresh(): Promise<void> {
+    save();
     request.abort();
     request = new AbortController();
     const requestSignal = AbortSignal.any([signal, request.signal]);
     const params: Record<string, string> = {
-      ...range(),
+      ...times.bounds(),
       by: { metric: "__name__", cluster: "cluster", label }[by],
       limit: FETCH_LIMIT,
       offset: earlier,

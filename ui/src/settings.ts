@@ -8,11 +8,21 @@ export const defaultTenant = document.documentElement.dataset.tenant ?? "";
 
 const listeners = new Set<() => void>();
 
-function read(name: string): string {
+/** Returns a value from `localStorage`, or an empty string. */
+export function read(name: string): string {
   try {
     return localStorage.getItem(`varve:${root.pathname}:${name}`) ?? "";
   } catch {
     return "";
+  }
+}
+
+/** Stores a value in `localStorage`, if the browser allows it. */
+export function write(name: string, value: string): void {
+  try {
+    localStorage.setItem(`varve:${root.pathname}:${name}`, value);
+  } catch {
+    // Storage is unavailable or full.
   }
 }
 
@@ -30,12 +40,13 @@ class Setting {
 
   set value(value: string) {
     this.#value = value;
-    try {
-      localStorage.setItem(`varve:${root.pathname}:${this.name}`, value);
-    } catch {
-      // Storage is unavailable, so the value lasts only until the page is reloaded.
-    }
+    write(this.name, value);
     for (const changed of listeners) changed();
+  }
+
+  /** Sets the value for this browser tab only, without notifying the listeners. */
+  override(value: string): void {
+    this.#value = value;
   }
 }
 
@@ -48,9 +59,4 @@ export const theme = new Setting("theme");
 
 export function onSettingsChange(changed: () => void): void {
   listeners.add(changed);
-}
-
-/** Returns whether the dark theme is active. */
-export function dark(): boolean {
-  return theme.value === "" ? matchMedia("(prefers-color-scheme: dark)").matches : theme.value === "dark";
 }

@@ -1,6 +1,6 @@
 // The selected time range and step, with the controls that change them.
 
-import { h, show } from "./dom";
+import { h } from "./dom";
 import { dateTime, parseDuration, parseTime, formatDuration } from "./format";
 
 const RANGES = ["15m", "1h", "6h", "1d", "1w", "30d"];
@@ -27,9 +27,10 @@ export class TimeRangePicker {
   #step: number | null = null;
   #changed: () => void = () => {};
 
-  static from(search: URLSearchParams): TimeRangePicker {
+  /** Reads the URL parameters whose names start with `prefix`. */
+  static from(search: URLSearchParams, prefix: string): TimeRangePicker {
     const times = new TimeRangePicker();
-    const get = (name: string): string => search.get(`g0.${name}`) ?? "";
+    const get = (name: string): string => search.get(prefix + name) ?? "";
     times.#range = parseDuration(get("range_input")) || 3600;
     times.#step = Number(get("step_input")) || null;
     const end = Date.parse(`${(get("end_input") || get("moment_input")).replace(" ", "T")}Z`);
@@ -37,10 +38,10 @@ export class TimeRangePicker {
     return times;
   }
 
-  write(search: URLSearchParams, panel: number): void {
-    search.set(`g${panel}.range_input`, formatDuration(this.#range));
-    if (this.#until !== null) search.set(`g${panel}.end_input`, utc(this.#until));
-    if (this.#step !== null) search.set(`g${panel}.step_input`, String(this.#step));
+  write(search: URLSearchParams, prefix: string): void {
+    search.set(`${prefix}range_input`, formatDuration(this.#range));
+    if (this.#until !== null) search.set(`${prefix}end_input`, utc(this.#until));
+    if (this.#step !== null) search.set(`${prefix}step_input`, String(this.#step));
   }
 
   end(): number {
@@ -50,6 +51,12 @@ export class TimeRangePicker {
   /** Returns the length of the range in seconds. */
   length(): number {
     return this.#range;
+  }
+
+  /** Returns the selected time range as request parameters. */
+  bounds(): { start: string; end: string } {
+    const end = this.end();
+    return { start: String(end - this.#range), end: String(end) };
   }
 
   /** Returns the query range for a graph of `width` pixels, with one or two pixels per step. */
@@ -69,59 +76,65 @@ export class TimeRangePicker {
 
   /** Renders the controls. `stepped` adds the step input. */
   controls(changed: () => void, stepped = true): HTMLElement {
-    const bar = h("div", { class: "toolbar times" });
-    const draw = (): void => {
-      const button = (text: string, title: string, act: () => void): HTMLElement =>
-        h(
-          "button",
-          { type: "button", title, "aria-label": title, onclick: () => (act(), this.#changed()) },
-          text,
-        );
-      const field = (
-        name: string,
-        size: number,
-        value: string,
-        placeholder: string,
-        apply: (text: string) => boolean,
-      ): HTMLElement => {
-        const input = h("input", {
-          size,
-          value,
-          placeholder,
-          "aria-label": name,
-          title: name,
-          spellcheck: "false",
-          onchange: () => {
-            const valid = apply(input.value.trim());
-            input.setAttribute("aria-invalid", String(!valid));
-            if (valid) this.#changed();
-          },
-        });
-        return input;
-      };
-      show(
-        bar,
-        h(
-          "span",
-          { class: "segmented" },
-          RANGES.map((text) => {
-            const range = parseDuration(text);
-            const preset = button(text, `Last ${text}`, () => ([this.#range, this.#until] = [range, null]));
-            preset.setAttribute("aria-pressed", String(range === this.#range));
-            return preset;
-          }),
-        ),
-        field("Range, such as 2h or 3d", 5, formatDuration(this.#range), "", (text) => {
+    /** Functions that update the controls in place, which preserves the keyboard focus. */
+    const updates: (() => void)[] = [];
+    const button = (text: string, title: string, act: () => void): HTMLElement =>
+      h(
+        "button",
+        { type: "button", title, "aria-label": title, onclick: () => (act(), this.#changed()) },
+        text,
+      );
+    const field = (
+      name: string,
+      size: number,
+      value: () => string,
+      placeholder: string,
+      apply: (text: string) => boolean,
+    ): HTMLElement => {
+      const input = h("input", {
+        size,
+        placeholder,
+        "aria-label": name,
+        title: name,
+        spellcheck: "false",
+        onchange: () => (apply(input.value.trim()) ? this.#changed() : (input.ariaInvalid = "true")),
+      });
+      updates.push(() => ([input.value, input.ariaInvalid] = [value(), null]));
+      return input;
+    };
+    const bar = h(
+      "div",
+      { class: "toolbar times" },
+      h(
+        "span",
+        { class: "segmented" },
+        RANGES.map((text) => {
+          const range = parseDuration(text);
+          const preset = button(text, `Last ${text}`, () => ([this.#range, this.#until] = [range, null]));
+          updates.push(() => (preset.ariaPressed = String(range === this.#range)));
+          return preset;
+        }),
+      ),
+      field(
+        "Range, such as 2h or 3d",
+        5,
+        () => formatDuration(this.#range),
+        "",
+        (text) => {
           const range = parseDuration(text);
           if (range > 0) this.#range = range;
           return range > 0;
-        }),
+        },
+      ),
+      h(
+        "span",
+        { class: "controls" },
         h("span", { class: "muted" }, "until"),
         button("‹", "Earlier", () => (this.#until = Math.round(this.end() - this.#range / 2))),
         field(
           "End, such as 2026-12-21 17:05",
           17,
-          this.#until === null ? "" : dateTime(this.#until * 1000),
+          () => (this.#until === null ? "" : dateTime(this.#until * 1000)),
           "now",
           (text) => {
             const until = text === "" || text === "now" ? null : parseTime(text) / 1000;
@@ -133,12 +146,16 @@ export class TimeRangePicker {
           const until = this.end() + this.#range / 2;
           this.#until = until < Date.now() / 1000 ? Math.round(until) : null;
         }),
-        stepped && h("span", { class: "muted" }, "step"),
-        stepped &&
+      ),
+      stepped &&
+        h(
+          "span",
+          { class: "controls" },
+          h("span", { class: "muted" }, "step"),
           field(
             "Step, such as 30s; leave empty for automatic",
             4,
-            this.#step === null ? "" : formatDuration(this.#step),
+            () => (this.#step === null ? "" : formatDuration(this.#step)),
             "auto",
             (text) => {
               const step = text === "" || text === "auto" ? null : parseDuration(text);
@@ -146,12 +163,10 @@ export class TimeRangePicker {
               return step === null || step > 0;
             },
           ),
-      );
-    };
-    this.#changed = () => {
-      draw();
-      changed();
-    };
+        ),
+    );
+    const draw = (): void => updates.forEach((update) => update());
+    this.#changed = () => (draw(), changed());
     draw();
     return bar;
   }
