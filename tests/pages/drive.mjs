@@ -1,12 +1,11 @@
-// Tests the web UI in Chromium and prints any failure. Arguments: the URL of a server with the data that
-// tests/system/pages.rs writes, and the server's path prefix.
+// Visits every page of the web UI, directly and behind two kinds of proxies. Arguments: the URL of a server
+// with the data that tests/system/pages.rs writes, and the server's path prefix.
 
-import { execSync } from "node:child_process";
 import { createServer, request } from "node:http";
-import { createRequire } from "node:module";
+
+import { run, session } from "./browser.mjs";
 
 const [server, prefix] = process.argv.slice(2);
-const { chromium } = createRequire(`${process.env.VARVE_TOOLS}/`)("playwright-core");
 
 /** Starts a reverse proxy that serves the server under `path` and strips that prefix. */
 async function proxy(path) {
@@ -24,30 +23,9 @@ async function proxy(path) {
   return `http://127.0.0.1:${listener.address().port}${path}`;
 }
 
-const browser = await chromium.launch({
-  executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
-  // Chromium's sandbox does not work for root.
-  args: process.getuid() === 0 ? ["--no-sandbox"] : [],
-});
-
 /** Visits every page of the UI at `base`. */
 async function visit(base) {
-  const context = await browser.newContext({ timezoneId: "America/New_York" });
-  context.setDefaultTimeout(30_000);
-  const page = await context.newPage();
-  const errors = [];
-  page.on("pageerror", (error) => errors.push(`${error}`));
-  page.on("console", (line) => line.text().includes("Content Security Policy") && errors.push(line.text()));
-  page.on("request", (req) => req.url().startsWith(base) || errors.push(`request outside the base URL: ${req.url()}`));
-  const see = (selector, text) => page.locator(selector).filter({ hasText: text }).first().waitFor();
-  const go = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
-  const step = async (name, task) => {
-    try {
-      await task();
-    } catch (error) {
-      throw new Error(`${base}, ${name}: ${error.message}\nPage text: ${await page.innerText("body")}`);
-    }
-  };
+  const { page, see, go, step, close } = await session(base);
 
   await step("senders", async () => {
     await page.goto(base);
@@ -55,6 +33,7 @@ async function visit(base) {
     await see("tbody tr:first-child", /down\s*us-1/);
     await see("tbody tr[data-key=eu-2]", "label_value_too_long");
     await see("tbody tr[data-key=eu-2]", "max_label_value_length");
+    await see("tbody tr[data-key=eu-1] .sparkline", /samples\/s in the last/);
     await page.getByRole("button", { name: "Add a sender" }).click();
     await see("pre", `url: ${base}api/v1/write`);
   });
@@ -91,7 +70,7 @@ async function visit(base) {
 
   await step("alerts", async () => {
     await go("Alerts");
-    await see("tbody", /TooManyRequests.*firing.*eu-1/s);
+    await see("tbody", /TooManyRequests.*firing.*eu-1.*The cluster eu-1 is busy/s);
     // An alert that a Prometheus server wrote as an ALERTS series.
     await see("tbody", /PodRestarts.*pod=a.*pending.*eu-2/s);
     await page.getByLabel("Cluster").selectOption("eu-1");
@@ -105,7 +84,19 @@ async function visit(base) {
     await see("tbody .state", /^up$/);
     await see(".problems li", "us-1");
     await see("dl", "Version");
-    await see("code", "requests_total");
+    await see("[aria-label='Disks and compaction'] tbody tr", /\d+ % of.*completed/s);
+    await see("[aria-label=Memory] tbody tr", /head\s*\d/);
+  });
+
+  await step("activity, blocks and tenants", async () => {
+    // Loading the URLs checks that the server has a route for each page.
+    await page.goto(`${base}activity`);
+    await see("[aria-label='Heaviest queries'] code", "requests_total");
+    await page.goto(`${base}blocks`);
+    await see("main", "No blocks yet");
+    await page.goto(`${base}tenants`);
+    await page.getByRole("link", { name: "anonymous" }).click();
+    await see("tr[data-key=max_label_value_length]", "100");
   });
 
   await step("series", async () => {
@@ -131,15 +122,9 @@ async function visit(base) {
     await see("h1", "No data received yet");
   });
 
-  if (errors.length > 0) throw new Error(`${base}: ${errors.join("\n")}`);
-  await context.close();
+  await close();
 }
 
-try {
+await run(async () => {
   for (const base of [`${server}/`, `${server}${prefix}/`, await proxy("/varve/")]) await visit(base);
-} catch (error) {
-  console.error(error.message);
-  process.exitCode = 1;
-}
-await browser.close();
-process.exit();
+});

@@ -1,7 +1,4 @@
-//! Tests the web UI in a real browser with data from three clusters.
-//!
-//! The UI is opened directly at `/`, behind a reverse proxy that strips a path prefix, and behind a
-//! reverse proxy that keeps the prefix.
+//! Tests the web UI in a real browser. The scripts that drive the browser are in `tests/pages`.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,9 +8,15 @@ use std::time::Duration;
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::dependency;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_WEEKS, Varve};
+use varve_wire::prompb::v1::histogram::Count;
+use varve_wire::prompb::v1::{BucketSpan, Histogram};
 
 use crate::BINARY;
+
+/// Midnight UTC on 2023-11-14, in milliseconds.
+const T0: i64 = 1_699_920_000_000;
+const MINUTE: i64 = 60_000;
 
 const RULES: &str = "
 groups:
@@ -21,7 +24,8 @@ groups:
     interval: 1s
     rules:
       - {record: 'cluster:requests:sum', expr: sum by (cluster) (requests_total)}
-      - {alert: TooManyRequests, expr: 'requests_total{cluster=\"eu-1\"} > 0', labels: {severity: warning}}
+      - {alert: TooManyRequests, expr: 'requests_total{cluster=\"eu-1\"} > 0', labels: {severity: warning},
+         annotations: {summary: 'The cluster {{ $labels.cluster }} is busy.'}}
 ";
 
 /// Simulates a write from a cluster's Prometheus: a counter, a pending alert and the series count
@@ -43,14 +47,38 @@ fn write(varve: &Varve, cluster: &str, extra: &[(&str, &str)]) -> u16 {
     send(&varve.write_url(), "anonymous", body(all)).status
 }
 
+/// Returns whether the tools that drive a browser are installed.
+fn has_browser() -> bool {
+    if dependency::require("node").is_none() || dependency::require("chromium").is_none() {
+        return false;
+    }
+    let is_installed = dependency::tools_dir().join("node_modules/playwright-core").is_dir();
+    if !is_installed {
+        dependency::skip_not_installed("playwright-core");
+    }
+    is_installed
+}
+
+/// Runs a script of `tests/pages`, and returns its error output if it fails.
+fn drive(script: &str, args: &[&str]) -> Result<(), String> {
+    let output = Command::new("node")
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/pages").join(script))
+        .args(args)
+        .env("VARVE_TOOLS", dependency::tools_dir())
+        .output()
+        .map_err(|e| format!("failed to run node: {e}"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
+/// Opens the UI with data from three clusters: directly at `/`, behind a reverse proxy that strips
+/// a path prefix, and under a prefix that the proxy keeps.
 #[test]
 fn every_page_works_in_a_browser_at_any_path() {
-    let tools = dependency::tools_dir();
-    if dependency::require("node").is_none() || dependency::require("chromium").is_none() {
+    if !has_browser() {
         return;
-    }
-    if !tools.join("node_modules/playwright-core").is_dir() {
-        return dependency::skip_not_installed("playwright-core");
     }
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let rules = dir.path().join("rules.yml");
@@ -72,7 +100,7 @@ fn every_page_works_in_a_browser_at_any_path() {
     );
 
     let done = AtomicBool::new(false);
-    let output = std::thread::scope(|scope| {
+    let result = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::SeqCst) {
                 for cluster in ["eu-1", "eu-2"] {
@@ -81,14 +109,81 @@ fn every_page_works_in_a_browser_at_any_path() {
                 std::thread::sleep(Duration::from_millis(500));
             }
         });
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/pages/drive.mjs");
-        let output = Command::new("node")
-            .arg(&script)
-            .args([&varve.url(""), "/inner"])
-            .env("VARVE_TOOLS", &tools)
-            .output();
+        let result = drive("drive.mjs", &[&varve.url(""), "/inner"]);
         done.store(true, Ordering::SeqCst);
-        output.expect("run node")
+        result
     });
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    result.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn query_page_explores_metrics_and_draws_their_values() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    // Each series has a sample at the minutes 0 to 10.
+    let ramp = |labels: &[(&str, &str)], first: f64, slope: f64| {
+        let samples = (0..=10).map(|i| (T0 + i * MINUTE, first + slope * i as f64));
+        series(labels, &samples.collect::<Vec<_>>())
+    };
+    let bucket = |le, per_second: f64| {
+        ramp(&[("__name__", "latency_seconds_bucket"), ("le", le)], 600.0, 60.0 * per_second)
+    };
+    let mut native = series(&[("__name__", "native_seconds")], &[]);
+    // The buckets from 1 to 2 and from 2 to 4 have 3 and 8 observations.
+    native.histograms.push(Histogram {
+        count: Some(Count::CountInt(11)),
+        sum: 30.0,
+        positive_spans: vec![BucketSpan { offset: 1, length: 2 }],
+        positive_deltas: vec![3, 5],
+        timestamp: T0 + 4 * MINUTE,
+        ..Histogram::default()
+    });
+    let all = vec![
+        ramp(&[("__name__", "queue_length"), ("queue", "mail")], 10.0, 1.0),
+        ramp(&[("__name__", "queue_length"), ("queue", "<b>print</b>")], 40.0, -2.0),
+        bucket("0.1", 1.0),
+        bucket("1.0", 8.0),
+        bucket("+Inf", 10.0),
+        native,
+    ];
+    assert_eq!(send(&varve.write_url(), "anonymous", body(all)).status, 204);
+    drive("query.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn operator_manages_tenants_and_queries_in_a_browser() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let limits = dir.path().join("limits.yml");
+    std::fs::write(&limits, "tenants: {shop: {max_series: 10}}").expect("write the limits");
+    let limits = limits.to_string_lossy();
+    let config = format!(
+        "server: {{admin_api: true}}\nlimits: {{file: '{limits}'}}\nruler: {{sender_down_after: 10s}}\n\
+         ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n{NO_WEEKS}"
+    );
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+
+    // Six blocks of two hours. The compactor quarantines one, and merges and rolls up the others.
+    let samples: Vec<_> = (1..=720).map(|i| (T0 + i * MINUTE, i as f64)).collect();
+    let old = body(vec![series(&[("__name__", "load")], &samples)]);
+    assert_eq!(send(&varve.write_url(), "anonymous", old).status, 204);
+    let damaged = varve.data_dir().join("bucket/anonymous/blocks").join(&varve.ship()[0]);
+    std::fs::write(damaged.join("samples.parquet"), "damaged").expect("damage a block");
+    varve.compact(&[]);
+
+    // Three senders write once and then stop.
+    for cluster in ["eu-1", "eu-2", "us-1"] {
+        assert_eq!(write(&varve, cluster, &[]), 204);
+    }
+    let now = [(SystemClock.now_ms(), 1.0)];
+    let name = "checkout_admission_controller_admission_duration_in_seconds_by_customer";
+    let carts = (0..9).map(|id| series(&[("__name__", name), ("id", &id.to_string())], &now));
+    assert_eq!(send(&varve.write_url(), "shop", body(carts.collect())).status, 204);
+    drive("operate.mjs", &[&varve.url(""), &limits, name])
+        .unwrap_or_else(|error| panic!("{error}"));
 }
