@@ -16,6 +16,9 @@ const FILE_EXTENSIONS: [&str; 9] = ["json", "log", "md", "proto", "rs", "sh", "t
 /// Files that name deprecated settings on purpose.
 const EXEMPT_FILES: [&str; 1] = ["docs/reference/configuration.md"];
 
+/// Span attributes from the OpenTelemetry conventions that look like settings.
+const SPAN_ATTRIBUTES: [&str; 2] = ["rpc.system", "server.address"];
+
 struct Checker {
     settings: Vec<Setting>,
     mention: Regex,
@@ -58,7 +61,7 @@ impl Checker {
             .captures_iter(text)
             .filter(|groups| groups.get(1).is_none() && groups.get(3).is_none())
             .filter_map(|groups| Some(groups.get(2)?.as_str()))
-            .filter(|path| !is_file(path) && !self.exists(path))
+            .filter(|path| !is_file(path) && !SPAN_ATTRIBUTES.contains(path) && !self.exists(path))
             .collect()
     }
 }
