@@ -1,5 +1,7 @@
 //! Execution of one PromQL query: queueing, evaluation on a dedicated thread, and cancellation.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -164,6 +166,7 @@ impl Service {
         let budget: Arc<dyn MemoryBudget> = session.budget();
         let running = self.metrics.running.clone();
         let (token, meter) = (cancel.clone(), self.reader.meter().clone());
+        let request = self.request.clone();
         let evaluation = spans::evaluation(&query).in_scope(|| {
             varve_runtime::spawn_on_own_thread(async move || {
                 running.inc();
@@ -175,7 +178,12 @@ impl Service {
                         None => engine.run(&query, source, budget, token).await,
                     }
                 };
-                let result = meter.measure(work).await;
+                let mut work = pin!(meter.measure(work));
+                let result = poll_fn(|context| {
+                    let _guard = request.as_ref().map(|request| request.begin_computation());
+                    work.as_mut().poll(context)
+                })
+                .await;
                 running.dec();
                 result
             })

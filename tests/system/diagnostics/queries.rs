@@ -114,3 +114,20 @@ fn check_cancellation(storage: &Varve, [a, b]: [&Varve; 2]) {
     let error = b.cluster(&["cancel-query", &id]).expect_err("the query has ended");
     assert!(error.contains("is not running"), "{error}");
 }
+
+#[test]
+fn cpu_time_of_a_long_computation_is_shown_before_it_ends() {
+    const ENDLESS: &str = "max_over_time(quantile_over_time(0.5, vector(time())[2d:1s])[2d:1s])";
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let cluster = Cluster::new(dir.path(), "{}").with("a", "all").started();
+    let varve = &cluster.all[0];
+    thread::scope(|scope| {
+        let client = scope.spawn(|| query(varve, "shop", ("report", "1"), ENDLESS));
+        let running = wait_for("the query has used a second of CPU time", TIMEOUT, || {
+            let mut running = activity(varve, "/tenant/shop").running.into_iter();
+            running.find(|query| query.cost.is_some_and(|cost| cost.cpu_seconds > 1.0))
+        });
+        varve.cluster(&["cancel-query", &running.id]).expect("cancel the query");
+        assert_eq!(client.join().expect("the client does not panic").status, 499);
+    });
+}

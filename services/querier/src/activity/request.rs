@@ -27,9 +27,11 @@ pub(super) struct RequestState {
     progress: Mutex<Progress>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct Progress {
     cost: Cost,
+    /// The start times of the computations whose CPU time is not yet in `cost`.
+    computing_since: Vec<Instant>,
     queued: Duration,
     /// The time at which the request entered the queue, while it is waiting there.
     queued_since: Option<Instant>,
@@ -45,12 +47,14 @@ impl RequestState {
 
     /// Returns the request's record with its cost so far.
     pub(super) fn record(&self) -> QueryRecord {
-        let Progress { cost, queued, queued_since, .. } = *self.progress.lock();
+        let progress = self.progress.lock();
+        let Progress { cost, queued, queued_since, .. } = *progress;
+        let computing: Duration = progress.computing_since.iter().map(Instant::elapsed).sum();
         let queued = queued + queued_since.map_or(Duration::ZERO, |since| since.elapsed());
         let cost = QueryCost {
             seconds: self.started.elapsed().as_secs_f64(),
             queue_seconds: queued.as_secs_f64(),
-            cpu_seconds: cost.cpu.as_secs_f64(),
+            cpu_seconds: (cost.cpu + computing).as_secs_f64(),
             bytes_read: cost.bytes,
             series_read: cost.series,
         };
@@ -74,6 +78,14 @@ impl TrackedRequest {
     pub(crate) fn enter_queue(&self) -> QueueGuard<'_> {
         self.state.progress.lock().queued_since = Some(Instant::now());
         QueueGuard(&self.state.progress)
+    }
+
+    /// Counts the time until the guard is dropped as provisional CPU time. A meter reports the
+    /// measured time only after a computation, which can last as long as the request.
+    pub(crate) fn begin_computation(&self) -> ComputationGuard<'_> {
+        let start = Instant::now();
+        self.state.progress.lock().computing_since.push(start);
+        ComputationGuard(&self.state.progress, start)
     }
 
     /// Records the outcome of the request, which is `ok` or an error kind.
@@ -126,6 +138,18 @@ impl Drop for QueueGuard<'_> {
         let mut progress = self.0.lock();
         let waited = progress.queued_since.take().map(|since| since.elapsed());
         progress.queued += waited.unwrap_or_default();
+    }
+}
+
+/// A guard that removes the provisional CPU time of a computation on drop.
+pub(crate) struct ComputationGuard<'a>(&'a Mutex<Progress>, Instant);
+
+impl Drop for ComputationGuard<'_> {
+    fn drop(&mut self) {
+        let starts = &mut self.0.lock().computing_since;
+        if let Some(index) = starts.iter().position(|start| *start == self.1) {
+            starts.swap_remove(index);
+        }
     }
 }
 
