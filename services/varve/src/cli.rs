@@ -147,7 +147,7 @@ impl RunFlags {
         let mut variables = if self.config_expand_env {
             Variables::from_environment()
         } else {
-            Variables::default()
+            Variables::disabled()
         };
         let Settings { value: mut config, mut warnings } = match &self.config_file {
             Some(path) => Config::read(path, &mut variables)?,

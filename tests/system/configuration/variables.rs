@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::{effective, run_check};
+use super::{check, effective, run_check};
 
 const FLAG: &[&str] = &["--config-expand-env"];
 const ENV: &[(&str, &str)] = &[("SECRET", "hush hush"), ("PARTITIONS", "8")];
 
 #[test]
-fn variables_are_expanded_only_with_the_flag() {
+fn variables_are_expanded_with_the_flag() {
     let yaml = "
 cluster: {partitions: '${PARTITIONS}', zone: '${UNSET_ZONE:-a}'}
 ruler:
@@ -21,8 +21,29 @@ ruler:
     assert_eq!(config["ruler"]["external_labels"], labels);
     let rule = &config["ruler"]["alerting"]["alert_relabel_configs"][0];
     assert_eq!(rule["replacement"], "$1:${1}:${name}");
-    let unexpanded = effective("cluster: {zone: '${PARTITIONS}'}", &[], ENV);
-    assert_eq!(unexpanded["cluster"]["zone"], "${PARTITIONS}");
+}
+
+#[test]
+fn references_are_rejected_without_the_flag() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).expect("write a file");
+        dir.path().join(name).display().to_string()
+    };
+    let limits = file("limits.yml", "defaults: {ha_replica_labels: ['${replica:-a}']}");
+    let objstore = file("objstore.yml", "{type: FILESYSTEM, config: {directory: '/${DIR}'}}");
+    for (yaml, key) in [
+        ("bucket: {url: '${BUCKET}'}", "url"),
+        (&format!("limits: {{file: '{limits}'}}"), "ha_replica_labels"),
+        (&format!("bucket: {{objstore_config_file: '{objstore}'}}"), "directory"),
+    ] {
+        let error = check(dir.path(), yaml, &[]).expect_err(yaml);
+        let expected = format!("--config-expand-env is required for the variable in `{key}`");
+        assert!(error.contains(&expected), "{yaml}: {error}");
+    }
+    let rule = "{regex: '(?P<name>.+)', target_label: '${name}', replacement: '${name}'}";
+    let yaml = format!("ruler: {{alerting: {{alert_relabel_configs: [{rule}]}}}}");
+    check(dir.path(), &yaml, &[]).expect("named groups are not variables");
 }
 
 #[test]

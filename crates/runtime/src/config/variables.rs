@@ -15,11 +15,25 @@ use super::document::{Document, ParseFailure, replace_values};
 /// would match unrelated text.
 const MIN_SECRET_LEN: usize = 4;
 
-/// The variables that settings files may refer to. By default, expansion is disabled.
+/// The keys of a relabeling rule in which `${name}` refers to a group of its regular expression.
+const TEMPLATE_KEYS: [&str; 2] = ["replacement", "target_label"];
+
+/// The meaning of `${NAME}` in a file.
+#[derive(Clone, Copy, Default)]
+enum References {
+    /// Ordinary text.
+    #[default]
+    Literal,
+    /// An error, because the file supports expansion but expansion is disabled.
+    Rejected,
+    /// A variable, whose value the function returns.
+    Expanded(fn(&str) -> Option<String>),
+}
+
+/// The variables that settings files may refer to. By default, `${NAME}` is ordinary text.
 #[derive(Clone, Default)]
 pub struct Variables {
-    /// Returns the value of a variable. `None` disables expansion.
-    lookup: Option<fn(&str) -> Option<String>>,
+    references: References,
     /// The text as it was written in a file, by expanded text.
     substitutions: BTreeMap<String, String>,
 }
@@ -28,7 +42,13 @@ impl Variables {
     /// Enables the expansion of environment variables.
     pub fn from_environment() -> Self {
         let lookup = |name: &str| std::env::var_os(name)?.into_string().ok();
-        Self { lookup: Some(lookup), substitutions: BTreeMap::new() }
+        Self { references: References::Expanded(lookup), ..Self::default() }
+    }
+
+    /// Rejects references to variables. An unexpanded bucket URL would start an empty cluster in
+    /// the wrong location.
+    pub fn disabled() -> Self {
+        Self { references: References::Rejected, ..Self::default() }
     }
 
     /// Returns `message` with each expanded value replaced by its `${NAME}`.
@@ -57,8 +77,13 @@ impl Variables {
 
     /// Expands the values of `document`, if expansion is enabled.
     pub(super) fn expand_document(&mut self, document: &mut Document) -> Result<(), ParseFailure> {
-        let Some(lookup) = self.lookup else { return Ok(()) };
-        document.rewrite(&mut |text| self.expand(text, lookup))
+        match self.references {
+            References::Literal => Ok(()),
+            References::Rejected => document.rewrite(&mut reject_references),
+            References::Expanded(lookup) => {
+                document.rewrite(&mut |_, text| self.expand(text, lookup))
+            }
+        }
     }
 
     fn expand(&mut self, text: &str, lookup: fn(&str) -> Option<String>) -> Result<String, String> {
@@ -66,7 +91,7 @@ impl Variables {
         while let Some((before, after)) = rest.split_once("${") {
             expanded.push_str(before);
             rest = after;
-            if !after.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
+            if !starts_with_name(after) {
                 // A numbered group of a regular expression, such as `${1}`.
                 expanded.push_str("${");
                 continue;
@@ -75,8 +100,9 @@ impl Variables {
                 expanded.push('{');
                 continue;
             }
-            let (name, default, tail) = parse_reference(after)
-                .ok_or("invalid variable reference: expected ${NAME} or ${NAME:-default}")?;
+            let (name, default, tail) = parse_reference(after).ok_or(
+                "invalid variable reference: expected ${NAME} or ${NAME:-default}, without nesting",
+            )?;
             rest = tail;
             match (lookup(name).filter(|value| default.is_none() || !value.is_empty()), default) {
                 (Some(value), _) => {
@@ -107,12 +133,24 @@ impl Variables {
     }
 }
 
+fn reject_references(key: &str, text: &str) -> Result<String, String> {
+    let is_reference = |after| starts_with_name(after) && parse_reference(after).is_some();
+    if !TEMPLATE_KEYS.contains(&key) && text.split("${").skip(1).any(is_reference) {
+        return Err(format!("--config-expand-env is required for the variable in `{key}`"));
+    }
+    Ok(text.to_owned())
+}
+
+fn starts_with_name(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+}
+
 /// Parses the text after `${`. Returns the name, the default value and the remaining text.
 fn parse_reference(text: &str) -> Option<(&str, Option<&str>, &str)> {
     let (inner, rest) = text.split_once('}')?;
     let (name, default) = inner.split_once(":-").map_or((inner, None), |(n, d)| (n, Some(d)));
     let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    is_name.then_some((name, default, rest))
+    (is_name && !inner.contains("${")).then_some((name, default, rest))
 }
 
 impl fmt::Debug for Variables {
@@ -144,7 +182,8 @@ mod tests {
             let all = [("SECRET", SECRET), ("PORT", "80"), ("EMPTY", ""), ("KEY", "port")];
             all.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
         };
-        let mut variables = Variables { lookup: Some(lookup), ..Variables::default() };
+        let mut variables =
+            Variables { references: References::Expanded(lookup), ..Variables::default() };
         Ok((parse_expanded_settings(yaml, &[], &mut variables)?.value, variables))
     }
 
@@ -174,6 +213,7 @@ mod tests {
             ("port: 1\ntext: ${UNSET}", "variable UNSET is not set"),
             ("port: 1\ntext: ${UNSET}", "at line 2"),
             ("text: ${PORT", "invalid variable reference"),
+            ("text: ${UNSET:-${PORT}}", "without nesting"),
             ("text: ${PORT:1}", "invalid variable reference"),
             ("timeout: 1${SECRET}", "timeout: invalid duration \"1${SECRET}\""),
         ] {

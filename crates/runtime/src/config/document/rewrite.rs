@@ -6,34 +6,39 @@ use super::ParseFailure;
 use super::events::{Event, EventKind, EventParser};
 use super::tree::{Document, Node, Value};
 
-/// A callback that returns the new text of a scalar.
-type Rewrite<'a> = &'a mut dyn FnMut(&str) -> Result<String, String>;
+/// A callback that returns the new text of a scalar, given the nearest key and the current text.
+type Rewrite<'a> = &'a mut dyn FnMut(&str, &str) -> Result<String, String>;
 
 impl Document {
     /// Replaces the text of each scalar value. A value that becomes empty is null.
     pub(in crate::config) fn rewrite(&mut self, rewrite: Rewrite<'_>) -> Result<(), ParseFailure> {
         if let Some(root) = &mut self.root {
-            *root = rewrite_node(root, rewrite)?;
+            *root = rewrite_node("", root, rewrite)?;
         }
         Ok(())
     }
 }
 
-fn rewrite_node(node: &Rc<Node>, rewrite: Rewrite<'_>) -> Result<Rc<Node>, ParseFailure> {
+fn rewrite_node(
+    key: &str,
+    node: &Rc<Node>,
+    rewrite: Rewrite<'_>,
+) -> Result<Rc<Node>, ParseFailure> {
     let value = match &node.value {
         Value::Null | Value::MergeKey => return Ok(Rc::clone(node)),
-        Value::Text(text) => match rewrite(text) {
+        Value::Text(text) => match rewrite(key, text) {
             Ok(new) if new.is_empty() && !text.is_empty() => Value::Null,
             Ok(new) => Value::Text(new),
             Err(cause) => return Err(ParseFailure::new(cause, node.position)),
         },
         Value::List(items) => {
-            let items = items.iter().map(|item| rewrite_node(item, rewrite));
+            let items = items.iter().map(|item| rewrite_node(key, item, rewrite));
             Value::List(items.collect::<Result<_, _>>()?)
         }
         Value::Mapping(entries) => {
             let entries = entries.iter().map(|(key, value)| {
-                rewrite_node(value, rewrite).map(|value| (Rc::clone(key), value))
+                let name = if let Value::Text(name) = &key.value { name.as_str() } else { "" };
+                rewrite_node(name, value, rewrite).map(|value| (Rc::clone(key), value))
             });
             Value::Mapping(entries.collect::<Result<_, _>>()?)
         }
