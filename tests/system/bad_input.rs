@@ -469,6 +469,11 @@ fn limits_are_reloaded_when_their_file_changes() {
     });
     assert_eq!(write(&varve, "other", 20, 21, 0).status, 400);
 
+    wait_for("the invalid file is reported as a problem", RELOAD_TIMEOUT, || {
+        let status = http::get(&varve.url("/api/v1/status/cluster"), &[]).body;
+        status.contains("failed to reload limits").then_some(())
+    });
+
     // Remove the series limit, and set a rate limit for one tenant.
     put("defaults: {max_series: 0}\ntenants:\n  fast: {ingestion_rate: 10, ingestion_burst: 20}\n");
     wait_for("the series limit is removed", RELOAD_TIMEOUT, || {

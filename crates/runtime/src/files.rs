@@ -49,7 +49,7 @@ impl Files {
 /// Loads a value from files and reloads it within seconds whenever one of the files changes.
 ///
 /// Reloading continues while a receiver exists. If a reload fails, the error is logged and the
-/// previous value stays in effect. If the failure persists, the `file_reload` task is reported as
+/// previous value stays in effect. If the next poll fails too, the `file_reload` task is reported as
 /// stalled. `name` identifies the value in log lines.
 ///
 /// # Errors
@@ -86,7 +86,9 @@ pub fn watch_files<T: Send + Sync + 'static>(
                     tracing::error!(error, "failed to reload {name}, keeping the previous values");
                     last_error = error;
                 }
-                Err(error) => watchdog.failed(&format!("failed to reload {name}: {error}")),
+                Err(error) => {
+                    watchdog.found_invalid_file(format!("failed to reload {name}: {error}"));
+                }
             }
         }
     });
@@ -115,10 +117,11 @@ mod tests {
         write(&second, "none");
         let reported_error = || {
             let mut tasks = crate::background_tasks().into_iter();
-            tasks.find(|task| task.task == "file_reload" && task.is_stalled)?.last_error
+            tasks.find(|task| task.task == "file_reload" && task.is_stalled)?.failure
         };
-        tokio::time::sleep(30 * POLL_INTERVAL).await;
-        assert!(reported_error().unwrap().starts_with("failed to reload numbers: invalid digit"));
+        tokio::time::sleep(3 * POLL_INTERVAL).await;
+        let error = "failed to reload numbers: invalid digit found in string".to_owned();
+        assert_eq!(reported_error(), Some(crate::TaskFailure::InvalidFile(error)));
         assert_eq!(**value.borrow(), 1, "an invalid file leaves the value unchanged");
         write(&second, "2");
         value.changed().await.unwrap();

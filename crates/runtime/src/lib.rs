@@ -36,4 +36,4 @@ pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]
 pub use simulation::SimScheduler;
 pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};
-pub use watchdog::{TaskStatus, Watchdog, background_tasks};
+pub use watchdog::{TaskFailure, TaskStatus, Watchdog, background_tasks};

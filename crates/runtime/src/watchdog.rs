@@ -24,8 +24,17 @@ pub struct Watchdog(Arc<State>);
 struct State {
     task: &'static str,
     max_age: Duration,
-    /// The end of the last completed round, and the error of the last round since then.
-    progress: Mutex<(Instant, Option<String>)>,
+    /// The end of the last completed round, and the failure of the last round since then.
+    progress: Mutex<(Instant, Option<TaskFailure>)>,
+}
+
+/// The failure of a round of a background task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskFailure {
+    /// An error that may disappear when the round is repeated.
+    Transient(String),
+    /// An invalid file, which only an operator can fix. The task is stalled immediately.
+    InvalidFile(String),
 }
 
 /// The progress of a background task.
@@ -35,10 +44,10 @@ pub struct TaskStatus {
     pub task: &'static str,
     /// Time since the task last completed a round, or since it started.
     pub age: Duration,
-    /// Whether `age` exceeds the task's limit.
+    /// Whether `age` exceeds the task's limit, or the task cannot continue without an operator.
     pub is_stalled: bool,
-    /// The error of the last round, if that round failed.
-    pub last_error: Option<String>,
+    /// The failure of the last round, if that round failed.
+    pub failure: Option<TaskFailure>,
 }
 
 impl Watchdog {
@@ -62,7 +71,12 @@ impl Watchdog {
 
     /// Records that a round has failed.
     pub fn failed(&self, error: &impl ToString) {
-        self.0.progress.lock().1 = Some(error.to_string());
+        self.0.progress.lock().1 = Some(TaskFailure::Transient(error.to_string()));
+    }
+
+    /// Records that a round has failed because a file is invalid.
+    pub(crate) fn found_invalid_file(&self, error: String) {
+        self.0.progress.lock().1 = Some(TaskFailure::InvalidFile(error));
     }
 }
 
@@ -71,13 +85,12 @@ impl Watchdog {
 pub fn background_tasks() -> Vec<TaskStatus> {
     let mut tasks: BTreeMap<&str, TaskStatus> = BTreeMap::new();
     for state in WATCHDOGS.lock().iter().filter_map(Weak::upgrade) {
-        let (completed_at, last_error) = state.progress.lock().clone();
+        let (completed_at, failure) = state.progress.lock().clone();
         let (task, age) = (state.task, completed_at.elapsed());
         if tasks.get(task).is_none_or(|other| other.age < age) {
-            tasks.insert(
-                task,
-                TaskStatus { task, age, is_stalled: age > state.max_age, last_error },
-            );
+            let is_stalled =
+                age > state.max_age || matches!(failure, Some(TaskFailure::InvalidFile(_)));
+            tasks.insert(task, TaskStatus { task, age, is_stalled, failure });
         }
     }
     tasks.into_values().collect()
@@ -92,7 +105,7 @@ mod tests {
         let start = || Watchdog::start("task", Duration::from_secs(1), Duration::from_secs(60));
         let status = || {
             let own = background_tasks().into_iter().find(|status| status.task == "task");
-            own.map(|task| (task.is_stalled, task.last_error))
+            own.map(|task| (task.is_stalled, task.failure))
         };
         let (healthy, failing) = (start(), start());
         tokio::time::advance(Duration::from_secs(60)).await;
@@ -100,7 +113,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         healthy.completed();
         failing.failed(&"no response");
-        assert_eq!(status(), Some((true, Some("no response".to_owned()))));
+        assert_eq!(status(), Some((true, Some(TaskFailure::Transient("no response".to_owned())))));
         failing.completed();
         assert_eq!(status(), Some((false, None)));
         drop((healthy, failing));

@@ -3,7 +3,7 @@
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, Opts};
-use varve_runtime::background_tasks;
+use varve_runtime::{TaskFailure, TaskStatus, background_tasks};
 use varve_wire::v1::ClusterProblem;
 
 /// A collector that reads the status of the background tasks at each scrape.
@@ -49,20 +49,31 @@ impl Collector for TaskMetrics {
 /// Returns one problem for each stalled task. `node` describes this node.
 pub(super) fn problems(node: &str) -> Vec<ClusterProblem> {
     let stalled = background_tasks().into_iter().filter(|status| status.is_stalled);
-    let problems = stalled.map(|status| ClusterProblem {
-        summary: format!(
-            "the {} task of {node} has not completed a round for {} min",
-            status.task,
-            status.age.as_secs() / 60
-        ),
+    stalled.map(|status| problem(node, status)).collect()
+}
+
+fn problem(node: &str, TaskStatus { task, age, failure, .. }: TaskStatus) -> ClusterProblem {
+    let remedy = match failure {
+        Some(TaskFailure::InvalidFile(error)) => {
+            return ClusterProblem {
+                summary: format!("{node} {error}"),
+                impact: "the previous values stay in effect, and the process would fail to restart"
+                    .to_owned(),
+                remedy: "fix the file, and verify it with `varve config check`".to_owned(),
+                group: "changed files cannot be loaded".to_owned(),
+                ..Default::default()
+            };
+        }
+        Some(TaskFailure::Transient(error)) => format!("fix the cause of the last error: {error}"),
+        None => "check the node's log, and restart the process if the task hangs".to_owned(),
+    };
+    let minutes = age.as_secs() / 60;
+    ClusterProblem {
+        summary: format!("the {task} task of {node} has not completed a round for {minutes} min"),
         impact: "the task's work is delayed; see the runbook for VarveBackgroundTaskStalled"
             .to_owned(),
-        remedy: status.last_error.map_or_else(
-            || "check the node's log, and restart the process if the task hangs".to_owned(),
-            |error| format!("fix the cause of the last error: {error}"),
-        ),
+        remedy,
         group: "background tasks are stalled".to_owned(),
         ..Default::default()
-    });
-    problems.collect()
+    }
 }
