@@ -81,7 +81,14 @@ impl TryFrom<BlockedQueryConfig> for BlockedQuery {
             ("", false) => None,
             (pattern, true) => {
                 let matcher = Matcher::new(MatchOp::Regex, "", pattern);
-                Some(matcher.map_err(|e| invalid(&e.to_string()))?)
+                let matcher = matcher.map_err(|e| invalid(&e.to_string()))?;
+                if !matcher.matches(pattern) && normalized(pattern).is_ok() {
+                    return Err(invalid(&format!(
+                        "remove `regex: true`, because pattern `{pattern}` is a query that the \
+                         same regular expression does not match"
+                    )));
+                }
+                Some(matcher)
             }
             (pattern, false) => {
                 Some(Matcher::equal("", &normalized(pattern).map_err(|cause| invalid(&cause))?))
@@ -103,10 +110,14 @@ fn normalized(pattern: &str) -> Result<String, String> {
     parse_expr(pattern, &options).map(|expr| normalize(&expr, &[])).or_else(|error| {
         // Remote read accepts selectors that PromQL rejects, such as `{job=~".*"}`.
         let matchers = parse_metric_selector(pattern, &options).map_err(|_| {
-            format!(
-                "pattern `{pattern}` is not valid PromQL ({error}); for a regular expression, add \
-                 `regex: true`"
-            )
+            let has_variable = pattern.trim_end_matches('$').contains('$');
+            let hint = match has_variable {
+                true => {
+                    "Grafana replaces its variables before it sends a query, so block the panel"
+                }
+                false => "set `regex: true` if it is a regular expression",
+            };
+            format!("pattern `{pattern}` is not valid PromQL ({error}; {hint})")
         })?;
         Ok(normalize_selector(&matchers, &[]))
     })

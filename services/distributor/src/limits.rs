@@ -231,6 +231,22 @@ pub struct OverridesConfig {
     pub tenants: BTreeMap<String, LimitsPatch>,
 }
 
+impl OverridesConfig {
+    /// Returns a message for each valid limit that probably has no effect.
+    pub fn warnings(&self) -> Vec<String> {
+        let patches = self.tenants.values().chain([&self.defaults]);
+        let names =
+            patches.flat_map(|patch| patch.max_series_per_metric_overrides.iter().flatten());
+        let dotted = names.filter(|(name, _)| name.contains('.')).map(|(name, _)| {
+            format!(
+                "max_series_per_metric_overrides: {name:?} matches only a metric that is stored \
+                 with dots in its name; for an OTLP metric, use its translated name"
+            )
+        });
+        dotted.collect()
+    }
+}
+
 /// An error in the configured limits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitsError {
@@ -243,6 +259,9 @@ pub enum LimitsError {
         /// The name of the setting.
         setting: &'static str,
     },
+    /// A key of `max_series_per_metric_overrides` is a pattern.
+    #[error("invalid limits: max_series_per_metric_overrides takes exact metric names, got {0:?}")]
+    MetricPattern(String),
     /// An entry of `alertmanagers` is invalid.
     #[error("invalid limits: alertmanagers of {owner}: {error}")]
     Alertmanager {
@@ -264,7 +283,8 @@ impl Overrides {
     /// Validates the configured limits.
     ///
     /// # Errors
-    /// Fails if a tenant name or an Alertmanager is invalid, or a request size limit is 0.
+    /// Fails if a tenant name, a metric name or an Alertmanager is invalid, or if a request size
+    /// limit is 0.
     pub fn new(config: &OverridesConfig) -> Result<Self, LimitsError> {
         let defaults = Limits::default().with(&config.defaults);
         check(&defaults)?;
@@ -300,6 +320,10 @@ fn check_alertmanagers(limits: &Limits, owner: &str) -> Result<(), LimitsError> 
 }
 
 fn check(limits: &Limits) -> Result<(), LimitsError> {
+    let is_pattern = |name: &&String| name.contains(['*', '|', '{', '^']) || name.contains(".+");
+    if let Some(pattern) = limits.max_series_per_metric_overrides.keys().find(is_pattern) {
+        return Err(LimitsError::MetricPattern(pattern.clone()));
+    }
     let sizes = [
         ("max_request_bytes", limits.max_request_bytes),
         ("max_decompressed_bytes", limits.max_decompressed_bytes),
@@ -348,7 +372,9 @@ mod tests {
             ("{reason: x}", "set pattern or dashboard"),
             ("{pattern: up, panel: 4}", "panel requires dashboard"),
             ("{dashboard: a, regex: true}", "regex requires pattern"),
-            ("{pattern: '.*up.*'}", "add `regex: true`"),
+            ("{pattern: '.*up.*'}", "set `regex: true`"),
+            ("{pattern: 'rate(a[$__rate_interval])'}", "Grafana replaces its variables"),
+            ("{pattern: 'rate(a[5m])', regex: true}", "remove `regex: true`"),
             ("{pattern: '(', regex: true}", "error parsing regexp"),
         ] {
             let yaml = format!("defaults: {{blocked_queries: [{entry}]}}");
@@ -365,7 +391,11 @@ mod tests {
         let status = "defaults: {rate_limit_status_code: 500}";
         let error = varve_runtime::config::parse::<OverridesConfig>(status).unwrap_err();
         assert!(error.to_string().contains("must be 429 or 503"), "{error}");
-        for yaml in ["tenants: {a/b: {}}", "defaults: {max_request_bytes: 0}"] {
+        for yaml in [
+            "tenants: {a/b: {}}",
+            "defaults: {max_request_bytes: 0}",
+            "tenants: {a: {max_series_per_metric_overrides: {http_.*: 1}}}",
+        ] {
             let config: OverridesConfig = varve_runtime::config::parse(yaml).unwrap();
             assert!(Overrides::new(&config).is_err(), "{yaml} was accepted");
         }

@@ -67,3 +67,19 @@ limits:
         assert!(error.contains(expected) && log.contains(expected), "{expected}: {error}{log}");
     }
 }
+
+#[test]
+fn limits_that_probably_have_no_effect_cause_warnings() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = dir.path().join("limits.yml");
+    for (limits, expected) in [
+        ("", "is empty, so only the built-in defaults apply"),
+        ("defaults: {max_series_per_metric_overrides: {http.requests: 1}}", "its translated name"),
+    ] {
+        std::fs::write(&file, limits).expect("write the limits");
+        let yaml = format!("limits: {{file: '{}'}}", file.display());
+        let output = super::run_check(dir.path(), &yaml, &[], &[]);
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warnings.contains(expected), "{limits}: {warnings}");
+    }
+}

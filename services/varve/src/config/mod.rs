@@ -300,7 +300,7 @@ impl Config {
     }
 
     /// Loads the per-tenant limits from `limits.file`, or else from `limits.inline`. Calls `warn`
-    /// for each deprecated key in the file.
+    /// for each deprecated key in the file, and for limits that probably have no effect.
     pub(crate) fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
         let mut variables = self.variables.clone();
         let config = match &self.limits.file {
@@ -311,11 +311,18 @@ impl Config {
                     parse_file(path, &text, &limits_file_keys(), &mut variables)
                         .map_err(|e| format!("invalid limits file {e}"))?;
                 file.warnings.iter().for_each(|warning| warn(warning));
+                if text.trim().is_empty() {
+                    warn(&format!(
+                        "limits file {} is empty, so only the built-in defaults apply",
+                        path.display()
+                    ));
+                }
                 let mut config = file.value;
                 config.defaults.retention = self.retention_flag.or(config.defaults.retention);
                 config
             }
         };
+        config.warnings().iter().for_each(|warning| warn(&variables.redact(warning)));
         Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))
     }
 
