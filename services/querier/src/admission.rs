@@ -116,7 +116,7 @@ impl Service {
                      matches {}",
                     block.describe()
                 );
-                return Err(Error::new(ErrorKind::CostLimit, text));
+                return Err(Error::new(ErrorKind::Execution, text));
             }
         }
         let request = Arc::new(self.activity.begin(tenants, description));

@@ -62,7 +62,7 @@ fn queries_are_blocked_and_unblocked_on_all_nodes_without_a_restart() {
         assert_eq!(is_blocked(&response), expected, "{tenant} {origin:?} {text}");
     }
     let error = query(a, "shop", NO_DASHBOARD, "sum by (id) (load)").body;
-    assert!(error.contains("see ticket 7"), "{error}");
+    assert!(error.contains("see ticket 7") && !error.contains("cost_limit"), "{error}");
 
     // Requests that take selectors are blocked as well.
     let selector = "{__name__=~'lo.*'}";
