@@ -28,10 +28,12 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Mat
     }
 }
 
-/// Returns the truncated value of a header, or an empty string if it is missing.
+/// Returns the truncated value of a header, or an empty string if it is missing. Grafana sends user
+/// names in UTF-8. Control characters are removed, because the value is printed to terminals.
 pub(crate) fn truncated_header(headers: &HeaderMap, name: &str) -> String {
-    let text = headers.get(name).and_then(|value| value.to_str().ok());
-    text.unwrap_or_default().chars().take(MAX_HEADER_CHARS).collect()
+    let bytes = headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
+    let text = String::from_utf8_lossy(bytes);
+    text.chars().filter(|c| !c.is_control()).take(MAX_HEADER_CHARS).collect()
 }
 
 /// Records the peer address of a request in its headers.
@@ -39,4 +41,17 @@ pub(crate) fn set_peer_address(headers: &mut HeaderMap, address: SocketAddr) {
     let value = HeaderValue::from_str(&address.ip().to_canonical().to_string());
     headers.remove(PEER_HEADER);
     headers.extend(value.ok().map(|value| (http::HeaderName::from_static(PEER_HEADER), value)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_name_may_be_utf8() {
+        let mut headers = HeaderMap::new();
+        let name = HeaderValue::from_bytes("Zoë\u{85}".as_bytes()).expect("a valid header value");
+        headers.insert("x-grafana-user", name);
+        assert_eq!(caller_from_headers(&headers, Arc::from([])).user, "Zoë");
+    }
 }
