@@ -175,6 +175,12 @@ impl Tenant {
         self.usage.stored_bytes.map_or_else(|| "-".to_owned(), format_bytes)
     }
 
+    /// Returns whether the tenant has no samples, as is the case for a misspelled name.
+    fn is_empty(&self) -> bool {
+        let TenantUsage { active_series, accepted_samples, stored_bytes, .. } = self.usage;
+        (active_series, accepted_samples, stored_bytes) == (0, 0, Some(0))
+    }
+
     fn state(&self) -> String {
         let used = [
             ("max_series", self.usage.active_series as f64),
@@ -188,6 +194,7 @@ impl Tenant {
             }
             (Some(deletion), _) => deletion.state.clone(),
             (None, Some((key, _))) => format!("near {key}"),
+            (None, None) if self.is_empty() => "no data".to_owned(),
             (None, None) => "ok".to_owned(),
         }
     }

@@ -62,8 +62,8 @@ impl DeletedTenants {
             return Ok(());
         }
         let message = format!(
-            "tenant {tenant} was deleted; an administrator can allow the name again with `varve \
-             tenants restore`"
+            "tenant {tenant} was deleted; after its data has been removed, an administrator can \
+             allow the name again with `varve tenants restore`"
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }
