@@ -11,6 +11,9 @@ use varve_model::with_causes;
 /// Maximum length of the message of a server, in characters.
 const MAX_MESSAGE_LEN: usize = 400;
 
+const PLAIN_HTTP_HINT: &str = " (the server seems to use plain HTTP; use an http:// endpoint, or \
+                               set `insecure: true` in an objstore file)";
+
 /// Describes the failure of an operation that `Bucket` has attempted `attempts` times.
 pub(crate) fn describe(error: &object_store::Error, attempts: u32) -> String {
     let text = with_causes(error);
@@ -46,7 +49,9 @@ fn describe_request(request: &str, outcome: &str) -> String {
         None => {
             let cause = outcome.trim_start_matches("HTTP error: ");
             let cause = cause.trim_start_matches("error sending request: ");
-            format!("request to {server} failed: {}", first_line(cause))
+            // rustls reports this error if the response is not TLS.
+            let hint = if cause.contains("InvalidContentType") { PLAIN_HTTP_HINT } else { "" };
+            format!("request to {server} failed: {}{hint}", first_line(cause))
         }
     };
     format!("{purpose}{cause}")
@@ -110,6 +115,14 @@ mod tests {
             object_store::Error::PermissionDenied { path: "a - b".into(), source: source.into() };
         let expected = "https://s3.example.org returned 403 Forbidden: InvalidToken";
         assert_eq!(describe(&error, 1), expected);
+    }
+
+    #[test]
+    fn tls_error_from_a_plain_http_server_suggests_the_setting() {
+        let outcome = "HTTP error: error sending request: client error (Connect): received corrupt \
+                       message of type InvalidContentType";
+        let cause = describe_request("Error performing GET https://minio:9000/b in 1ms", outcome);
+        assert!(cause.ends_with("set `insecure: true` in an objstore file)"), "{cause}");
     }
 
     #[test]

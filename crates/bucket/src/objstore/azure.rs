@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::http::Http;
-use super::{Provider, Translation, require, require_host};
+use super::{Provider, Translation, require, require_host, require_name};
 
 /// The variables that provide the identity of a process whose file has no credentials.
 const IDENTITY_VARIABLES: &[&str] = &[
@@ -56,7 +56,7 @@ struct Pipeline {
 
 impl Provider for Azure {
     fn translate(self, to: &mut Translation) -> Result<String, String> {
-        require("container", &self.container)?;
+        require_name("container", &self.container)?;
         self.translate_credentials(to)?;
         if self.storage_connection_string.is_empty() {
             require("storage_account", &self.storage_account)?;

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::http::Http;
-use super::{Provider, Translation, require};
+use super::{Provider, Translation, require_name};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -19,7 +19,7 @@ pub(super) struct Gcs {
 
 impl Provider for Gcs {
     fn translate(self, to: &mut Translation) -> Result<String, String> {
-        require("bucket", &self.bucket)?;
+        require_name("bucket", &self.bucket)?;
         to.set("google_service_account_key", &self.service_account);
         if self.service_account.is_empty() {
             to.connection.environment = &["GOOGLE_APPLICATION_CREDENTIALS"];

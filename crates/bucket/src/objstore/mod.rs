@@ -172,6 +172,17 @@ fn require(field: &str, value: &str) -> Result<(), String> {
     if value.is_empty() { Err(format!("config.{field} must be set")) } else { Ok(()) }
 }
 
+/// Fails unless `name` is the name of a bucket, as opposed to a URL or a path.
+fn require_name(field: &str, name: &str) -> Result<(), String> {
+    require(field, name)?;
+    match name.contains(['/', ':', ' ']) {
+        true => {
+            Err(format!("config.{field} must be a name without a scheme; put a path in prefix"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Fails if a field `is_set` to a value that Varve cannot honor.
 fn reject(field: &str, is_set: bool, reason: &str) -> Result<(), String> {
     if is_set { Err(format!("config.{field} is not supported: {reason}")) } else { Ok(()) }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
 use super::http::Http;
-use super::{Provider, Translation, reject, require, require_host};
+use super::{Provider, Translation, reject, require, require_host, require_name};
 
 /// The variables that provide the identity of a process whose file has no access key.
 const IDENTITY_VARIABLES: &[&str] = &[
@@ -74,7 +74,7 @@ struct Encryption {
 
 impl Provider for S3 {
     fn translate(self, to: &mut Translation) -> Result<String, String> {
-        require("bucket", &self.bucket)?;
+        require_name("bucket", &self.bucket)?;
         reject("signature_version2", self.signature_version2, "Varve signs with version 4")?;
         let is_other_listing = !matches!(self.list_objects_version.as_str(), "" | "v2");
         reject("list_objects_version", is_other_listing, "Varve requires v2")?;

@@ -145,3 +145,15 @@ fn unsupported_fields_are_rejected_by_name_without_secrets() {
         assert!(error.contains(expected) && !error.contains("hush"), "{fields}: {error}");
     }
 }
+
+#[test]
+fn bucket_name_must_not_be_a_url_or_a_path() {
+    for (provider, fields) in [
+        ("S3", "bucket: 's3://b', endpoint: a"),
+        ("GCS", "bucket: b/c"),
+        ("AZURE", "storage_account: a, container: 'az://c'"),
+    ] {
+        let error = read(provider, fields).expect_err(fields);
+        assert!(error.contains("must be a name without a scheme"), "{fields}: {error}");
+    }
+}
