@@ -91,7 +91,7 @@ impl ExportSettings {
             }
         };
         let duration = |variable: Variable<'_>, default: u32| {
-            variable.number(u32::MAX).map(|ms| Duration::from_millis(ms.unwrap_or(default).into()))
+            variable.milliseconds().map(|ms| Duration::from_millis(ms.unwrap_or(default).into()))
         };
         let queue_size = variables.get("OTEL_BSP_MAX_QUEUE_SIZE").number(MAX_QUEUE_SIZE)?;
         Ok(Some(Self {
@@ -214,6 +214,10 @@ impl<'a> Variable<'a> {
     fn is_true(&self) -> Result<bool, String> {
         let value = self.value.unwrap_or("false").to_lowercase();
         value.parse().map_err(|_| self.invalid("true or false"))
+    }
+
+    fn milliseconds(&self) -> Result<Option<u32>, String> {
+        self.number(u32::MAX).map_err(|_| self.invalid("a positive whole number of milliseconds"))
     }
 
     fn number(&self, max: u32) -> Result<Option<u32>, String> {
