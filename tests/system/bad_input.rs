@@ -322,7 +322,7 @@ fn invalid_writes_are_refused_and_valid_series_are_stored() {
                 &description,
                 &response,
                 400,
-                &["2 permanently refused", "all others were written"],
+                &["2 items permanently refused", "all others were written"],
             );
             stored_ids.push(id);
         }
@@ -470,7 +470,7 @@ fn limits_are_reloaded_when_their_file_changes() {
     assert_eq!(write(&varve, "other", 20, 21, 0).status, 400);
 
     wait_for("the invalid file is reported as a problem", RELOAD_TIMEOUT, || {
-        let status = http::get(&varve.url("/api/v1/status/cluster"), &[]).body;
+        let status = http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
         status.contains("failed to reload limits").then_some(())
     });
 

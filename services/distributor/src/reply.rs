@@ -83,8 +83,9 @@ fn message(refusals: &Refusals, request: &RawRequest, fingerprints: &TenantFinge
         .collect();
     let more = if refusals.total() > examples.len() as u64 { "; ..." } else { "" };
     let (total, counts) = (refusals.total(), counts.join(", "));
+    let items = if total == 1 { "item" } else { "items" };
     format!(
-        "{total} permanently refused ({counts}), all others were written. Refused: {}{more}",
+        "{total} {items} permanently refused ({counts}), all others were written. Refused: {}{more}",
         examples.join("; ")
     )
 }

@@ -61,7 +61,7 @@ async fn refused_samples_are_reported_and_others_are_written() {
         assert_eq!(written(&reply), ("refused", 1, 0, 0));
         let floor = NOW - 2 * 3_600_000;
         let want = format!(
-            "2 permanently refused (1 out_of_order, 1 duplicate_timestamp), all others were written. Refused: \
+            "2 items permanently refused (1 out_of_order, 1 duplicate_timestamp), all others were written. Refused: \
              duplicate_timestamp: another value: up{{job=\"a\"}} at {NOW}; out_of_order: sample \
              is older than {floor} (out_of_order_window): down{{job=\"b\"}} at {old}"
         );
@@ -80,7 +80,7 @@ async fn all_refusals_are_counted_but_few_are_listed() {
     }
     let reply = harness.send(Protocol::V2, &request.float(UP, NOW, 1.0)).await;
     assert_eq!(written(&reply), ("refused", 1, 0, 0));
-    let want = "1000 permanently refused (1000 missing_metric_name), all others were written. Refused: \
+    let want = "1000 items permanently refused (1000 missing_metric_name), all others were written. Refused: \
                 missing_metric_name: series has no metric name (label __name__): {job=\"0\"}";
     assert_eq!(reply.message, format!("{want} at {NOW}; ..."));
 }
@@ -137,7 +137,7 @@ async fn partial_failure_requests_a_retry() {
         assert_eq!(reply.retry_after, Some(Duration::from_secs(5)));
         assert_eq!(reply.samples, harness.fake.series() as u64);
         assert!((50..100).contains(&reply.samples), "{}", reply.samples);
-        let want = "partition 3 is not available: disk is full; 1 permanently refused";
+        let want = "partition 3 is not available: disk is full; 1 item permanently refused";
         assert!(reply.message.starts_with(want), "{}", reply.message);
     }
 }

@@ -298,7 +298,7 @@ async fn malformed_labels_refuse_only_their_series() {
         message[at] = 0xff;
         let reply = harness.send_message("team-1", Protocol::V2, message).await;
         assert_eq!((reply.outcome, reply.samples), ("refused", 1));
-        assert!(reply.message.starts_with("1 permanently refused (1 invalid_labels)"));
+        assert!(reply.message.starts_with("1 item permanently refused (1 invalid_labels)"));
         assert!(reply.message.contains(expected), "{expected}: {}", reply.message);
     }
     assert_eq!(harness.fake.stored("team-1", &labels(&[("__name__", "good2")])).len(), 1);
