@@ -23,6 +23,7 @@ use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
 
 use super::delete::{Ingesters, delete_series};
+use super::process_memory::free_bytes;
 use super::ruler::RulerServices;
 use super::{diagnostics, memory, tasks};
 use crate::config::{Config, Role};
@@ -102,10 +103,8 @@ impl Admin for ProcessAdmin {
     }
 
     async fn cpu_profile(&self, duration: Duration) -> Result<Vec<u8>, Error> {
-        let MemoryUsage { resident_bytes, limit_bytes, .. } = self.memory();
-        let (scratch, free) =
-            (self.config.data_dir.join("profiler"), limit_bytes.saturating_sub(resident_bytes));
-        self.until_shutdown(cpu_profile(duration, scratch, free)).await
+        let scratch = self.config.data_dir.join("profiler");
+        self.until_shutdown(cpu_profile(duration, scratch, free_bytes())).await
     }
 
     fn settings(&self, tenant: &TenantId) -> Settings {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use varve_runtime::memory_limit;
 use varve_service::{MemoryComponent, MemoryUsage};
 
+use super::process_memory::resident_bytes;
 use crate::config::Config;
 
 /// A component's name and gauge, and the key and value of the setting that limits the component.
@@ -54,7 +55,7 @@ pub(super) fn usage(config: &Config, registry: &prometheus::Registry) -> MemoryU
     };
     let mut components: Vec<_> = components(config).into_iter().filter_map(measure).collect();
     components.sort_by_key(|component| Reverse(component.bytes));
-    let resident_bytes = total("process_resident_memory_bytes").unwrap_or(0);
+    let resident_bytes = resident_bytes();
     let other_bytes = resident_bytes.saturating_sub(components.iter().map(|c| c.bytes).sum());
     MemoryUsage { resident_bytes, limit_bytes: memory_limit(), other_bytes, components }
 }

@@ -17,6 +17,7 @@ mod diagnostics;
 mod limits;
 mod listen;
 mod memory;
+mod process_memory;
 mod roles;
 mod ruler;
 mod store;

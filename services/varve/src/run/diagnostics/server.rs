@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 use varve_cluster::Cluster;
@@ -17,6 +15,7 @@ use varve_wire::v1;
 use varve_wire::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
 
 use crate::run::admin::ProcessAdmin;
+use crate::run::process_memory::resident_bytes;
 
 /// Timeout for reading the size of the file system.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -109,17 +108,10 @@ impl Diagnostics for NodeDiagnostics {
             disk_total_bytes: space.total,
             disk_free_bytes: space.free,
             disk_error,
-            memory_bytes: resident_bytes().unwrap_or(0),
+            memory_bytes: resident_bytes(),
             unshipped_cuts: ingester.map(|ingester| ingester.unshipped_cuts() as u64),
             compaction,
             ..v1::NodeResources::default()
         }))
     }
-}
-
-/// Returns the resident memory of this process, as reported by its metrics.
-fn resident_bytes() -> Option<u64> {
-    let families = ProcessCollector::for_self().collect();
-    let family = families.iter().find(|family| family.name() == "process_resident_memory_bytes")?;
-    Some(family.get_metric().first()?.get_gauge().get_value() as u64)
 }
