@@ -162,13 +162,10 @@ impl Variables {
             HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok()
         })?;
         self.get("OTEL_RESOURCE_ATTRIBUTES").check_pairs(|name, _| !name.is_empty())?;
-        for name in [
-            "OTEL_BSP_MAX_EXPORT_BATCH_SIZE",
-            "OTEL_BSP_SCHEDULE_DELAY",
-            "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
-        ] {
+        for name in ["OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT"] {
             self.get(name).number(u32::MAX)?;
         }
+        self.get("OTEL_BSP_SCHEDULE_DELAY").milliseconds()?;
         let sampler = self.get("OTEL_TRACES_SAMPLER").one_of(&SAMPLERS)?;
         let ratio = self.get("OTEL_TRACES_SAMPLER_ARG");
         if let Some(text) = ratio.value {
@@ -277,6 +274,14 @@ mod tests {
             ),
         ] {
             assert_eq!(parse(assignments).unwrap().as_deref(), endpoint, "{assignments}");
+        }
+    }
+
+    #[test]
+    fn invalid_durations_name_their_unit() {
+        for name in ["EXPORTER_OTLP_TIMEOUT", "BSP_EXPORT_TIMEOUT", "BSP_SCHEDULE_DELAY"] {
+            let error = parse(&format!("TRACES_EXPORTER=otlp {name}=10s")).unwrap_err();
+            assert!(error.ends_with("number of milliseconds"), "{error}");
         }
     }
 
