@@ -987,7 +987,7 @@ paths:
       tags: [Status]
       summary: "Return the usage and the effective limits of the request's tenant."
       description: >-
-        The response has the same form as that of `/api/v1/admin/tenants/{name}`.
+        This route and `/api/v1/admin/tenants/{name}` return the same fields.
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}

@@ -13,7 +13,7 @@ use crate::TenantManager;
 /// The usage by tenant name.
 pub(crate) type UsageByTenant = BTreeMap<String, TenantUsage>;
 
-/// Returns the counters of this process, without those of purged tenants.
+/// Returns the usage counters of this process. Removes the counters of purged tenants first.
 pub(crate) fn counters(tenants: &TenantRegistry) -> HashMap<String, TenantUsage> {
     // A query or rule that was in flight during the purge may have created counters again.
     let deleted = tenants.deleted.all().into_keys();
