@@ -12,6 +12,7 @@
 set -eu
 
 tools=${VARVE_TOOLS:-$HOME/.cache/varve-tools}
+tests=$(dirname "$0")
 sudo=
 [ "$(id -u)" -eq 0 ] || sudo=sudo
 
@@ -93,7 +94,10 @@ if have micromamba; then
 fi
 
 # --- go --------------------------------------------------------------------
-thanos=0.42.4
+# All programs use the oracle's toolchain, so that they share compiled packages.
+GOTOOLCHAIN=go$(sed -n 's/^go //p' "$tests/oracle/go.mod")
+export GOTOOLCHAIN CGO_ENABLED=0
+thanos=0.42.5
 if have go && [ ! -x "$tools/bin/thanos" ]; then
     # Thanos' go.mod has replace directives, which apply only in the main module.
     # Build from a copy of the source instead of using `go install`.
@@ -103,22 +107,17 @@ if have go && [ ! -x "$tools/bin/thanos" ]; then
     cp -R "$source/." "$copy"
     chmod -R u+w "$copy"
     # Use the same build tags as Thanos' releases.
-    (cd "$copy" && CGO_ENABLED=0 go build -p 2 -tags netgo,slicelabels -o "$tools/bin/" ./cmd/thanos)
+    (cd "$copy" && go build -p 2 -tags netgo,slicelabels -o "$tools/bin/" ./cmd/thanos)
     rm -rf "$copy"
 fi
-if have go && [ ! -x "$tools/bin/prometheus-3" ]; then
-    # Debian packages Prometheus 2. This build shares most of its code with the oracle.
-    built=$(mktemp -d)
-    GOBIN=$built CGO_ENABLED=0 go install -p 2 -tags remove_all_sd \
-        github.com/prometheus/prometheus/cmd/prometheus@v0.316.0
-    mv "$built/prometheus" "$tools/bin/prometheus-3"
-    rmdir "$built"
-fi
 if have go; then
-    # Go's build cache makes this fast if the source is unchanged.
-    (cd "$(dirname "$0")/collector" && CGO_ENABLED=0 go build -p 2 -o "$tools/bin/" .)
+    # Go's build cache makes these builds fast if the source is unchanged.
+    # Debian packages Prometheus 2. This build has the version of the oracle.
+    go -C "$tests/oracle" build -p 2 -tags remove_all_sd -o "$tools/bin/prometheus-3" \
+        github.com/prometheus/prometheus/cmd/prometheus
+    go -C "$tests/collector" build -p 2 -o "$tools/bin/" .
     # Go builds pprof on first use. Do that now, so that no test waits for it.
-    CGO_ENABLED=0 go tool -n pprof >/dev/null
+    GOTOOLCHAIN=local go tool -n pprof >/dev/null
 fi
 
 # --- installed versions ----------------------------------------------------

@@ -1,6 +1,6 @@
 module varve/chart
 
-go 1.26.7
+go 1.27.2
 
 require (
 	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.95.2

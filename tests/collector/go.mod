@@ -1,6 +1,6 @@
 module varve/collector
 
-go 1.26.7
+go 1.27.2
 
 require (
 	github.com/open-telemetry/opentelemetry-collector-contrib/exporter/prometheusremotewriteexporter v0.165.0

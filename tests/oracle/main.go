@@ -184,7 +184,7 @@ func routes(db *tsdb.DB, engine *promql.Engine, queryParser parser.Parser, addre
 		nil, nil,
 		api.OpenAPIOptions{ExternalURL: "http://" + address},
 		queryParser,
-		false, queryTimeout,
+		false, queryTimeout, 0,
 	)
 	router := route.New()
 	a.Register(router)
@@ -216,7 +216,7 @@ func (a adminStats) BlockMetas() ([]tsdb.BlockMeta, error) { return nil, nil }
 
 // startSender starts Prometheus' queue manager, which tails the TSDB's WAL.
 func startSender(s settings, logger *slog.Logger, registry *prometheus.Registry) (*remote.Storage, error) {
-	sender := remote.NewStorage(logger, registry, func() (int64, error) { return 0, nil }, s.dir, 5*time.Second, nil, false)
+	sender := remote.NewStorage(logger, registry, func() (int64, error) { return 0, nil }, s.dir, 5*time.Second, nil, false, true, true)
 	write := config.DefaultRemoteWriteConfig
 	target, err := parseURL(s.forward)
 	if err != nil {

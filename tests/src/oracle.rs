@@ -1,4 +1,4 @@
-//! Builds and runs the oracle (tests/oracle): the storage, query engine and API of Prometheus 3.16.
+//! Builds and runs the oracle (tests/oracle): the storage, query engine and API of Prometheus 3.17.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,6 +42,7 @@ fn binary() -> Option<&'static PathBuf> {
             .arg(&binary)
             .arg(".")
             .env("CGO_ENABLED", "0")
+            .env("GOTOOLCHAIN", "auto")
             .current_dir(source)
             .status()
             .expect("run go");

@@ -35,10 +35,12 @@ fn download(mut go: Command) -> Result<PathBuf, String> {
         .lines()
         .find_map(|line| line.trim().strip_prefix(MODULE)?.strip_prefix(' '))
         .expect("the oracle requires the Prometheus module");
+    // In the oracle's directory, Go selects a toolchain that is new enough for the module.
+    go.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/oracle"));
+    go.env("GOTOOLCHAIN", "auto");
     go.args(["mod", "download", "-json", &format!("{MODULE}@{version}")]);
     let output = go.output().map_err(|error| error.to_string())?;
     let module: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    // Go also sets `Error` if the module needs a newer toolchain, which reading files does not.
     module["Dir"].as_str().map(PathBuf::from).ok_or_else(|| {
         let stderr = String::from_utf8_lossy(&output.stderr);
         module["Error"].as_str().unwrap_or(stderr.trim()).replace('\n', " ")
