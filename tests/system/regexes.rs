@@ -22,7 +22,7 @@ const STRINGS: [&str; 36] = [
     "\\d", "é", "É", "ſ", "K", "日本", "a-z", "^a$", "x{2}",
 ];
 
-const PATTERNS: [&str; 164] = [
+const PATTERNS: [&str; 170] = [
     "",
     ".",
     ".*",
@@ -101,6 +101,12 @@ const PATTERNS: [&str; 164] = [
     "\\p{Alphabetic}",
     "\\p{greek}",
     "\\pl",
+    "\\p{ASCII}",
+    "\\p{assigned}",
+    "\\p{old-italic}",
+    "\\p{Garay}",
+    "\\p{isL}",
+    "\\p{Uppercase Letter}",
     "\\p{Any}+",
     "\\p{LC}",
     "\\p{Cn}",

@@ -13,7 +13,6 @@ use std::fmt;
 
 use compiled::build;
 pub use expand::expand;
-use re2::ClassNames;
 use regex::bytes::Regex;
 use shape::Shape;
 
@@ -148,7 +147,7 @@ pub fn literal_pattern<'a>(values: impl IntoIterator<Item = &'a str>) -> String 
 pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
     // Go parses the anchors together with the pattern, so `\Qa` quotes the closing `)$`.
     let anchored = format!("^(?s:{pattern})$");
-    build(&re2::translate(&anchored, ClassNames::Loose).map_err(|reason| MatcherError { reason })?)
+    build(&re2::translate(&anchored).map_err(|reason| MatcherError { reason })?)
 }
 
 /// Compiles a Go regular expression without anchors, so that it can match a substring.
@@ -156,7 +155,7 @@ pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
 /// # Errors
 /// Fails in the same cases as [`compile_regex`].
 pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
-    build(&re2::translate(pattern, ClassNames::Loose).map_err(|reason| MatcherError { reason })?)
+    build(&re2::translate(pattern).map_err(|reason| MatcherError { reason })?)
 }
 
 /// Compiles a matcher pattern, bypassing the regex engine for simple shapes.
@@ -166,8 +165,7 @@ fn compile(pattern: &str) -> Result<MatchStrategy, MatcherError> {
             pattern.split('|').map(str::to_owned).collect(),
         )));
     }
-    let translated =
-        re2::translate(pattern, ClassNames::Exact).map_err(|reason| MatcherError { reason })?;
+    let translated = re2::translate(pattern).map_err(|reason| MatcherError { reason })?;
     match Shape::from_pattern(&translated) {
         Some(shape) => Ok(MatchStrategy::Shape(shape)),
         None => build(&format!("^(?s:{translated})$")).map(MatchStrategy::Regex),

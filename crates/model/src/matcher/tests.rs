@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{ClassNames, MatchOp, MatchStrategy, Matcher, compile_regex, re2};
+use super::{MatchOp, MatchStrategy, Matcher, compile_regex, re2};
 
 fn regex(pattern: &str) -> Matcher {
     Matcher::new(MatchOp::Regex, "l", pattern).unwrap_or_else(|e| panic!("{pattern}: {e}"))
@@ -100,9 +100,7 @@ fn invalid_patterns_fail_with_go_error_messages() {
         (r"\1", r"invalid escape sequence: `\1`"),
         (r"[\b]", r"invalid escape sequence: `\b`"),
         (r"\p{Nope}", r"invalid character class range: `\p{Nope}`"),
-        (r"\p{Letter}", r"invalid character class range: `\p{Letter}`"),
         (r"\p{Alphabetic}", r"invalid character class range: `\p{Alphabetic}`"),
-        (r"\pl", r"invalid character class range: `\pl`"),
         ("(?x)a", "invalid or unsupported Perl syntax: `(?x`"),
         ("(?=a)", "invalid or unsupported Perl syntax: `(?=`"),
         ("a\\", "trailing backslash at end of expression: ``"),
@@ -145,7 +143,7 @@ fn translation_time_is_linear_in_pattern_length() {
         let seconds = |length: usize| {
             let once = |_| {
                 let start = std::time::Instant::now();
-                let _ = re2::translate(&unit.repeat(length / unit.len()), ClassNames::Exact);
+                let _ = re2::translate(&unit.repeat(length / unit.len()));
                 start.elapsed().as_secs_f64()
             };
             // Use the best of several runs, because other processes share the machine.

@@ -16,7 +16,6 @@ mod classes;
 use std::collections::HashMap;
 use std::fmt::Write;
 
-pub(super) use classes::ClassNames;
 use classes::ascii_ranges;
 
 /// The maximum repetition count.
@@ -29,10 +28,9 @@ pub(super) const MAX_NESTING: usize = 1000;
 /// Translates a Go pattern to the syntax of the `regex` crate.
 ///
 /// On failure, returns Go's error message without the `error parsing regexp: ` prefix.
-pub(super) fn translate(pattern: &str, names: ClassNames) -> Result<String, String> {
+pub(super) fn translate(pattern: &str) -> Result<String, String> {
     let mut t = Translator {
         pattern,
-        class_names: names,
         pos: 0,
         out: String::with_capacity(pattern.len() + 8),
         has_operand: false,
@@ -49,7 +47,6 @@ pub(super) fn translate(pattern: &str, names: ClassNames) -> Result<String, Stri
 
 struct Translator<'a> {
     pattern: &'a str,
-    class_names: ClassNames,
     pos: usize,
     out: String,
     /// Whether a repetition operator at this position would have an operand.
@@ -397,7 +394,7 @@ impl<'a> Translator<'a> {
             negated = !negated;
             name = rest;
         }
-        let Some(class) = classes::unicode(name, self.class_names) else {
+        let Some(class) = classes::unicode(name) else {
             return fail("invalid character class range", &self.pattern[start..self.pos]);
         };
         let letter = if negated { 'P' } else { 'p' };
