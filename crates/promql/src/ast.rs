@@ -300,6 +300,9 @@ pub enum BinaryOp {
     Mod,
     Pow,
     Atan2,
+    BitAnd,
+    BitOr,
+    BitXor,
     Eq,
     Ne,
     Lt,
@@ -385,7 +388,7 @@ impl AggregateOp {
 
 impl BinaryOp {
     /// All binary operators.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 21] = [
         Self::Add,
         Self::Sub,
         Self::Mul,
@@ -393,6 +396,9 @@ impl BinaryOp {
         Self::Mod,
         Self::Pow,
         Self::Atan2,
+        Self::BitAnd,
+        Self::BitOr,
+        Self::BitXor,
         Self::Eq,
         Self::Ne,
         Self::Lt,
@@ -416,6 +422,9 @@ impl BinaryOp {
             Self::Mod => "%",
             Self::Pow => "^",
             Self::Atan2 => "atan2",
+            Self::BitAnd => "bitand",
+            Self::BitOr => "bitor",
+            Self::BitXor => "bitxor",
             Self::Eq => "==",
             Self::Ne => "!=",
             Self::Lt => "<",

@@ -58,8 +58,18 @@ pub(crate) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
         BinaryOp::Mod => a % b,
         BinaryOp::Pow => super::power::pow(a, b),
         BinaryOp::Atan2 => super::inverse_trig::atan2(a, b),
+        BinaryOp::BitAnd => bitwise(a, b, |a, b| a & b),
+        BinaryOp::BitOr => bitwise(a, b, |a, b| a | b),
+        BinaryOp::BitXor => bitwise(a, b, |a, b| a ^ b),
         _ => return None,
     })
+}
+
+/// Applies a bitwise operation. Returns NaN unless both operands are integers from 0 to 2^53 − 1.
+fn bitwise(a: f64, b: f64, operation: fn(u64, u64) -> u64) -> f64 {
+    let integer =
+        |v: f64| Some(v as u64).filter(|n| *n < 1 << f64::MANTISSA_DIGITS && *n as f64 == v);
+    integer(a).zip(integer(b)).map_or(NAN, |(a, b)| operation(a, b) as f64)
 }
 
 /// Applies an operator to two scalars. Comparisons return 0 or 1.

@@ -6,7 +6,7 @@
 //! 2. `and`, `unless`
 //! 3. comparison and trim operators
 //! 4. `+`, `-`
-//! 5. `*`, `/`, `%`, `atan2` and signs
+//! 5. `*`, `/`, `%`, `atan2`, `bitand`, `bitor`, `bitxor` and signs
 //! 6. `^` (right-associative)
 //! 7. modifiers that follow an operand
 
@@ -35,7 +35,13 @@ pub(crate) fn precedence(op: BinaryOp) -> u8 {
         BinaryOp::Or => 1,
         BinaryOp::And | BinaryOp::Unless => 2,
         BinaryOp::Add | BinaryOp::Sub => 4,
-        BinaryOp::Mul | BinaryOp::Div | BinaryOp::Mod | BinaryOp::Atan2 => 5,
+        BinaryOp::Mul
+        | BinaryOp::Div
+        | BinaryOp::Mod
+        | BinaryOp::Atan2
+        | BinaryOp::BitAnd
+        | BinaryOp::BitOr
+        | BinaryOp::BitXor => 5,
         BinaryOp::Pow => 6,
         _ => 3,
     }

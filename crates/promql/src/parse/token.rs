@@ -71,6 +71,9 @@ impl Kind {
             "or" => Self::Op(BinaryOp::Or),
             "unless" => Self::Op(BinaryOp::Unless),
             "atan2" => Self::Op(BinaryOp::Atan2),
+            "bitand" => Self::Op(BinaryOp::BitAnd),
+            "bitor" => Self::Op(BinaryOp::BitOr),
+            "bitxor" => Self::Op(BinaryOp::BitXor),
             "sum" => Self::Aggregate(A::Sum),
             "avg" => Self::Aggregate(A::Avg),
             "count" => Self::Aggregate(A::Count),
@@ -112,6 +115,7 @@ impl Kind {
     /// Returns whether the token can be used as a metric name.
     pub(super) fn is_metric_name(self) -> bool {
         match self {
+            Self::Op(BinaryOp::BitAnd | BinaryOp::BitOr | BinaryOp::BitXor) => true,
             Self::Op(op) => op.is_set(),
             Self::Identifier | Self::MetricIdentifier | Self::Aggregate(_) => true,
             Self::By | Self::Without | Self::Offset | Self::Anchored | Self::Smoothed => true,

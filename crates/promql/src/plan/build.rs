@@ -505,7 +505,10 @@ pub(crate) fn changes_schema(op: BinaryOp) -> bool {
         | BinaryOp::Div
         | BinaryOp::Mod
         | BinaryOp::Pow
-        | BinaryOp::Atan2 => true,
+        | BinaryOp::Atan2
+        | BinaryOp::BitAnd
+        | BinaryOp::BitOr
+        | BinaryOp::BitXor => true,
         BinaryOp::Eq
         | BinaryOp::Ne
         | BinaryOp::Lt

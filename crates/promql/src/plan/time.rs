@@ -97,6 +97,9 @@ impl QueryTimes {
                     BinaryOp::Mod => a % b,
                     BinaryOp::Pow => crate::eval::power::pow(a, b),
                     BinaryOp::Atan2
+                    | BinaryOp::BitAnd
+                    | BinaryOp::BitOr
+                    | BinaryOp::BitXor
                     | BinaryOp::Eq
                     | BinaryOp::Ne
                     | BinaryOp::Lt

@@ -11,7 +11,7 @@ use crate::response::envelope::success;
 use crate::state::QueryState;
 
 /// PromQL operators and aggregations that are not experimental.
-const OPERATORS: [&str; 33] = [
+const OPERATORS: [&str; 36] = [
     "!=",
     "!~",
     "%",
@@ -31,6 +31,9 @@ const OPERATORS: [&str; 33] = [
     "^",
     "and",
     "atan2",
+    "bitand",
+    "bitor",
+    "bitxor",
     "or",
     "unless",
     "avg",
