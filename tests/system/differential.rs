@@ -1,4 +1,4 @@
-//! Compares Varve with Prometheus 3.16 on 10,000 random queries over random data, covering all of
+//! Compares Varve with Prometheus 3.17 on 10,000 random queries over random data, covering all of
 //! PromQL. Values, errors, error types, and annotations with their positions must match. The
 //! differential tester is in tests/src/differ.
 #![allow(clippy::print_stdout, reason = "the test prints a summary of each round")]

@@ -1,4 +1,4 @@
-//! The PromQL 3.16 syntax tree produced by the parser.
+//! The PromQL 3.17 syntax tree produced by the parser.
 //!
 //! Every node records its byte range in the query, because errors and annotations include
 //! positions. Nothing is evaluated at this stage. Duration expressions are resolved by the planner,

@@ -1,7 +1,7 @@
 //! The table of PromQL functions, with their names, signatures and experimental status.
 //!
 //! The parser checks calls against this table, and the planner dispatches on the function name. It
-//! mirrors the 91 functions in promql/parser/functions.go of Prometheus 3.16.
+//! mirrors the 91 functions in promql/parser/functions.go of Prometheus 3.17.
 
 use crate::ast::ValueType;
 use crate::ast::ValueType::{Matrix as M, Scalar as S, String as T, Vector as V};

@@ -1,6 +1,6 @@
 //! The PromQL implementation: parser, planner, evaluator and functions.
 //!
-//! Prometheus 3.16 is the specification. This crate reads series and reserves memory only through
+//! Prometheus 3.17 is the specification. This crate reads series and reserves memory only through
 //! the traits in [`source`]. It does not depend on storage or HTTP.
 
 pub mod annotations;

@@ -1,5 +1,5 @@
 //! The differential fuzzer. It runs random queries over random data against Varve and Prometheus
-//! 3.16, covering all of PromQL.
+//! 3.17, covering all of PromQL.
 //!
 //! [`data`] generates the series for a seed, and [`query`] generates the queries. [`round`] sends
 //! them to both [`servers`], checks the responses with [`compare`], and shrinks each mismatch to

@@ -139,13 +139,14 @@ fn deduplicated<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
 ///
 /// Such an input is evaluated like an instant query. With delayed name removal, instant evaluation
 /// defers the check for duplicates to the end of the query (see `histogram_quantiles`). A node that
-/// is evaluated over a range must instead check for duplicates itself.
+/// is evaluated over a range must instead check for duplicates itself, unless it maps whole
+/// series (`Op::Map`).
 fn may_have_duplicates(node: &Node) -> bool {
     let once = |i: &Input<'_>| match i {
         Input::Node(n) => matches!(n.op, Op::Invariant(_)) && n.value_type == ValueType::Vector,
         Input::Range(_) => false,
     };
-    !node.grid.is_instant() && node.inputs().iter().any(once)
+    !node.grid.is_instant() && !matches!(node.op, Op::Map(..)) && node.inputs().iter().any(once)
 }
 
 fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {

@@ -35,6 +35,16 @@ pub(crate) fn min(a: f64, b: f64) -> f64 {
     }
 }
 
+/// Evaluates `max_of`, which ignores a single NaN and returns `a` if the values are equal.
+pub(crate) fn max_of(a: f64, b: f64) -> f64 {
+    if a.is_nan() || b > a { b } else { a }
+}
+
+/// Evaluates `min_of`, which ignores a single NaN and returns `a` if the values are equal.
+pub(crate) fn min_of(a: f64, b: f64) -> f64 {
+    if a.is_nan() || b < a { b } else { a }
+}
+
 /// Applies a comparison operator. Returns `None` if `op` is not a comparison.
 pub(crate) fn compare(op: BinaryOp, a: f64, b: f64) -> Option<bool> {
     Some(match op {
@@ -107,6 +117,10 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
         return lower;
     }
     let upper = above.iter().copied().min_by(order).unwrap_or(lower);
+    // Interpolation between identical values could round or underflow.
+    if lower.to_bits() == upper.to_bits() {
+        return lower;
+    }
     lower * (1.0 - weight) + upper * weight
 }
 

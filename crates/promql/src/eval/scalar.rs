@@ -100,11 +100,11 @@ fn evaluate<'a>(ctx: &'a Context<'_>, node: &'a Node) -> BoxFuture<'a, Result<Sc
             }
             Op::MinOf(a, b) => {
                 let (a, b) = (scalar(ctx, a).await?, scalar(ctx, b).await?);
-                zip(a, b, &number::min)
+                zip(a, b, &number::min_of)
             }
             Op::MaxOf(a, b) => {
                 let (a, b) = (scalar(ctx, a).await?, scalar(ctx, b).await?);
-                zip(a, b, &number::max)
+                zip(a, b, &number::max_of)
             }
             Op::Invariant(inner) => {
                 let once = scalar(ctx, inner).await?;

@@ -245,6 +245,9 @@ impl Checker<'_> {
     fn info_selector(&self, span: Span, data: &mut Expr) -> CheckResult<()> {
         let at = data.span;
         match &mut data.kind {
+            ExprKind::Selector(s) if s.name.is_empty() && s.matchers.is_empty() => {
+                self.fail(at, "data label selector must contain at least one label matcher")
+            }
             ExprKind::Selector(s) if s.name.is_empty() => {
                 s.allows_empty_matchers = true;
                 Ok(())

@@ -2,7 +2,7 @@
 //!
 //! It consists of a hand-written lexer and a precedence-climbing parser. A depth limit ensures that
 //! no input can overflow the stack. Types are checked after parsing. Error messages and positions
-//! match Prometheus 3.16.
+//! match Prometheus 3.17.
 
 mod check;
 mod duration;

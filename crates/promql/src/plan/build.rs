@@ -6,6 +6,7 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, Matcher};
 
 use super::calls;
+use super::histogram_needs::HistogramNeeds;
 use super::invariant::{should_evaluate_once, unwrapped};
 use super::time::QueryTimes;
 use super::{
@@ -101,52 +102,6 @@ pub(super) struct Planner<'a> {
 /// Maximum nesting depth of an expression. Plans are traversed recursively, so this prevents stack
 /// overflows. Chains of binary operators are traversed in a loop and do not count.
 const MAX_DEPTH: usize = 64;
-
-/// The parts of a native histogram that the expressions around a selector need. If no expression
-/// needs the buckets, the selector can drop them.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct HistogramNeeds {
-    /// Whether an enclosing function only needs the count and sum of histograms.
-    counts: bool,
-    /// Whether an enclosing expression needs the buckets of histograms.
-    buckets: bool,
-}
-
-impl HistogramNeeds {
-    /// Returns the histogram data needed from the arguments of the function or aggregation `func`.
-    pub(super) fn of(self, func: &'static str) -> Self {
-        let counts = matches!(
-            func,
-            "histogram_count"
-                | "histogram_sum"
-                | "histogram_avg"
-                | "timestamp"
-                | "start_timestamp"
-                | "absent"
-        );
-        let buckets = matches!(
-            func,
-            "histogram_quantile"
-                | "histogram_quantiles"
-                | "histogram_fraction"
-                | "histogram_stddev"
-                | "histogram_stdvar"
-                | "changes"
-                | "count_values"
-        );
-        Self { counts: self.counts || counts, buckets: self.buckets || buckets }
-    }
-
-    /// Returns these needs with the histogram buckets marked as needed.
-    fn with_buckets(self) -> Self {
-        Self { buckets: true, ..self }
-    }
-
-    /// Returns whether selectors can omit the buckets of histograms.
-    fn stats_only(self) -> bool {
-        self.counts && !self.buckets
-    }
-}
 
 /// The result of planning an expression: either only its operator or a complete node.
 enum Planned {
@@ -324,7 +279,7 @@ impl Planner<'_> {
                     },
                 })
             }
-            ExprKind::Subquery(s) => self.subquery(s, expr.span, grid, needs),
+            ExprKind::Subquery(s) => self.subquery(s, expr.span, grid),
             ExprKind::Number { .. }
             | ExprKind::String(_)
             | ExprKind::Selector(_)
@@ -338,13 +293,7 @@ impl Planner<'_> {
 
     /// Plans a subquery. The inner expression is evaluated at multiples of the subquery step, up to
     /// the end of the range of the last step in `grid`.
-    fn subquery(
-        &self,
-        s: &Subquery,
-        span: Span,
-        grid: Grid,
-        needs: HistogramNeeds,
-    ) -> Result<RangeSource, Error> {
+    fn subquery(&self, s: &Subquery, span: Span, grid: Grid) -> Result<RangeSource, Error> {
         let Subquery { expr: inner, range, step, shift } = s;
         let lookup = self.times.lookup(shift)?;
         let range = self.times.duration(range, false)?;
@@ -366,7 +315,7 @@ impl Planner<'_> {
             _ => Grid::range(start, last, step),
         };
         let kind = ScopeKind::Subquery { lookup, range };
-        let plan = || self.boxed(inner, inner_grid, needs.with_buckets());
+        let plan = || self.boxed(inner, inner_grid, HistogramNeeds::Subquery);
         let from = RangeFrom::Subquery(self.in_scope(inner_grid, kind, plan)?);
         let (id, scope) = (self.add_node(span, "subquery"), self.scope.get());
         let lookback = self.lookback;
@@ -406,12 +355,7 @@ impl Planner<'_> {
             if !links.is_empty() && grid.steps > 1 && should_evaluate_once(end, &self.times) {
                 break;
             }
-            needs = match b.op {
-                BinaryOp::TrimUpper | BinaryOp::TrimLower | BinaryOp::Eq | BinaryOp::Ne => {
-                    needs.with_buckets()
-                }
-                _ => needs,
-            };
+            needs = needs.of(b.op.as_str());
             links.push((end, b, needs));
             end = &b.lhs;
         }

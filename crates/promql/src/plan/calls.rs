@@ -1,6 +1,7 @@
 //! Plans function calls by mapping each PromQL function to an operator.
 
-use super::build::{HistogramNeeds, Planner, absent_labels};
+use super::build::{Planner, absent_labels};
+use super::histogram_needs::HistogramNeeds;
 use super::invariant::unwrapped;
 use super::{
     DatePart, Grid, HistogramMap, Info, LabelJoin, LabelReplace, Node, Op, RangeCall, RangeFn,

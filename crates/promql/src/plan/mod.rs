@@ -9,6 +9,7 @@
 mod build;
 mod calls;
 mod common;
+mod histogram_needs;
 mod info;
 mod inputs;
 mod invariant;

@@ -80,8 +80,12 @@ impl QueryTimes {
             DurationKind::Literal { seconds, unit: _ } => *seconds,
             DurationKind::Step => self.step_seconds(),
             DurationKind::Range => self.range_seconds(),
-            DurationKind::Min(a, b) => crate::eval::number::min(self.seconds(a)?, self.seconds(b)?),
-            DurationKind::Max(a, b) => crate::eval::number::max(self.seconds(a)?, self.seconds(b)?),
+            DurationKind::Min(a, b) => {
+                crate::eval::number::min_of(self.seconds(a)?, self.seconds(b)?)
+            }
+            DurationKind::Max(a, b) => {
+                crate::eval::number::max_of(self.seconds(a)?, self.seconds(b)?)
+            }
             DurationKind::Unary(UnaryOp::Plus, a) => self.seconds(a)?,
             DurationKind::Unary(UnaryOp::Minus, a) => -self.seconds(a)?,
             DurationKind::Paren(a) => self.seconds(a)?,
@@ -156,10 +160,10 @@ mod tests {
             ("foo offset (NaN)", "11:15"),
             ("foo offset -(NaN)", "11:16"),
             ("foo offset +(NaN)", "13:16"),
-            ("foo offset +min_of(NaN,1)", "11:25"),
+            ("foo offset +min_of(NaN,NaN)", "11:27"),
             ("foo offset (5m) - NaN", "11:21"),
             ("foo offset (5m) * -NaN", "11:22"),
-            ("foo offset min_of(NaN,5m)", "11:25"),
+            ("foo offset min_of(NaN,NaN)", "11:26"),
             ("fuzz_small offset (max_of(step(), 45)) ^ 1000", "19:45"),
         ] {
             let expr = parse_expr(text, &Options::all()).expect(text);

@@ -19,13 +19,13 @@ pub(crate) fn rows<'a>(
 ) -> BatchStream<'a> {
     match arg {
         Some(arg) => floats(ctx, crate::eval::vector(ctx, arg), move |_, v| {
-            Some(of(part, CivilTime::from_unix(go_int(v))))
+            Some(of(part, CivilTime::from_unix(go_int(v.floor()))))
         }),
         None => futures::stream::once(async move {
             let _cells_guard = ctx.reserve_cells(1, grid.steps)?;
             let mut row = Row::empty(varve_model::Labels::empty(), grid.steps);
             for step in 0..grid.steps {
-                row.floats[step] = of(part, CivilTime::from_unix(grid.time(step) / 1000));
+                row.floats[step] = of(part, CivilTime::from_unix(grid.time(step).div_euclid(1000)));
             }
             ctx.batch(vec![row])
         })

@@ -30,7 +30,7 @@ use crate::plan::NodeId;
 use crate::source::{ShardOutput, ShardTask, Sharder};
 
 /// Version of the encoding and of the plan's node numbering. Increase it when either changes.
-const PROTOCOL_VERSION: u32 = 2;
+const PROTOCOL_VERSION: u32 = 3;
 
 /// Returns a string that is equal for two engines if one can evaluate shards for the other.
 fn fingerprint(options: &EngineOptions) -> String {
