@@ -10,8 +10,7 @@ pub enum Names {
     /// ASCII letters, digits and `_`.
     #[default]
     Ascii,
-    /// The ASCII name characters, all Unicode letters, and dots (`promql-unquoted-utf8-names`). A
-    /// name cannot start with a dot.
+    /// The ASCII name characters, all Unicode letters, and dots. A name cannot start with a dot.
     Unicode,
 }
 
@@ -28,6 +27,11 @@ impl Names {
     /// Returns whether `c` is allowed after the first character of a name.
     pub(crate) fn is_valid_continuation(self, c: char) -> bool {
         self.is_valid_start(c) || c.is_ascii_digit() || (self == Self::Unicode && c == '.')
+    }
+
+    /// Returns whether a metric name, which may contain colons, can be written without quotes.
+    pub(crate) fn is_valid_unquoted_metric(self, name: &str) -> bool {
+        self.is_valid_unquoted(&name.replace(':', "_"))
     }
 
     /// Returns whether a label name can be written without quotes.

@@ -19,7 +19,6 @@ use crate::ast::{
     VectorMatching,
 };
 use crate::functions;
-use crate::names::Names;
 
 const AGGREGATION: Context = Context::new("aggregation", "");
 const GROUPING: Context = Context::new("grouping opts", "\"(\"");
@@ -286,16 +285,8 @@ impl Parser<'_> {
                 kind if kind.is_grouping_label() => self.text(token).into(),
                 _ => return self.unexpected_in(token, GROUPING_LABEL),
             };
-            // For backward compatibility, only the ASCII naming scheme accepts colons in unquoted
-            // labels.
-            let names = self.options.names;
-            let is_invalid = |name| {
-                token.kind != Kind::String
-                    && names == Names::Unicode
-                    && !names.is_valid_unquoted(name)
-            };
             match str::from_utf8(&label) {
-                Ok(name) if !name.is_empty() && !is_invalid(name) => labels.push(name.to_owned()),
+                Ok(name) if !name.is_empty() => labels.push(name.to_owned()),
                 _ => {
                     let shown = quote_bytes(&label);
                     let message = format!("invalid label name for grouping: {shown}");

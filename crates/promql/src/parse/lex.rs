@@ -25,7 +25,6 @@ enum Mode {
 
 pub(super) struct Lexer<'a> {
     input: &'a str,
-    names: Names,
     /// Offset of the next byte to read.
     pos: usize,
     /// Offset of the first byte of the current token.
@@ -42,10 +41,9 @@ pub(super) struct Lexer<'a> {
 type Step = Option<Kind>;
 
 impl<'a> Lexer<'a> {
-    pub(super) fn new(input: &'a str, names: Names) -> Self {
+    pub(super) fn new(input: &'a str) -> Self {
         Self {
             input,
-            names,
             pos: 0,
             start: 0,
             mode: Mode::Statements,
@@ -195,7 +193,7 @@ impl<'a> Lexer<'a> {
                 self.bracket_open = false;
                 Some(Kind::RightBracket)
             }
-            c if self.names.is_valid_start(c) || c == ':' => {
+            c if Names::Unicode.is_valid_start(c) || c == ':' => {
                 if self.bracket_open {
                     self.word_in_brackets(c)
                 } else {
@@ -247,8 +245,7 @@ impl<'a> Lexer<'a> {
 
     /// Scans a keyword or identifier. The first letter has already been consumed.
     fn word(&mut self) -> Kind {
-        let names = self.names;
-        self.take_while(|c| names.is_valid_continuation(c) || c == ':');
+        self.take_while(|c| Names::Unicode.is_valid_continuation(c) || c == ':');
         let word = &self.input[self.start..self.pos];
         match Kind::keyword(word) {
             // The `fill` keywords are newer than the rest of PromQL. For backward compatibility,
@@ -289,9 +286,8 @@ impl<'a> Lexer<'a> {
                 self.mode = Mode::Statements;
                 Some(Kind::RightBrace)
             }
-            c if self.names.is_valid_start(c) => {
-                let names = self.names;
-                self.take_while(|c| names.is_valid_continuation(c));
+            c if Names::Unicode.is_valid_start(c) => {
+                self.take_while(|c| Names::Unicode.is_valid_continuation(c));
                 Some(Kind::Identifier)
             }
             c => self.fail(format!("unexpected character inside braces: {}", quote_rune(c))),

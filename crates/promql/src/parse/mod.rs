@@ -39,7 +39,8 @@ pub struct Options {
     pub experimental_functions: bool,
     /// Whether the `fill`, `fill_left` and `fill_right` modifiers are allowed. Disabled by default.
     pub binop_fill: bool,
-    /// The naming scheme for unquoted metric and label names. Defaults to ASCII.
+    /// The names that are printed without quotes. Defaults to ASCII. The parser always accepts
+    /// unquoted Unicode names.
     pub names: Names,
 }
 

@@ -68,7 +68,7 @@ impl<'a> Parser<'a> {
         Ok(Self {
             input,
             options,
-            lexer: Lexer::new(input, options.names),
+            lexer: Lexer::new(input),
             lookahead: None,
             context: Context::NONE,
             last_end: 0,

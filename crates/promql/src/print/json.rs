@@ -62,25 +62,30 @@ pub fn json(expr: &Expr) -> Value {
     }
 }
 
-/// Returns whether two expressions are equal, ignoring positions and the order of matchers.
+/// Returns whether two expressions are equal, ignoring positions, the order of matchers, the
+/// notation of metric names, and parentheses around `+Inf`.
 ///
 /// Printing an expression and parsing the text again gives an equivalent expression.
 pub fn equivalent(a: &Expr, b: &Expr) -> bool {
     let (mut a, mut b) = (json(a), json(b));
-    sort_matchers(&mut a);
-    sort_matchers(&mut b);
+    canonicalize(&mut a);
+    canonicalize(&mut b);
     a == b
 }
 
-fn sort_matchers(tree: &mut Value) {
+fn canonicalize(tree: &mut Value) {
+    if tree["type"] == "parenExpr" && tree["expr"]["val"] == "+Inf" {
+        *tree = tree["expr"].take();
+    }
     match tree {
         Value::Object(parts) => {
             if let Some(Value::Array(matchers)) = parts.get_mut("matchers") {
                 matchers.sort_by_cached_key(Value::to_string);
+                parts.remove("name");
             }
-            parts.values_mut().for_each(sort_matchers);
+            parts.values_mut().for_each(canonicalize);
         }
-        Value::Array(parts) => parts.iter_mut().for_each(sort_matchers),
+        Value::Array(parts) => parts.iter_mut().for_each(canonicalize),
         _ => {}
     }
 }

@@ -1,7 +1,7 @@
 //! Formats expressions as text, the same way as Prometheus.
 //!
-//! Parsing the text produces the same tree. `Display` writes a single line, and [`pretty`] breaks
-//! long expressions into several lines.
+//! Parsing the text produces an equivalent tree. `Display` writes a single line, and [`pretty`]
+//! breaks long expressions into several lines.
 
 mod duration;
 mod json;
@@ -50,7 +50,7 @@ impl Display for Expr {
             }
             ExprKind::Binary(b) => {
                 match is_infinite_base(b) {
-                    true => f.write_str("Inf ")?,
+                    true => f.write_str("(+Inf) ")?,
                     false => write!(f, "{} ", b.lhs)?,
                 }
                 write_operator(f, b)?;
@@ -85,7 +85,7 @@ fn write_number(f: &mut Formatter<'_>, value: f64, duration: bool) -> fmt::Resul
 }
 
 /// Returns whether the operation is `^` with `+Inf` as its left operand. That operand must be
-/// printed without its plus sign, because `+Inf ^ 2` would parse as `+(Inf ^ 2)`.
+/// printed in parentheses, because `+Inf ^ 2` would parse as `+(Inf ^ 2)`.
 fn is_infinite_base(b: &Binary) -> bool {
     b.op == BinaryOp::Pow && matches!(b.lhs.kind, ExprKind::Number { value: f64::INFINITY, .. })
 }
@@ -179,11 +179,12 @@ impl Display for MatcherDisplay<'_> {
 }
 
 fn write_matchers(f: &mut Formatter<'_>, s: &VectorSelector) -> fmt::Result {
-    f.write_str(&s.name)?;
+    let name = if s.names.is_valid_unquoted_metric(&s.name) { &*s.name } else { "" };
+    f.write_str(name)?;
     let is_name = |m: &&Matcher| {
         m.name() == METRIC_NAME
             && m.op() == MatchOp::Equal
-            && m.value() == s.name
+            && m.value() == name
             && !m.value().is_empty()
     };
     let shown = s.matchers.iter().filter(|m| !is_name(m));

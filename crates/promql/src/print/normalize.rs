@@ -128,17 +128,15 @@ fn rewrite_selector(selector: &mut VectorSelector, without: &[Matcher]) {
     matchers.dedup();
     let names: Vec<_> = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME).collect();
     selector.name = match names[..] {
-        [only] if only.op() == MatchOp::Equal && is_plain_name(only.value()) => {
+        [only]
+            if only.op() == MatchOp::Equal
+                && Names::Ascii.is_valid_unquoted_metric(only.value()) =>
+        {
             only.value().to_owned()
         }
         _ => String::new(),
     };
     selector.names = Names::Ascii;
-}
-
-/// Returns whether a metric name can be written before the braces of a selector.
-fn is_plain_name(name: &str) -> bool {
-    Names::Ascii.is_valid_unquoted(&name.replace(':', "_"))
 }
 
 #[cfg(test)]

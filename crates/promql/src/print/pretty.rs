@@ -54,7 +54,7 @@ fn at_level(expr: &Expr, level: usize) -> String {
         ExprKind::Binary(b) if long => {
             let rhs = at_level(&b.rhs, level + 1);
             let lhs = match is_infinite_base(b) {
-                true => format!("{indent}  Inf"),
+                true => format!("{indent}  (+Inf)"),
                 false => at_level(&b.lhs, level + 1),
             };
             format!("{lhs}\n{indent}{}\n{rhs}", Operator(b))

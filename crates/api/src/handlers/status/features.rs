@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use varve_promql::functions;
-use varve_promql::names::Names;
 
 use crate::request::tenant::Tenant;
 use crate::response::envelope::success;
@@ -99,7 +98,7 @@ pub(crate) async fn features(state: QueryState, Tenant(tenant): Tenant) -> Respo
                 ("smoothed", true),
                 ("subqueries", true),
                 ("type_and_unit_labels", engine.type_and_unit_labels),
-                ("unquoted_utf8_names", options.names == Names::Unicode),
+                ("unquoted_utf8_names", true),
                 ("without", true),
             ]),
         ),

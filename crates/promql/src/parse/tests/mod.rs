@@ -14,7 +14,7 @@ use super::{Options, parse_duration, parse_expr, parse_metric_selector};
 use crate::names::Names;
 use crate::print::{equivalent, pretty};
 
-/// Returns options that enable all features except unquoted UTF-8 names, which change many errors.
+/// Returns options that enable all features except the unquoted printing of UTF-8 names.
 fn all() -> Options {
     Options { names: Names::Ascii, ..Options::all() }
 }
@@ -78,7 +78,7 @@ fn queries_print_like_prometheus() {
         ("\"\\xff\\u00e9\"", "\"\\xffé\""),
         ("- - -foo", "---foo"),
         ("max_of(step(), 1)", "max_of(step(), 1)"),
-        ("Inf^foo", "Inf ^ foo"),
+        ("Inf^foo", "(+Inf) ^ foo"),
         ("1/-0s", "1 / -0s"),
         ("foo[0.0001]", "foo[0.0001]"),
         ("foo{a='\\ufffd'}", "foo{a=\"\\ufffd\"}"),

@@ -1,4 +1,4 @@
-//! Tests for unquoted UTF-8 names (`promql-unquoted-utf8-names`).
+//! Tests for unquoted UTF-8 names.
 
 use super::super::{Options, parse_expr, parse_metric_selector};
 
@@ -13,8 +13,9 @@ fn unquoted_names_accept_unicode_letters_and_dots() {
         assert_eq!(parse(name), Ok(name.to_owned()));
         let selector = |text, options| parse_metric_selector(text, &options);
         let quoted = format!("{{\"{name}\"}}");
-        assert_eq!(selector(name, Options::all()), selector(&quoted, Options::default()));
-        assert!(parse_expr(name, &Options::default()).is_err(), "{name}");
+        assert_eq!(selector(name, Options::default()), selector(&quoted, Options::default()));
+        let printed = parse_expr(name, &Options::default()).map(|e| e.to_string());
+        assert_eq!(printed, Ok(format!("{{__name__=\"{name}\"}}")));
     }
     for query in ["http.requests{service.name=\"api\"} + 0.5", "rate(温度[5m] offset 5m) or foo"]
     {
@@ -66,7 +67,6 @@ fn invalid_unquoted_names_are_rejected() {
         assert!(parse(query).is_err(), "{query}");
     }
     let colon = "sum by (a:b) (foo)";
-    let expected = "1:9: parse error: invalid label name for grouping: \"a:b\"";
-    assert_eq!(parse(colon), Err(expected.to_owned()));
+    assert_eq!(parse(colon), Ok("sum by (\"a:b\") (foo)".to_owned()));
     assert!(parse_expr(colon, &Options::default()).is_ok());
 }
