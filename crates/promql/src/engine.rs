@@ -21,6 +21,7 @@ use crate::ast::Span;
 use crate::eval::{Environment, Workers, shard};
 use crate::explain::PlanNode;
 use crate::parse;
+use crate::plan::Plan;
 use crate::source::{
     MemoryBudget, Reservation, Selection, SeriesSource, ShardOutput, Sharder, Subexpr,
 };
@@ -46,6 +47,9 @@ pub struct EngineOptions {
     /// Whether the `__type__` and `__unit__` labels are taken into account
     /// (`type-and-unit-labels`).
     pub type_and_unit_labels: bool,
+    /// Whether selectors for classic histograms also return series that are converted from native
+    /// histograms with custom buckets (`promql-native-histograms-as-classic`).
+    pub histograms_as_classic: bool,
     /// Whether query statistics are also reported per step (`promql-per-step-stats`).
     pub per_step_stats: bool,
     /// Whether query costs are reported (`query-cost`). If enabled, the statistics also count
@@ -65,6 +69,7 @@ impl Default for EngineOptions {
             delayed_name_removal: false,
             start_timestamps: false,
             type_and_unit_labels: false,
+            histograms_as_classic: false,
             per_step_stats: false,
             query_cost: false,
             parse: parse::Options::default(),
@@ -79,7 +84,8 @@ impl EngineOptions {
     /// override are not included.
     pub fn language_fingerprint(&self) -> String {
         let Self { parse, default_subquery_step_ms, .. } = self;
-        let features = (self.delayed_name_removal, self.type_and_unit_labels);
+        let features =
+            (self.delayed_name_removal, self.type_and_unit_labels, self.histograms_as_classic);
         format!("{} {parse:?} {default_subquery_step_ms} {features:?}", env!("CARGO_PKG_VERSION"))
     }
 }
@@ -332,11 +338,27 @@ impl Engine {
     /// The info series that the `info` function reads are not included, because their matchers
     /// depend on the data.
     pub fn selections(&self, query: &Query) -> Vec<Selection> {
-        let plan = parse::parse_expr(&query.text, &self.options.parse)
-            .map_err(Error::from)
-            .and_then(|expr| crate::plan::plan(&self.options_of(query), query, &expr));
-        let leaves = plan.map(|plan| plan.leaves()).unwrap_or_default();
+        let leaves = self.plan(query).map(|plan| plan.reads(&self.options)).unwrap_or_default();
         leaves.into_iter().map(|leaf| leaf.selection).collect()
+    }
+
+    /// Returns whether a query may convert native histograms to classic series. Indexes cannot count
+    /// the converted series.
+    pub fn converts_histograms(&self, query: &Query) -> bool {
+        self.plan(query).is_some_and(|plan| plan.converts_histograms)
+    }
+
+    /// Returns whether the result of a query may contain two series with equal labels. Results for
+    /// adjacent time ranges cannot be joined by their labels in that case.
+    pub fn may_return_duplicates(&self, query: &Query) -> bool {
+        self.options.histograms_as_classic
+            && self.plan(query).is_some_and(|plan| plan.may_return_duplicates(&self.options))
+    }
+
+    /// Plans a query, or returns `None` if it is invalid.
+    fn plan(&self, query: &Query) -> Option<Plan> {
+        let expr = parse::parse_expr(&query.text, &self.options.parse).ok()?;
+        crate::plan::plan(&self.options_of(query), query, &expr).ok()
     }
 
     /// Returns the engine options with the query's overrides applied.

@@ -5,6 +5,7 @@
 
 pub mod annotations;
 pub mod ast;
+pub mod classic;
 mod codec;
 pub mod cpu;
 pub mod engine;

@@ -100,6 +100,9 @@ impl ResultsCache {
         query: &Query,
         evaluate: impl Fn(Query) -> F,
     ) -> Result<QueryOutput, Error> {
+        if self.engine.may_return_duplicates(query) {
+            return evaluate(query.clone()).await;
+        }
         let key = key(tenant, query);
         let mut resumed = None;
         if let Some(Hit { series, reads, resolutions, next_ms }) =
@@ -155,6 +158,9 @@ impl ResultsCache {
             return Ok(None);
         }
         if exceeds(reads.series, query.limits.series) {
+            if self.engine.converts_histograms(query) {
+                return Ok(None);
+            }
             // Most series were counted for both ranges, so count the distinct series in the indexes.
             let estimate = self.engine.estimate(query, session.source()).await?;
             if estimate.incomplete || exceeds(estimate.series, query.limits.series) {

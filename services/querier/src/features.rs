@@ -33,7 +33,7 @@ const fn always(name: &'static str) -> Feature {
 }
 
 /// All supported flags, in alphabetical order.
-static FEATURES: [Feature; 15] = [
+static FEATURES: [Feature; 16] = [
     always("exemplar-storage"),
     always("metadata-wal-records"),
     always("native-histograms"),
@@ -43,6 +43,7 @@ static FEATURES: [Feature; 15] = [
     always("promql-duration-expr"),
     sets("promql-experimental-functions", |o| o.parse.experimental_functions = true),
     always("promql-extended-range-selectors"),
+    sets("promql-native-histograms-as-classic", |o| o.histograms_as_classic = true),
     sets("promql-per-step-stats", |o| o.per_step_stats = true),
     sets("promql-unquoted-utf8-names", |o| o.parse.names = Names::Unicode),
     sets("query-cost", |o| o.query_cost = true),

@@ -135,7 +135,7 @@ impl Querier for Service {
         let InstantQuery { query: q, time } = request;
         let this = &self.admit("query", &tenant, Subject::Query(&q, (time, time, 0)))?;
         let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
-        this.last_queried.record(this.tenants_of(&tenant), &q.expr);
+        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
         this.instrumented_with_timeout("query", limit, this.run(tenant, query, limit, options))
             .await
@@ -162,7 +162,7 @@ impl Querier for Service {
                 let this = &self.admit("query", tenant, Subject::Query(&q, times))?;
                 current.set(this.request.as_ref());
                 let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
-                this.last_queried.record(this.tenants_of(tenant), &q.expr);
+                this.last_queried.record(this.tenants_of(tenant), &q.expr, this.engine.options());
                 let run = async move {
                     if let Some(sources) = joint {
                         let (tenant, query) = (tenant.clone(), query.clone());
@@ -193,7 +193,7 @@ impl Querier for Service {
         let this = &self.admit("query_range", &tenant, Subject::range(&request))?;
         let q = &request.query;
         let (limit, options) = (timeout_of(q), RequestOptions::of(q));
-        this.last_queried.record(this.tenants_of(&tenant), &q.expr);
+        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
         let run = this.run(tenant, query(request), limit, options);
         this.instrumented_with_timeout("query_range", limit, run).await
     }
@@ -213,7 +213,11 @@ impl Querier for Service {
             clusters: ClusterOptions::default(),
             is_cacheable: false,
         };
-        this.last_queried.record(this.tenants_of(&tenant), &whole.query.expr);
+        this.last_queried.record(
+            this.tenants_of(&tenant),
+            &whole.query.expr,
+            this.engine.options(),
+        );
         let query = engine::Query { subexpr: Some(part), ..query(whole) };
         let run = labeled.run(tenant, query, limit, options);
         this.instrumented_with_timeout("execute", limit, run).await

@@ -37,7 +37,7 @@ pub(crate) enum Restart {
     Buffered,
     /// Series in different shards may have equal labels, and some shards returned no hashes.
     WithLabelHashes,
-    /// An annotation contains a count that cannot be computed from the counts of single days.
+    /// A count of series, or a count in an annotation, cannot be computed from single days.
     Unsplit,
     /// The shards cannot produce the exact result or error. The value is the PromQL error or the
     /// exceeded memory limit that they reported, if any.
@@ -83,7 +83,8 @@ async fn attempt(
             && let Some(days) = Days::of(ctx, (query, expr, plan), sharder)
         {
             let leaves = plan.leaves().into_iter();
-            let requests = leaves.map(|leaf| ctx.request(leaf.node_id, leaf.selection)).collect();
+            let requests =
+                leaves.flat_map(|leaf| ctx.requests(leaf.node_id, leaf.selection)).collect();
             let shards = sharder.plan(requests).await?;
             is_small = shards.is_none();
             if let Some(split) = shards.and_then(|shards| days.split(shards)) {
@@ -95,5 +96,5 @@ async fn attempt(
         }
     }
     prefetch::start(ctx, plan);
-    result::value(ctx, query, &plan.root).await
+    result::value(ctx, query, plan).await
 }

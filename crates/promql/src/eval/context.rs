@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use smallvec::SmallVec;
 use varve_model::rollup::{Resolution, Resolutions, Windows};
 use varve_model::{Error, ErrorKind, Series};
@@ -18,10 +19,11 @@ use super::sample_stats::{Counts, SampleStats};
 use super::shard::{Coordinator, Shard};
 use super::workers::Workers;
 use crate::annotations::{Annotation, Annotations, Severity};
+use crate::classic::{self, Conversion};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
 use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
-use crate::source::{MemoryBudget, Rollups, SelectRequest, Selection, SeriesSource};
+use crate::source::{MemoryBudget, Rollups, SelectRequest, Selection, SeriesBatch, SeriesSource};
 use crate::value::QueryStats;
 
 /// The resources that all attempts to evaluate a query share.
@@ -61,6 +63,8 @@ pub(crate) struct Context<'a> {
     /// Whether range functions buffer all of their output, so that series with equal labels can be
     /// merged.
     pub(crate) buffer_ranges: bool,
+    /// Whether a selector converts native histograms, so that it may return equal label sets.
+    pub(crate) converts_histograms: bool,
     /// The reason for which the evaluation was aborted, if the query must restart.
     restart: Arc<Mutex<Option<Restart>>>,
     /// The state for dividing aggregations into shards, if the query may be sharded.
@@ -160,6 +164,7 @@ impl<'a> Context<'a> {
             shared_reads: Arc::new(shared_reads(plan)),
             unordered_selectors: Arc::new(plan.unordered_selectors(&common_subexprs)),
             buffer_ranges,
+            converts_histograms: plan.converts_histograms,
             restart: Arc::default(),
             coordinator: Arc::default(),
             shard: None,
@@ -289,9 +294,48 @@ impl<'a> Context<'a> {
         self.profiles.as_deref().unwrap_or_default()
     }
 
+    /// Streams the stored series of a selector, followed by its converted histograms, if any.
+    pub(crate) fn select(
+        &self,
+        node_id: NodeId,
+        selection: Selection,
+    ) -> BoxStream<'static, Result<SeriesBatch, Error>> {
+        let request = self.request(node_id, selection);
+        let Some(conversion) = Conversion::of(self.options, &request.selection.matchers) else {
+            return self.source.select(request);
+        };
+        let selection = conversion.native_selection(&request.selection);
+        let (range, native_request) =
+            (selection.range, SelectRequest { selection, ..request.clone() });
+        let state = (conversion, self.cancel.clone(), Arc::clone(&self.annotations));
+        let convert = move |native: SeriesBatch| {
+            let (conversion, cancel, annotations) = state.clone();
+            SeriesBatch::lazy(move || {
+                let (batch, annotation) = conversion.convert(&native.decode()?, range, &cancel)?;
+                if let Some(annotation) = annotation {
+                    locked(&annotations).add(annotation);
+                }
+                Ok(batch)
+            })
+        };
+        let source = Arc::clone(&self.source);
+        let native = stream::once(async move { source.select(native_request) }).flatten().boxed();
+        self.source.select(request).chain(native.map_ok(convert)).boxed()
+    }
+
+    /// Returns the storage requests that [`Self::select`] makes.
+    pub(crate) fn requests(&self, node_id: NodeId, selection: Selection) -> Vec<SelectRequest> {
+        let request = self.request(node_id, selection);
+        let selections = classic::selections(self.options, request.selection.clone());
+        selections
+            .into_iter()
+            .map(|selection| SelectRequest { selection, ..request.clone() })
+            .collect()
+    }
+
     /// Builds the storage request for a selector. Selectors that can share a read get the same
     /// selection.
-    pub(crate) fn request(&self, node_id: NodeId, mut selection: Selection) -> SelectRequest {
+    fn request(&self, node_id: NodeId, mut selection: Selection) -> SelectRequest {
         let mut uses = 1;
         if let Some(shared_reads) = self.shared_reads.get(&node_id) {
             uses = shared_reads.uses;

@@ -22,7 +22,7 @@ pub(crate) async fn estimate(
     source: &Arc<dyn SeriesSource>,
 ) -> Result<ReadEstimate, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
-    let requests = plan.leaves().into_iter().map(|leaf| async move {
+    let requests = plan.reads(options).into_iter().map(|leaf| async move {
         let count = source.count(leaf.selection.clone());
         let estimate = source.estimate(leaf.selection);
         let (series, estimate) = try_join(count, estimate).await?;

@@ -12,6 +12,7 @@ use futures::future::try_join_all;
 
 use super::context::Context;
 use crate::ast::{AggregateOp, BinaryOp, Span, ValueType};
+use crate::engine::EngineOptions;
 use crate::explain::{Cost, PlanNode};
 use crate::plan::{Grid, Input, Node, NodeId, Op, Plan, RangeSource};
 use crate::source::{Estimate, SeriesSource};
@@ -33,14 +34,18 @@ pub(crate) struct Estimates(Vec<Option<Estimate>>);
 
 impl Estimates {
     /// Requests the estimates for all selectors from storage concurrently.
-    pub(crate) async fn fetch(plan: &Plan, source: &Arc<dyn SeriesSource>) -> Result<Self, Error> {
-        let requests = plan.leaves().into_iter().map(|leaf| async move {
+    pub(crate) async fn fetch(
+        options: &EngineOptions,
+        plan: &Plan,
+        source: &Arc<dyn SeriesSource>,
+    ) -> Result<Self, Error> {
+        let requests = plan.reads(options).into_iter().map(|leaf| async move {
             let estimate = source.estimate(leaf.selection).await?;
             Ok::<_, Error>((leaf.node_id, estimate))
         });
         let mut all = vec![None; plan.nodes.len()];
         for (node_id, estimate) in try_join_all(requests).await? {
-            all[node_id] = Some(estimate);
+            all[node_id] = Some(estimate.and(all[node_id].unwrap_or_default()));
         }
         Ok(Self(all))
     }

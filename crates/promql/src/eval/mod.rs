@@ -72,7 +72,7 @@ pub(crate) async fn run(
 ) -> Result<QueryOutput, Error> {
     let plan = crate::plan::plan(env.options, query, expr)?;
     let estimates = match query.analyze {
-        true => Some(Estimates::fetch(&plan, &env.source).await?),
+        true => Some(Estimates::fetch(env.options, &plan, &env.source).await?),
         false => None,
     };
     let strategy = Strategy { sharder, split: true, ..Strategy::default() };
@@ -100,7 +100,7 @@ pub(crate) async fn explain(
     source: &Arc<dyn SeriesSource>,
 ) -> Result<PlanNode, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
-    let estimates = Estimates::fetch(&plan, source).await?;
+    let estimates = Estimates::fetch(options, &plan, source).await?;
     Ok(PlanExplainer::new((&query.text, &plan), &estimates, None).root())
 }
 
@@ -128,7 +128,8 @@ pub(crate) fn vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a
 
 /// Evaluates a vector node, merging series with equal labels if duplicates are possible.
 fn deduplicated<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
-    match may_have_duplicates(node) {
+    let checks_converted = ctx.converts_histograms && node.checks_unchanged_labels(ctx.options);
+    match checks_converted || may_have_duplicates(node) {
         true => map::merged(ctx, batches(ctx, node), merge_duplicates),
         false => batches(ctx, node),
     }

@@ -16,15 +16,16 @@ use super::stream::{DUPLICATE_LABELS, merge_series};
 use crate::ast::ValueType;
 use crate::engine::Query;
 use crate::order::sorted;
-use crate::plan::{Grid, Node, Op};
+use crate::plan::{Grid, Op, Plan};
 use crate::value::{InstantSample, QueryValue, Value};
 
 /// Evaluates the root node and returns the query result.
 pub(crate) async fn value(
     ctx: &Context<'_>,
     query: &Query,
-    node: &Node,
+    plan: &Plan,
 ) -> Result<QueryValue, Error> {
+    let (node, keeps_duplicates) = (&plan.root, plan.may_return_duplicates(ctx.options));
     let instant = query.step_ms == 0;
     let time_ms = query.start_ms;
     match node.value_type {
@@ -49,7 +50,7 @@ pub(crate) async fn value(
         }
         ValueType::Vector => {
             let batch = super::collect_vector(ctx, node).await?;
-            let rows = drop_delayed_names(batch.rows)?;
+            let rows = if keeps_duplicates { batch.rows } else { drop_delayed_names(batch.rows)? };
             Ok(match instant {
                 true => {
                     QueryValue::Vector(rows.iter().filter_map(|r| sample(r, time_ms)).collect())
@@ -65,12 +66,8 @@ pub(crate) async fn value(
                 return Err(Error::invalid("expected a range vector"));
             };
             let (all, _guard) = range::matrix(ctx, node, source).await?;
-            let all = all
-                .into_iter()
-                .map(of_range)
-                .collect::<Result<_, _>>()
-                .and_then(merge_duplicate_series)?;
-            matrix(ctx, all).await
+            let all = all.into_iter().map(of_range).collect::<Result<_, _>>()?;
+            matrix(ctx, if keeps_duplicates { all } else { merge_duplicate_series(all)? }).await
         }
     }
 }

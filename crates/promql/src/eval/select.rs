@@ -54,8 +54,7 @@ pub(crate) fn rows<'a>(
         },
         sums_histograms: false,
     };
-    let request = ctx.request(node.id, selection);
-    map_parallel(ctx, ctx.source.select(request), move |batch| {
+    map_parallel(ctx, ctx.select(node.id, selection), move |batch| {
         let DecodedBatch { series: all, mut windows, reserved: _charge } = batch.decode()?;
         let _cells_guard = ctx.reserve_cells(all.len(), grid.steps)?;
         let mut rows = Vec::with_capacity(all.len());

@@ -17,6 +17,7 @@ use crate::ast::{
     Aggregate, AggregateOp, Binary, BinaryOp, Expr, ExprKind, RangeModifier, RangeSelector, Span,
     Subquery, UnaryOp, ValueType, VectorSelector,
 };
+use crate::classic::Conversion;
 use crate::engine::{EngineOptions, Query};
 
 /// Plans a query.
@@ -47,7 +48,14 @@ pub(crate) fn plan(options: &EngineOptions, query: &Query, expr: &Expr) -> Resul
         nodes: RefCell::default(),
     };
     let root = planner.node(expr, grid, HistogramNeeds::default())?;
-    Ok(Plan { root, nodes: planner.nodes.into_inner(), scopes: planner.scopes.into_inner() })
+    let converts_histograms = options.histograms_as_classic
+        && expr.selectors().into_iter().any(|s| Conversion::of(options, &s.matchers).is_some());
+    Ok(Plan {
+        root,
+        converts_histograms,
+        nodes: planner.nodes.into_inner(),
+        scopes: planner.scopes.into_inner(),
+    })
 }
 
 /// Returns the type of value that an expression evaluates to.

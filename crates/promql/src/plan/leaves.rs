@@ -3,6 +3,8 @@
 use varve_model::TimeRange;
 
 use super::{Grid, Input, NodeId, Plan, RangeSource};
+use crate::classic;
+use crate::engine::EngineOptions;
 use crate::source::Selection;
 
 /// A selector in a plan.
@@ -30,6 +32,18 @@ impl Plan {
         let mut leaves = Vec::new();
         find(Input::Node(&self.root), self.root.grid, &mut leaves);
         leaves
+    }
+
+    /// Returns one leaf for each read from storage. A selector that converts histograms has two.
+    pub(crate) fn reads(&self, options: &EngineOptions) -> Vec<Leaf> {
+        let reads = |Leaf { node_id, selection, usage }| {
+            classic::selections(options, selection).into_iter().map(move |selection| Leaf {
+                node_id,
+                selection,
+                usage,
+            })
+        };
+        self.leaves().into_iter().flat_map(reads).collect()
     }
 }
 

@@ -9,6 +9,7 @@
 mod build;
 mod calls;
 mod common;
+mod duplicates;
 mod histogram_needs;
 mod info;
 mod inputs;
@@ -122,6 +123,8 @@ pub(crate) struct Plan {
     /// grid comes first. The grid of a subquery or step-invariant subexpression comes after the
     /// grid of the enclosing expression.
     pub(crate) scopes: Vec<Scope>,
+    /// Whether a selector also returns classic series that are converted from native histograms.
+    pub(crate) converts_histograms: bool,
 }
 
 /// The description of a plan node, used in explain output and memory limit errors.

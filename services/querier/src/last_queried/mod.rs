@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use varve_bucket::Bucket;
 use varve_model::{Error, Matcher, TenantId};
 use varve_promql::ast::Expr;
+use varve_promql::classic::Conversion;
+use varve_promql::engine::EngineOptions;
 use varve_runtime::{Clock, ShutdownToken};
 
 pub(crate) use log::SelectorLog;
@@ -39,9 +41,14 @@ impl LastQueried {
     }
 
     /// Records the selectors of a query, for each of `tenants`.
-    pub(crate) fn record(&self, tenants: &[TenantId], query: &Expr) {
+    pub(crate) fn record(&self, tenants: &[TenantId], query: &Expr, options: &EngineOptions) {
         for selector in query.selectors() {
-            tenants.iter().for_each(|tenant| self.record_selector(tenant, &selector.matchers));
+            let conversion = Conversion::of(options, &selector.matchers);
+            for matchers in
+                conversion.iter().map(Conversion::native_matchers).chain([&*selector.matchers])
+            {
+                tenants.iter().for_each(|tenant| self.record_selector(tenant, matchers));
+            }
         }
     }
 

@@ -117,10 +117,9 @@ pub(crate) fn inputs<'a>(
     if grid.steps == 0 {
         return futures::stream::empty().boxed();
     }
-    let stored = source.selection(&grid).map(|selection| {
-        let request = ctx.request(source.id, selection);
-        ctx.source.select(request).map_ok(RangeInput::Stored).boxed()
-    });
+    let stored = source
+        .selection(&grid)
+        .map(|selection| ctx.select(source.id, selection).map_ok(RangeInput::Stored).boxed());
     let rows = |node| super::super::vector(ctx, node).map_ok(RangeInput::Rows).boxed();
     let inputs = stored.or_else(|| source.subquery().map(rows));
     let inputs = inputs.unwrap_or_else(|| futures::stream::empty().boxed());

@@ -14,6 +14,8 @@ use varve_model::{Error, ErrorKind, HashRange};
 use super::label_check::LabelCheck;
 use super::report::Report;
 use super::{dispatch, encode_query, operand};
+use crate::ast::AggregateOp;
+use crate::classic;
 use crate::codec::{Codec, encode_bytes, malformed};
 use crate::engine::Query;
 use crate::eval::aggregate::partial;
@@ -64,7 +66,7 @@ impl Coordinator {
         ctx.coordinator.get_or_init(|| Self {
             sharder: Arc::clone(sharder),
             encoded_query: encode_query(ctx.options, query),
-            hash_labels,
+            hash_labels: hash_labels || plan.converts_histograms,
             scope_steps: plan.scopes.iter().map(|scope| scope.grid.steps).collect(),
             plans,
             selectors,
@@ -88,7 +90,7 @@ impl Coordinator {
         let bits = shards.clamp(1, 1 << HashRange::MAX_BITS).next_power_of_two().ilog2();
         let mut tasks = Vec::new();
         for range in HashRange::ALL.split(bits) {
-            let selections = vec![target.selection.clone()];
+            let selections = classic::selections(ctx.options, target.selection.clone());
             tasks.push(ShardTask { range, selections, request: request.clone() });
         }
         let outputs = dispatch(ctx, target.node.id, &self.sharder, (tasks, concurrency));
@@ -151,7 +153,13 @@ fn plan_shards(
     sharder: &Arc<dyn Sharder>,
     target: &Shardable<'_>,
 ) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
-    sharder.plan(vec![ctx.request(target.selector, target.selection.clone())])
+    // Shards break ties in label order, but converted series follow all stored series.
+    if ctx.converts_histograms
+        && matches!(target.aggregation.op, AggregateOp::Topk | AggregateOp::Bottomk)
+    {
+        return std::future::ready(Ok(None)).boxed();
+    }
+    sharder.plan(ctx.requests(target.selector, target.selection.clone()))
 }
 
 /// Evaluates an aggregation in shards. Returns `None` if it is small or cannot be sharded.

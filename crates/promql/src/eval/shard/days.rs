@@ -61,7 +61,11 @@ impl<'a> Days<'a> {
     ) -> Option<Self> {
         let (grid, day) = (plan.root.grid, sharder.split_interval_ms().max(1));
         let length = grid.last().saturating_sub(grid.start);
-        if length <= day || !expr.is_stepwise() || !has_independent_steps(ctx, plan) {
+        if length <= day
+            || !expr.is_stepwise()
+            || !has_independent_steps(ctx, plan)
+            || plan.may_return_duplicates(ctx.options)
+        {
             return None;
         }
         // Consecutive fragments read overlapping time ranges. The overlap is at most half of a
@@ -170,6 +174,9 @@ impl Split<'_> {
         // A series was counted once for each fragment that read it.
         let Concatenation { series, mut series_read, guard: _guard, .. } = all;
         if query.exact_series_count || (1..series_read).contains(&query.limits.series) {
+            if plan.converts_histograms {
+                return Err(ctx.restart(Restart::Unsplit));
+            }
             let leaves = plan.leaves().into_iter();
             let counts: Vec<_> = leaves.map(|leaf| ctx.source.count(leaf.selection)).collect();
             series_read = try_join_all(counts).await?.into_iter().sum();
@@ -208,7 +215,8 @@ impl Split<'_> {
         for steps in &self.fragments {
             let query = self.days.query_for(steps);
             let plan = plan(ctx.options, &query, self.days.expr)?;
-            let selections = plan.leaves().into_iter().map(|leaf| leaf.selection).collect();
+            let selections =
+                plan.reads(ctx.options).into_iter().map(|leaf| leaf.selection).collect();
             let mut request = encode_query(ctx.options, &query);
             None::<NodeId>.encode(&mut request);
             tasks.push(ShardTask { range: HashRange::ALL, selections, request: request.into() });

@@ -6,7 +6,8 @@
 //! Usually all series have lost the same labels and values, such as one metric name. Their stored
 //! labels can then be restored from their current labels, so the current labels are distinct, and a
 //! shard only describes that change. If the changes differ, shards also return a hash of each label
-//! set.
+//! set. Hashes are always needed if histograms are converted to classic series, because a converted
+//! series can equal a stored series of another shard.
 
 use std::collections::BTreeMap;
 
@@ -108,7 +109,8 @@ impl LabelCheck {
     /// Restarts the query unless the label sets of all merged shards are known to be distinct.
     /// `has_one_step` is true if all series have their samples at the same step.
     pub(super) fn verify(self, ctx: &Context<'_>, has_one_step: bool) -> Result<(), Error> {
-        for mut summary in self.nodes.into_values().filter(|summary| !summary.is_uniform()) {
+        let may_collide = |summary: &Summary| ctx.converts_histograms || !summary.is_uniform();
+        for mut summary in self.nodes.into_values().filter(may_collide) {
             ctx.check()?;
             summary.hashes.sort_unstable();
             if summary.hashes.windows(2).any(|pair| pair[0] == pair[1]) {

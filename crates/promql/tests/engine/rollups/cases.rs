@@ -108,7 +108,11 @@ pub(crate) fn run_query(
     choice: ResolutionChoice,
 ) -> Result<QueryOutput, Error> {
     static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
-        Engine::new(EngineOptions { parse: Options::all(), ..EngineOptions::default() })
+        Engine::new(EngineOptions {
+            histograms_as_classic: true,
+            parse: Options::all(),
+            ..EngineOptions::default()
+        })
     });
     let query = Query { start_timestamps: Some(start_timestamps), ..query.clone() };
     let source = Arc::new(MixedSource { series: series.to_vec(), choice });

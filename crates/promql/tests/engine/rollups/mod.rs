@@ -6,6 +6,7 @@
 
 mod approximate;
 mod cases;
+mod classic;
 mod compare;
 mod direct;
 mod lifetimes;
