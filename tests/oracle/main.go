@@ -51,6 +51,7 @@ type settings struct {
 	listen, dir           string
 	forward, forwardProto string
 	allFeatures           bool
+	histogramsAsClassic   bool
 	plainChunks, headOnly bool
 }
 
@@ -60,6 +61,7 @@ func main() {
 	flag.StringVar(&s.dir, "dir", "", "data directory")
 	flag.StringVar(&s.forward, "forward", "", "remote write URL to which all samples are forwarded")
 	flag.StringVar(&s.forwardProto, "forward-proto", "v2", "remote-write protocol: v1 or v2")
+	flag.BoolVar(&s.histogramsAsClassic, "histograms-as-classic", false, "query native histograms with custom buckets as classic histograms; implied by -all-features")
 	flag.BoolVar(&s.allFeatures, "all-features", false, "enable experimental PromQL features, delayed name removal and start timestamps in rate")
 	flag.BoolVar(&s.plainChunks, "plain-chunks", false, "use chunk encodings that Prometheus 2 can read, which drop start timestamps")
 	flag.BoolVar(&s.headOnly, "head-only", false, "never compact the head, so that series keep their creation order")
@@ -109,6 +111,8 @@ func run(s settings) error {
 		EnableDelayedNameRemoval: s.allFeatures,
 		UseStartTimestamps:       s.allFeatures,
 		Parser:                   queryParser,
+
+		EnableNativeHistogramsAsClassic: s.allFeatures || s.histogramsAsClassic,
 	})
 
 	listener, err := net.Listen("tcp", s.listen)

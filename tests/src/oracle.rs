@@ -21,6 +21,8 @@ pub struct OracleOptions {
     pub forward: Option<(String, &'static str)>,
     /// Whether to enable experimental PromQL features and delayed name removal.
     pub all_features: bool,
+    /// Whether to query native histograms as classic histograms. Implied by `all_features`.
+    pub histograms_as_classic: bool,
     /// Whether to write chunks that Prometheus 2 can read. Such chunks do not store start
     /// timestamps.
     pub plain_chunks: bool,
@@ -63,6 +65,9 @@ impl Oracle {
         }
         if options.all_features {
             command.arg("-all-features");
+        }
+        if options.histograms_as_classic {
+            command.arg("-histograms-as-classic");
         }
         if options.plain_chunks {
             command.arg("-plain-chunks");

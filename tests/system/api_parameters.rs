@@ -135,6 +135,11 @@ const QUERIES: &[&str] = &[
     "gen_gauge smoothed",
     "gen_gauge[min_of(1s-1s, 2s)]",
     "http.requests",
+    "sum by (a:b, k8s.pod, bitor) (température{k8s.pod=\"a\", A=\"b\"})",
+    "1 + 7 BITAND 6 bitor 8 bitxor 2 ^ 2",
+    "bitand bitand on (bitxor) bitor",
+    "inf ^ 2",
+    "gen_gauge offset (1s1ms)",
 ];
 const SELECTORS: &[&str] = &[
     "",

@@ -14,6 +14,7 @@ mod bucket_options;
 mod buckets;
 mod cardinality;
 mod chaos;
+mod classic_histograms;
 mod client_compatibility;
 mod cluster;
 mod collector;

@@ -254,9 +254,14 @@ impl DataGenerator {
                 });
             }
         }
-        for (x, by) in [("ä", "1"), ("b c", "2"), ("", "10")] {
+        for (name, x, by) in [
+            ("fuzz.utf8/é", "ä", "1"),
+            ("fuzz.utf8/é", "b c", "2"),
+            ("fuzz.utf8/é", "", "10"),
+            ("fuzz.größe", "b c", "1"),
+        ] {
             self.line(
-                &[("__name__", "fuzz.utf8/é"), ("label.x", x), ("by", by), ("a", "0")],
+                &[("__name__", name), ("label.x", x), ("by", by), ("a", "0")],
                 |random, i| Some((SampleValue::Float(i as f64 * 0.1 + random.float(0.0, 0.3)), 0)),
             );
         }

@@ -89,7 +89,7 @@ impl<'a> Targets<'a> {
 }
 
 /// The Varve features that correspond to the oracle's `-all-features` flag.
-pub const FEATURES: &str = "[promql-experimental-functions, promql-unquoted-utf8-names, promql-binop-fill-modifiers, promql-delayed-name-removal, use-start-timestamps]";
+pub const FEATURES: &str = "[promql-experimental-functions, promql-unquoted-utf8-names, promql-binop-fill-modifiers, promql-delayed-name-removal, promql-native-histograms-as-classic, use-start-timestamps]";
 
 /// Local Varve and oracle processes for the data of one seed.
 pub struct ServerPair<'a> {

@@ -52,8 +52,11 @@ fn server(varve: &Varve) -> Server {
 
 fn check_scripts(sharding: &str) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = format!("querier: {{features: {FEATURES}, sharding: {sharding}}}");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let config = format!("querier: {{sharding: {sharding}}}");
+    let varve = Varve::new(BINARY, "varve", dir.path())
+        .with_documented_args("docs/development/promql-conformance.md")
+        .config(&config)
+        .started();
     check(&mut Http::new(&varve), sharding);
     assert!(varve.metric(SHARDS_TOTAL) > 100.0, "{sharding}");
 }

@@ -168,6 +168,7 @@ impl Generator {
             "{__name__=~\"(target|build)_info\"}",
             "{__name__=~\".+_info\", go=~\".*\"}",
             "{env=~\".*\"}",
+            "{}",
             "{__name__!=\"target_info\"}",
         ];
         self.random.pick(&all).to_owned()

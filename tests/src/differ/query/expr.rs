@@ -5,7 +5,8 @@ use varve_promql::ast::{AggregateOp, BinaryOp};
 use super::{Fragment, Generator, MetricKind};
 
 /// Labels used for grouping and vector matching.
-const LABELS: [&str; 8] = ["a", "b", "instance", "job", "le", "by", "\"label.x\"", "none"];
+const LABELS: [&str; 9] =
+    ["a", "b", "instance", "job", "le", "by", "\"label.x\"", "bitor", "none.é"];
 
 impl Generator {
     /// Generates an instant vector expression.

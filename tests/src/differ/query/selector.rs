@@ -2,7 +2,7 @@
 
 use super::{Fragment, Generator, MetricKind};
 
-const FLOATS: [&str; 4] = ["fuzz_gauge", "fuzz_small", "fuzz_sparse", "fuzz.utf8/é"];
+const FLOATS: [&str; 5] = ["fuzz_gauge", "fuzz_small", "fuzz_sparse", "fuzz.utf8/é", "fuzz.größe"];
 const HISTOGRAMS: [&str; 7] = [
     "fuzz_native",
     "fuzz_native_float",
@@ -12,11 +12,16 @@ const HISTOGRAMS: [&str; 7] = [
     "fuzz_custom_float",
     "fuzz_custom_gauge",
 ];
+/// The classic metrics that are converted from native histograms.
+const CONVERTED_BUCKETS: [&str; 3] =
+    ["fuzz_custom_bucket", "fuzz_custom_float_bucket", "fuzz_custom_gauge_bucket"];
+const CONVERTED_COUNTERS: [&str; 4] =
+    ["fuzz_custom_count", "fuzz_custom_sum", "fuzz_custom_float_count", "fuzz_custom_bucket"];
 /// Label matchers for generated selectors. Most of them match at least one series of every metric.
 ///
 /// The last entry matches on `__name__`, so it is valid only in selectors that have no metric name
 /// before the braces.
-const MATCHERS: [&str; 16] = [
+const MATCHERS: [&str; 18] = [
     "a=\"0\"",
     "a!=\"0\"",
     "b=\"x\"",
@@ -30,6 +35,8 @@ const MATCHERS: [&str; 16] = [
     "b=~'(?i)X'",
     "job=~\"a.*\"",
     "le!=\"1\"",
+    "le!~\"1.0|.Inf\"",
+    "label.x!=\"é\"",
     "instance=~\"[^1]\"",
     "\"label.x\"!=\"ä\"",
     "__name__=~\"fuzz.*\"",
@@ -37,7 +44,11 @@ const MATCHERS: [&str; 16] = [
 
 impl Generator {
     fn metric(&mut self, metric_kind: MetricKind) -> &'static str {
+        // The servers enable the conversion together with the experimental functions.
+        let is_converted = self.options.experimental_functions && self.random.percent(25);
         match metric_kind {
+            MetricKind::Bucket if is_converted => self.random.pick(&CONVERTED_BUCKETS),
+            MetricKind::Counter if is_converted => self.random.pick(&CONVERTED_COUNTERS),
             MetricKind::Float => self.random.pick(&FLOATS),
             MetricKind::Counter => "fuzz_requests_total",
             MetricKind::Histogram => self.random.pick(&HISTOGRAMS),
@@ -69,7 +80,7 @@ impl Generator {
         }
         let name = self.metric(metric_kind);
         let named = &MATCHERS[..MATCHERS.len() - 1];
-        if name.contains('.') {
+        if name.contains('/') {
             return format!("{{\"{name}\"{}}}", self.matchers(", ", named));
         }
         match self.random.weighted(&[60, 35, 5]) {

@@ -1,0 +1,120 @@
+//! Compares `promql-native-histograms-as-classic` with Prometheus during a migration, in which
+//! stored and converted series have equal labels. The differential test covers distinct labels.
+
+use varve_model::Series;
+use varve_promql::parse::{SequenceValue, parse_series_desc};
+use varve_tests::differ::query::Query;
+use varve_tests::differ::servers::{Server, client};
+use varve_tests::oracle::{Oracle, OracleOptions};
+use varve_tests::varve::Varve;
+use varve_wire::prompb::{RequestV2, compress};
+
+use crate::BINARY;
+
+const START: i64 = 1_700_006_460_000;
+const MINUTE: i64 = 60_000;
+const HISTOGRAM: &str = "{{schema:-53 count:4 sum:6 custom_values:[1 2.5] buckets:[1 2 1]}}";
+const OTHER_LAYOUT: &str = "{{schema:-53 count:2 sum:9 custom_values:[1 5] offset:1 buckets:[2]}}";
+
+/// Query templates, in which `$` represents the name of the histogram.
+const QUERIES: [&str; 14] = [
+    "$_count",
+    "$_bucket",
+    "$_bucket{le='1.0'}",
+    "$_bucket{le='1'}",
+    "$_sum{le='1.0'}",
+    "$_sum",
+    "$_count[30m]",
+    "{__name__=~'$_count'}",
+    "sum($_count)",
+    "sum($_count > 0)",
+    "sum(abs($_count))",
+    "sum($_count and on () vector(1))",
+    "sum(max_over_time($_count[3m]))",
+    "histogram_quantile(0.5, sum by (le) (idelta($_bucket[3m])))",
+];
+
+/// Writes series with one sample per minute.
+fn write(server: &Server, descriptions: &[String]) {
+    let mut request = RequestV2::new();
+    for description in descriptions {
+        let (labels, values) = parse_series_desc(description).expect("a valid description");
+        let mut series = Series { labels, ..Series::default() };
+        for (time, value) in (START..).step_by(MINUTE as usize).zip(values) {
+            match value {
+                SequenceValue::Omitted => {}
+                SequenceValue::Float(v) => series.floats.push(time, v, 0),
+                SequenceValue::Histogram { histogram, .. } => {
+                    series.histograms.push(time, histogram.into(), 0)
+                }
+            }
+        }
+        request.push(&series, &[], None);
+    }
+    server.write(&[compress(&request.finish())]).unwrap_or_else(|e| panic!("{e}"));
+}
+
+/// Returns the error and the sorted result series of a query, including duplicates.
+fn outcome(server: &Server, query: &Query) -> (String, Vec<String>) {
+    let (path, params) = query.request();
+    let params: Vec<_> = params.iter().map(|(k, v)| (*k, v.as_str())).collect();
+    let body = client().post_form(&format!("{}{path}", server.url), &params).body;
+    let body: serde_json::Value = serde_json::from_str(&body).expect("the response is JSON");
+    let result = body["data"]["result"].as_array().into_iter().flatten();
+    let mut series: Vec<_> = result.map(ToString::to_string).collect();
+    series.sort();
+    (body["error"].to_string(), series)
+}
+
+fn assert_same_results([ours, oracle]: &[Server; 2]) {
+    for text in
+        ["both", "moved", "late"].iter().flat_map(|name| QUERIES.map(|q| q.replace('$', name)))
+    {
+        // The last range extends the cached result of the range before it.
+        for (start, end, step) in [(27, 27, 0), (0, 12, MINUTE), (0, 40, MINUTE)] {
+            let (start, end) = (START + start * MINUTE, START + end * MINUTE);
+            let query = Query { text: text.clone(), start, end, step, lookback: None };
+            assert_eq!(outcome(ours, &query), outcome(oracle, &query), "{query:?}");
+        }
+    }
+}
+
+fn check_migration(sharding: &str) {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let options = OracleOptions { histograms_as_classic: true, ..OracleOptions::default() };
+    let Some(oracle) = Oracle::start(dir.path(), &options) else { return };
+    let config = format!(
+        "ingester: {{shipped_retention: 0, seal_interval: 1s}}\n\
+         querier: {{features: [promql-native-histograms-as-classic], sharding: {sharding}}}"
+    );
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let servers = [
+        Server { url: varve.url(""), write_path: "/api/v1/write".to_owned() },
+        Server { url: oracle.url().to_owned(), write_path: "/append".to_owned() },
+    ];
+    let initial = vec![
+        "both_count 1+1x30".to_owned(),
+        format!("both {HISTOGRAM}+{HISTOGRAM}x30"),
+        "moved_count 1+1x10".to_owned(),
+        format!("moved _x20 {HISTOGRAM}+{HISTOGRAM}x5 {OTHER_LAYOUT}x5"),
+        "late_count{a='stored'} 1+1x30".to_owned(),
+    ];
+    // The block with this histogram must invalidate the cached results for `late_count`.
+    let late = vec![format!("late {HISTOGRAM}+{HISTOGRAM}x30")];
+    for descriptions in [initial, late] {
+        servers.iter().for_each(|server| write(server, &descriptions));
+        assert_same_results(&servers);
+        varve.ship();
+        assert_same_results(&servers);
+    }
+}
+
+#[test]
+fn converted_histograms_match_prometheus() {
+    check_migration("{}");
+}
+
+#[test]
+fn converted_histograms_match_prometheus_with_shards() {
+    check_migration("{forced_shards: 8, split_interval: 20m}");
+}
