@@ -68,7 +68,7 @@ pub(crate) fn rows<'a>(
             let samples = (&mut series.floats, &mut series.histograms);
             let splits = windows.get_mut(i).map(|windows| estimator.insert(ctx, samples, windows));
             let splits = splits.transpose()?.unwrap_or_default();
-            if !splits.is_empty() {
+            if splits.is_approximate() {
                 let name = series.labels.metric_name();
                 ctx.annotate(Annotation::approximate(windows[i].resolution(), name, node.span));
             }

@@ -81,6 +81,12 @@ impl Splits {
         self.all.is_empty()
     }
 
+    /// Returns whether a boundary is inside a window that omitted samples. A window that kept all
+    /// of its samples, as it does for deltas, gives exact results at any boundary.
+    pub(crate) fn is_approximate(&self) -> bool {
+        self.all.iter().any(|split| split.window_omitted > 0)
+    }
+
     /// Returns the split at the boundary `time`, if that boundary is inside a window.
     pub(crate) fn at(&self, time: i64) -> Option<&Split> {
         self.all.binary_search_by_key(&time, |split| split.time).ok().map(|i| &self.all[i])

@@ -29,7 +29,7 @@ pub(crate) async fn absent<'a>(
             let mut cursor = WindowCursor::new(&s);
             let rollup = |windows| RollupCursor::new(&s, windows);
             let (mut rollup, mut seen) = (s.windows.as_deref().map(rollup), 0);
-            if let Some(rollup) = rollup.as_ref().filter(|_| !s.splits.is_empty()) {
+            if let Some(rollup) = rollup.as_ref().filter(|_| s.splits.is_approximate()) {
                 ctx.annotate(rollup.approximate(s.labels.metric_name(), node.span));
             }
             for (step, present) in present.iter_mut().enumerate() {

@@ -79,7 +79,7 @@ impl Resets {
             }
         }
         if let Some(windows) = &s.windows {
-            resets.add_hidden_resets(windows, &f.times, !s.splits.is_empty());
+            resets.add_hidden_resets(windows, &f.times, s.splits.is_approximate());
         }
         resets
     }

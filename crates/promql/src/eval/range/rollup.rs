@@ -214,7 +214,7 @@ pub(super) fn cells(
     }
     let (source, func) = (&call.source, call.func);
     let mut rollup = RollupCursor::new(s, windows);
-    let mut annotated = !s.splits.is_empty();
+    let mut annotated = s.splits.is_approximate();
     if annotated {
         scope.annotate(rollup.approximate(scope.metric(), scope.span));
     }
