@@ -29,6 +29,7 @@ pub(super) async fn respond(
     state: &QueryState,
     tenant: TenantId,
     queries: Vec<ReadQuery>,
+    starts: StartTimestamps,
 ) -> Result<Response, ApiError> {
     let querier = Arc::clone(&state.querier);
     let limits = querier.read_limits();
@@ -43,7 +44,7 @@ pub(super) async fn respond(
             // reported.
             let coverage = Some(std::mem::take(&mut first.coverage));
             let response = streaming::response(Arc::clone(&first.budget), |sender| async move {
-                let frames = Frames { sender, target_size: limits.frame_bytes };
+                let frames = Frames { sender, target_size: limits.frame_bytes, starts };
                 frames.send_all(index, first).await?;
                 for (index, query) in queries {
                     let query = SamplesQuery::new(query.matchers, query.range);
@@ -64,6 +65,7 @@ struct Frames {
     sender: BodySender,
     /// Target frame size, in bytes.
     target_size: usize,
+    starts: StartTimestamps,
 }
 
 impl Frames {
@@ -84,9 +86,9 @@ impl Frames {
         budget: &Arc<dyn MemoryBudget>,
     ) -> Result<(), Error> {
         let target_size = self.target_size.saturating_sub(series.labels.memory());
-        let mut chunks =
-            varve_tsdb::chunks(&series.floats, &series.histograms, StartTimestamps::Dropped)
-                .peekable();
+        let has_starts = !series.floats.starts.is_empty() || !series.histograms.starts.is_empty();
+        let starts = if has_starts { self.starts } else { StartTimestamps::Dropped };
+        let mut chunks = varve_tsdb::chunks(&series.floats, &series.histograms, starts).peekable();
         let (mut pending, mut bytes) = (Vec::new(), 0);
         while let Some(chunk) = chunks.next() {
             let chunk = chunk.map_err(|e| {

@@ -13,6 +13,8 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue};
+use varve_tsdb::StartTimestamps;
+use varve_wire::OWN_DATA_HEADER;
 use varve_wire::prompb::v1::read_request::ResponseType;
 use varve_wire::remote_read::ReadRequest;
 use varve_wire::remote_write::decompress;
@@ -44,9 +46,16 @@ async fn respond(
     let (state, Tenant(tenant)) = (state?, tenant?);
     let (parts, body) = request.into_parts();
     let decoded = decode(&parts.headers, body).await?;
+    // Only a federating Varve cluster is known to decode chunks with start timestamps.
+    let starts = match parts.headers.contains_key(OWN_DATA_HEADER) {
+        true => StartTimestamps::Kept,
+        false => StartTimestamps::Dropped,
+    };
     match decoded.response {
         ResponseType::Samples => samples::respond(&state, tenant, decoded.queries).await,
-        ResponseType::StreamedXorChunks => chunks::respond(&state, tenant, decoded.queries).await,
+        ResponseType::StreamedXorChunks => {
+            chunks::respond(&state, tenant, decoded.queries, starts).await
+        }
     }
 }
 
