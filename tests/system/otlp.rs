@@ -98,7 +98,8 @@ fn invalid_points_are_reported_and_valid_points_are_stored() {
         assert_eq!(partial["rejectedDataPoints"], "2", "{partial}");
         let message = partial["errorMessage"].as_str().expect("errorMessage is a string");
         assert!(
-            message.contains("deltatocumulative") && message.contains("creation_grace_period"),
+            message.contains("otlp_native_delta_ingestion")
+                && message.contains("creation_grace_period"),
             "{message}"
         );
     }

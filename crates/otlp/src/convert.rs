@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use varve_model::{
-    Exemplar, Histogram, Labels, METRIC_NAME, Metadata, MetricType, Series, stale_nan,
+    Exemplar, Histogram, Labels, METRIC_NAME, Metadata, MetricType, ResetHint, Series, stale_nan,
 };
 use varve_wire::prompb::{RequestV2, v2};
 
@@ -16,14 +16,11 @@ use crate::message::messages::metric::Data;
 use crate::names::{Suffix, metric_name, unit_name};
 use crate::resource::Target;
 use crate::scope::{colliding, scope_labels};
-use crate::{Options, RejectedPoints};
+use crate::{DeltaPolicy, Options, RejectedPoints};
 
 /// Maximum total number of characters in an exemplar's labels. If it would be exceeded, the
 /// exemplar's attributes are dropped.
 const MAX_EXEMPLAR_LABEL_CHARS: usize = 128;
-
-const DELTA_UNSUPPORTED: &str = "delta temporality is not supported; add the deltatocumulative processor to the \
-     OpenTelemetry Collector, or configure the SDK to use cumulative temporality";
 
 const NULL_NUMBER: &str = "data point has null in place of a number; to send NaN or an infinity, \
      use the protobuf encoding, or the JSON strings \"NaN\", \"Infinity\" and \"-Infinity\"";
@@ -43,10 +40,15 @@ pub struct ConvertedRequest {
 }
 
 /// Converts the data points of a request to series.
-pub fn convert(request: &m::ExportRequest, options: &Options) -> ConvertedRequest {
+pub fn convert(
+    request: &m::ExportRequest,
+    options: &Options,
+    deltas: &DeltaPolicy,
+) -> ConvertedRequest {
     let mut targets = RequestV2::new();
     let mut writer = Writer {
         options,
+        deltas,
         series: RequestV2::new(),
         rejected: RejectedPoints::default(),
         points: 0,
@@ -76,6 +78,7 @@ pub fn convert(request: &m::ExportRequest, options: &Options) -> ConvertedReques
 
 struct Writer<'a> {
     options: &'a Options,
+    deltas: &'a DeltaPolicy,
     series: RequestV2,
     rejected: RejectedPoints,
     points: u64,
@@ -88,6 +91,7 @@ struct Family<'a> {
     metric: &'a m::Metric,
     name: String,
     metadata: Metadata,
+    is_delta: bool,
     target: &'a Target,
     scope: &'a LabelMap,
 }
@@ -114,7 +118,6 @@ struct SampleContext {
 
 impl Writer<'_> {
     fn metric(&mut self, metric: &m::Metric, target: &Target, scope: &LabelMap) {
-        use m::AggregationTemporality::Cumulative;
         let Some(data) = &metric.data else {
             return self.rejected.add(1, &metric.name, "the metric has no data");
         };
@@ -138,9 +141,14 @@ impl Writer<'_> {
             Data::Summary(d) => (d.data_points.len(), None, MetricType::Summary, Suffix::Other),
         };
         self.points += points as u64;
-        if temporality.is_some_and(|temporality| temporality != Cumulative) {
-            return self.rejected.add(points, &metric.name, DELTA_UNSUPPORTED);
+        if let Err(reason) = self.deltas.check_temporality(temporality) {
+            // As in Prometheus, `target_info` also covers the points of the rejected metric.
+            times(data).into_iter().filter(|t| *t != 0).for_each(|t| self.cover(milliseconds(t)));
+            return self.rejected.add(points, &metric.name, reason);
         }
+        // Prometheus has no metric type for deltas.
+        let is_delta = temporality == Some(m::AggregationTemporality::Delta);
+        let kind = if is_delta { MetricType::Unknown } else { kind };
         let strategy = self.options.translation_strategy;
         let name = match metric_name(&metric.name, &metric.unit, suffix, strategy) {
             Ok(name) => name,
@@ -148,7 +156,7 @@ impl Writer<'_> {
         };
         let help = metric.description.as_str().into();
         let metadata = Metadata { kind, help, unit: unit_name(&metric.unit).into() };
-        let family = Family { metric, name, metadata, target, scope };
+        let family = Family { metric, name, metadata, is_delta, target, scope };
         match data {
             Data::Gauge(d) => d.data_points.iter().for_each(|p| self.number(&family, p)),
             Data::Sum(d) => d.data_points.iter().for_each(|p| self.number(&family, p)),
@@ -167,9 +175,9 @@ impl Writer<'_> {
             Some(Value::AsDouble(value)) => value,
             Some(Value::AsInt(value)) => value as f64,
         };
-        // Prometheus only stores the exemplars of counters and histograms.
-        let is_counter = family.metadata.kind == MetricType::Counter;
-        let exemplars = if is_counter { &p.exemplars[..] } else { &[] };
+        // Prometheus only stores the exemplars of sums and histograms.
+        let is_sum = matches!(family.metric.data, Some(Data::Sum(_)));
+        let exemplars = if is_sum { &p.exemplars[..] } else { &[] };
         let point = Point {
             attributes: &p.attributes,
             time: p.time_unix_nano,
@@ -280,6 +288,12 @@ impl Writer<'_> {
         pairs.remove(METRIC_NAME);
         family.target.add_to(&mut pairs);
         pairs.extend(family.scope.clone());
+        if family.is_delta
+            && let Err(reason) = self.deltas.check_labels(&pairs)
+        {
+            reject(&reason);
+            return None;
+        }
         let labels = match Labels::from_pairs(&pairs) {
             Ok(labels) => labels,
             Err(error) => {
@@ -288,11 +302,16 @@ impl Writer<'_> {
             }
         };
         let time = milliseconds(point.time);
-        let (first, last) = self.time_range.unwrap_or((time, time));
-        self.time_range = Some((first.min(time), last.max(time)));
+        self.cover(time);
         let start = milliseconds(point.start);
         let exemplars = point.exemplars.iter().filter_map(exemplar).collect();
         Some(SampleContext { labels, time, start, is_stale: is_stale(point.flags), exemplars })
+    }
+
+    /// Extends the time range of the current resource to include `time`.
+    fn cover(&mut self, time: i64) {
+        let (first, last) = self.time_range.unwrap_or((time, time));
+        self.time_range = Some((first.min(time), last.max(time)));
     }
 
     fn float(
@@ -311,16 +330,29 @@ impl Writer<'_> {
         }
         let mut series = Series { labels: labels.build(), ..Series::default() };
         let value = if samples.is_stale { stale_nan() } else { value };
-        let is_cumulative = family.metadata.kind != MetricType::Gauge;
-        series.floats.push(samples.time, value, if is_cumulative { samples.start } else { 0 });
+        series.floats.push(samples.time, value, samples.start);
         self.series.push(&series, exemplars, Some(&family.metadata));
     }
 
-    fn native(&mut self, family: &Family<'_>, samples: &SampleContext, histogram: Histogram) {
+    fn native(&mut self, family: &Family<'_>, samples: &SampleContext, mut histogram: Histogram) {
+        if family.is_delta {
+            histogram.reset_hint = ResetHint::Gauge;
+        }
         let labels = samples.labels.builder().set(METRIC_NAME, &family.name).build();
         let mut series = Series { labels, ..Series::default() };
         series.histograms.push(samples.time, Arc::new(histogram), samples.start);
         self.series.push(&series, &samples.exemplars, Some(&family.metadata));
+    }
+}
+
+/// Returns the timestamps of a metric's data points, in nanoseconds.
+fn times(data: &Data) -> Vec<u64> {
+    match data {
+        Data::Gauge(d) => d.data_points.iter().map(|p| p.time_unix_nano).collect(),
+        Data::Sum(d) => d.data_points.iter().map(|p| p.time_unix_nano).collect(),
+        Data::Histogram(d) => d.data_points.iter().map(|p| p.time_unix_nano).collect(),
+        Data::ExponentialHistogram(d) => d.data_points.iter().map(|p| p.time_unix_nano).collect(),
+        Data::Summary(d) => d.data_points.iter().map(|p| p.time_unix_nano).collect(),
     }
 }
 

@@ -5,8 +5,6 @@ use varve_model::{Counts, Histogram, ResetHint, spans_from_indices, stale_nan};
 use crate::message::messages::exponential_histogram_data_point::Buckets;
 use crate::message::messages::{ExponentialHistogramDataPoint, HistogramDataPoint};
 
-/// The zero threshold that Prometheus stores, regardless of the threshold in the data point.
-const ZERO_THRESHOLD: f64 = 1e-128;
 /// The schema of histograms with custom buckets.
 const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
@@ -44,7 +42,7 @@ pub(crate) fn exponential(point: &ExponentialHistogramDataPoint) -> Result<Histo
     let (negative_spans, negative) = convert_buckets(point.negative.as_ref())?;
     Ok(Histogram {
         schema: point.scale,
-        zero_threshold: ZERO_THRESHOLD,
+        zero_threshold: point.zero_threshold,
         sum: point.sum.unwrap_or_default(),
         positive_spans,
         negative_spans,

@@ -96,7 +96,10 @@ fn string_at(bytes: &[u8]) -> &[u8] {
 /// of a data point. Exemplars do not count, because a point is stored without an invalid exemplar.
 fn is_number_of_point(path: &[Container<'_>], key: &[u8]) -> bool {
     let Some(point) = path.iter().position(Container::is_data_point) else { return false };
-    let Some(field) = path.get(point + 1) else { return key == b"sum" || is_number_value(key) };
+    let Some(field) = path.get(point + 1) else {
+        return matches!(key, b"sum" | b"zeroThreshold" | b"zero_threshold")
+            || is_number_value(key);
+    };
     match field.key {
         b"explicitBounds" | b"explicit_bounds" => true,
         b"quantileValues" | b"quantile_values" => matches!(key, b"quantile" | b"value"),

@@ -1,4 +1,4 @@
-//! Converts OpenTelemetry metrics to series, with the same names and labels as Prometheus 3.16.
+//! Converts OpenTelemetry metrics to series, with the same names and labels as Prometheus 3.17.
 //!
 //! [`decode`] parses an OTLP request, and [`convert`] turns its data points into series. Where
 //! Prometheus would reject a whole request, this crate rejects only the invalid data points and
@@ -14,6 +14,7 @@ mod options;
 mod rejected;
 mod resource;
 mod scope;
+mod temporality;
 #[cfg(test)]
 mod tests;
 
@@ -21,3 +22,4 @@ pub use convert::{ConvertedRequest, convert};
 pub use message::{DecodeError, Encoding, decode, decoded_size, messages};
 pub use options::{Options, Strategy};
 pub use rejected::RejectedPoints;
+pub use temporality::DeltaPolicy;

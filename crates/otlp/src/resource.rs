@@ -64,8 +64,8 @@ impl Target {
 
     /// Writes the resource's `target_info` series, covering the time range of its data points.
     ///
-    /// Nothing is written if the resource has only identifying attributes, or has neither `job` nor
-    /// `instance` to join on.
+    /// Nothing is written if the resource has neither `job` nor `instance` to join on, or if the
+    /// series would have no other labels.
     pub(crate) fn info(
         &self,
         resource: &Resource,
@@ -74,11 +74,11 @@ impl Target {
         out: &mut RequestV2,
     ) -> Result<(), LabelsError> {
         let identifies = |a: &&KeyValue| [NAMESPACE, NAME, INSTANCE].contains(&&*a.key);
-        let has_more = resource.attributes.iter().any(|a| !identifies(&a));
+        let keep = options.keep_identifying_resource_attributes;
+        let has_more = keep || resource.attributes.iter().any(|a| !identifies(&a));
         if self.identity.is_empty() || !has_more {
             return Ok(());
         }
-        let keep = options.keep_identifying_resource_attributes;
         let included = resource.attributes.iter().filter(|a| keep || !identifies(a));
         let valid = included.filter(|a| labels([*a], options).is_ok());
         let mut pairs = labels(valid, options).unwrap_or_default();

@@ -213,6 +213,8 @@ pub struct Settings {
     pub read_frame: u64,
     /// Whether the API for deleting series is enabled.
     pub admin_api: bool,
+    /// Whether the tenant may send OTLP metrics with delta temporality.
+    pub otlp_deltas: bool,
     /// Enabled optional features, by their Prometheus names.
     pub features: Vec<&'static str>,
     /// Local data directory.

@@ -94,6 +94,12 @@ pub trait Writer: Send + Sync {
         varve_otlp::Options::default()
     }
 
+    /// Returns the conditions under which the tenant may send OTLP metrics with delta temporality.
+    fn otlp_deltas(&self, tenant: &TenantId) -> varve_otlp::DeltaPolicy {
+        let _ = tenant;
+        varve_otlp::DeltaPolicy::Disabled
+    }
+
     /// Stores the series of one request. Everything that the result counts as written is durable on
     /// return.
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult;

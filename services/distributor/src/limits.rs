@@ -124,6 +124,10 @@ limits! {
     /// Translation of OTLP metrics to series. The keys are the same as in Prometheus' `otlp`
     /// section.
     otlp: varve_otlp::Options = varve_otlp::Options::default();
+    /// Whether OTLP sums and histograms with delta temporality are stored instead of refused, as
+    /// with Prometheus' `otlp-native-delta-ingestion` feature. Query deltas with `sum_over_time`.
+    /// `rate` and `increase` also need the `use-start-timestamps` feature.
+    otlp_native_delta_ingestion: bool = false;
     /// How far in the future a sample's timestamp may be. 0 refuses all future timestamps.
     creation_grace_period: HumanDuration = HumanDuration::from_secs(600);
     /// How long samples are kept. Writes of older samples are refused. 0 keeps samples forever.
@@ -232,6 +236,12 @@ pub struct OverridesConfig {
 }
 
 impl OverridesConfig {
+    /// Returns whether any tenant may send OTLP metrics with delta temporality.
+    pub fn enables_deltas(&self) -> bool {
+        let mut patches = self.tenants.values().chain([&self.defaults]);
+        patches.any(|patch| patch.otlp_native_delta_ingestion == Some(true))
+    }
+
     /// Returns a message for each valid limit that probably has no effect.
     pub fn warnings(&self) -> Vec<String> {
         let patches = self.tenants.values().chain([&self.defaults]);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
 use varve_model::TenantId;
+use varve_otlp::DeltaPolicy;
 use varve_runtime::Reservation;
 use varve_runtime::trace::Span;
 use varve_service::{Admission, RequestMemory, WriteFailure, WriteResult, Writer};
@@ -61,6 +62,15 @@ impl Writer for Distributor {
 
     fn otlp_options(&self, tenant: &TenantId) -> varve_otlp::Options {
         self.limits.borrow().tenant(tenant).otlp.clone()
+    }
+
+    fn otlp_deltas(&self, tenant: &TenantId) -> DeltaPolicy {
+        let limits = self.limits.borrow();
+        let limits = limits.tenant(tenant);
+        match limits.otlp_native_delta_ingestion {
+            true => DeltaPolicy::Enabled { replica_labels: limits.ha_replica_labels.clone() },
+            false => DeltaPolicy::Disabled,
+        }
     }
 
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {

@@ -62,10 +62,22 @@ pub struct Features {
 
 /// The error for an unknown feature flag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown feature {name:?}{}", near.map(|n| format!(" (did you mean {n:?}?)")).unwrap_or_default())]
+#[error("unknown feature {name:?}{}", self.hint())]
 pub struct UnknownFeature {
     name: String,
     near: Option<&'static str>,
+}
+
+impl UnknownFeature {
+    fn hint(&self) -> String {
+        match (self.name.as_str(), self.near) {
+            ("otlp-native-delta-ingestion" | "otlp-deltatocumulative", _) => {
+                " (to accept deltas, set the tenant limit otlp_native_delta_ingestion)".to_owned()
+            }
+            (_, Some(near)) => format!(" (did you mean {near:?}?)"),
+            (_, None) => String::new(),
+        }
+    }
 }
 
 impl Features {

@@ -594,6 +594,7 @@ impl Admin for Fake {
             read_max_samples: 7,
             read_frame: 1 << 20,
             admin_api: tenant.as_str() == "careful",
+            otlp_deltas: false,
             features: vec!["a", "b"],
             data_dir: "/data".to_owned(),
             listen: ([127, 0, 0, 1], 9009).into(),

@@ -10,7 +10,7 @@ use varve_model::{Histogram, MAX_EXPONENTIAL_SCHEMA, TenantId};
 use varve_wire::prompb::v2;
 use varve_wire::remote_write::{Fingerprints, Protocol, RawRequest};
 
-use crate::{ConvertedRequest, Encoding, Options, convert, decode, decoded_size};
+use crate::{ConvertedRequest, DeltaPolicy, Encoding, Options, convert, decode, decoded_size};
 
 const T: u64 = 1_700_000_000_001_999_999;
 
@@ -24,7 +24,11 @@ fn converted(resource: &Value, metrics: &Value, options: &Options) -> ConvertedR
             "metrics": metrics,
         }],
     }]});
-    convert(&decode(body.to_string().as_bytes(), Encoding::Json).unwrap(), options)
+    convert(
+        &decode(body.to_string().as_bytes(), Encoding::Json).unwrap(),
+        options,
+        &DeltaPolicy::Disabled,
+    )
 }
 
 fn attributes(pairs: &Value) -> Value {
@@ -134,7 +138,24 @@ fn only_invalid_data_points_are_rejected() {
     assert_eq!(format_series(&out.series), [r#"good{job="s"} 1"#]);
     assert_eq!((out.points, out.rejected.points), (4, 3));
     let message = out.rejected.message();
-    assert!(message.contains("日本") && message.contains("deltatocumulative"), "{message}");
+    assert!(
+        message.contains("日本") && message.contains("otlp_native_delta_ingestion"),
+        "{message}"
+    );
+}
+
+#[test]
+fn deltas_are_rejected_if_credentials_add_a_replica_label() {
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [
+        {"name": "d", "sum": {"aggregationTemporality": 1, "dataPoints": [{"timeUnixNano": T}]}},
+        gauge("g", &json!({}), 1.0),
+    ]}]}]});
+    let request = decode(body.to_string().as_bytes(), Encoding::Json).unwrap();
+    for (added, rejected) in [("replica", 1), ("cluster", 0)] {
+        let deltas = DeltaPolicy::Enabled { replica_labels: vec!["replica".into()] };
+        let deltas = deltas.with_added_labels(&[(added.into(), "a".into())]);
+        assert_eq!(convert(&request, &Options::default(), &deltas).rejected.points, rejected);
+    }
 }
 
 #[test]
@@ -186,7 +207,10 @@ fn scope_labels_are_added_only_on_collision() {
         r#"both{otel_scope_name="a"} 1"#,
         r#"both{otel_scope_name="b"} 2"#,
     ];
-    assert_eq!(format_series(&convert(&request, &Options::default()).series), expected);
+    assert_eq!(
+        format_series(&convert(&request, &Options::default(), &DeltaPolicy::Disabled).series),
+        expected
+    );
 }
 
 #[test]
@@ -264,7 +288,7 @@ fn decoded_size_detects_small_bodies_that_expand() {
     };
     let body = point(10_000);
     let decoded = decode(&body, Encoding::Protobuf).unwrap();
-    assert_eq!(convert(&decoded, &Options::default()).points, 10_000);
+    assert_eq!(convert(&decoded, &Options::default(), &DeltaPolicy::Disabled).points, 10_000);
     let size = decoded_size(&body, Encoding::Protobuf).unwrap();
     assert!((500_000..5_000_000).contains(&size), "{size}");
     let json = format!("{{\"resourceMetrics\":[{}{{}}]}}", "{},".repeat(10_000));

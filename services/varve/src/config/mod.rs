@@ -323,6 +323,14 @@ impl Config {
             }
         };
         config.warnings().iter().for_each(|warning| warn(&variables.redact(warning)));
+        let features: Vec<&str> = self.querier.features.clone().into();
+        if config.enables_deltas() && !features.contains(&"use-start-timestamps") {
+            warn(
+                "otlp_native_delta_ingestion is enabled, but querier.features lacks \
+                 use-start-timestamps, so rate and increase return wrong results for deltas; \
+                 enable the feature, or query deltas with sum_over_time",
+            );
+        }
         Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))
     }
 

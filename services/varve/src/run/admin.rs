@@ -109,8 +109,10 @@ impl Admin for ProcessAdmin {
 
     fn settings(&self, tenant: &TenantId) -> Settings {
         let querier = &self.config.querier;
+        let overrides = self.overrides.borrow();
+        let limits = overrides.tenant(tenant);
         Settings {
-            retention: self.overrides.borrow().tenant(tenant).retention.0,
+            retention: limits.retention.0,
             retention_size: self.config.compactor.max_bucket_size.0,
             lookback: querier.lookback_delta.0,
             timeout: querier.timeout.0,
@@ -119,6 +121,7 @@ impl Admin for ProcessAdmin {
             read_max_samples: querier.remote_read_max_samples,
             read_frame: querier.remote_read_frame_size.0,
             admin_api: self.config.server.admin_api,
+            otlp_deltas: limits.otlp_native_delta_ingestion,
             features: querier.features.clone().into(),
             data_dir: self.config.data_dir.to_string_lossy().into_owned(),
             listen: self.listen,

@@ -76,11 +76,12 @@ async fn export(
     let mut admission = writer.admit(&tenant);
     let body = receive_body(&parts.headers, body, state.max_body, &mut *admission.memory).await??;
     let request = body::read(&body, &format, &mut admission)?;
-    let converted = convert(&request, &writer.otlp_options(&tenant));
+    let labels = identity(parts).map(|caller| Arc::clone(&caller.labels)).unwrap_or_default();
+    let deltas = writer.otlp_deltas(&tenant).with_added_labels(&labels);
+    let converted = convert(&request, &writer.otlp_options(&tenant), &deltas);
     drop(request);
     let ConvertedRequest { series, targets, rejected, points } = converted;
     let limit = admission.max_decompressed;
-    let labels = identity(parts).map(|caller| Arc::clone(&caller.labels)).unwrap_or_default();
     let raw = |part: v2::Request| {
         let request = RawRequest::new(Protocol::V2, part.encode_to_vec(), limit);
         request.with_labels(Arc::clone(&labels))

@@ -55,11 +55,12 @@ pub(crate) async fn features(state: QueryState, Tenant(tenant): Tenant) -> Respo
     let engine = state.querier.engine_options();
     let options = engine.parse;
     let experimental = options.experimental_functions;
+    let settings = state.admin.settings(&tenant);
     let mut all = Features::from([
         (
             "api",
             BTreeMap::from([
-                ("admin", state.admin.settings(&tenant).admin_api),
+                ("admin", settings.admin_api),
                 ("exclude_alerts", true),
                 ("label_values_match", true),
                 ("lifecycle", false),
@@ -73,6 +74,13 @@ pub(crate) async fn features(state: QueryState, Tenant(tenant): Tenant) -> Respo
                 ("search", false),
                 ("time_range_labels", true),
                 ("time_range_series", true),
+            ]),
+        ),
+        (
+            "otlp_receiver",
+            BTreeMap::from([
+                ("delta_conversion", false),
+                ("native_delta_ingestion", settings.otlp_deltas),
             ]),
         ),
         (
