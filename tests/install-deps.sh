@@ -2,7 +2,7 @@
 # Installs the external programs that the tests use:
 #   apt   Prometheus, node_exporter, Alertmanager and Chromium
 #   pip   moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
-#   npm   Azurite and Playwright, which controls Chromium
+#   npm   Azurite, the OpenTelemetry SDK and Playwright, which controls Chromium
 #   conda SeaweedFS, Kubernetes, etcd and Helm, if micromamba is installed
 #   Go    Prometheus 3, Thanos and the OpenTelemetry Collector, which have no packages
 #
@@ -75,6 +75,12 @@ fi
 if [ ! -d "$tools/node_modules/playwright-core" ]; then
     mkdir -p "$tools"
     npm install --silent --no-audit --no-fund --prefix "$tools" playwright-core
+fi
+if [ ! -d "$tools/node_modules/@opentelemetry/exporter-metrics-otlp-proto" ]; then
+    npm install --silent --no-audit --no-fund --save-exact --prefix "$tools" \
+        @opentelemetry/api@1.9.1 @opentelemetry/resources@2.12.2 @opentelemetry/sdk-metrics@2.12.2 \
+        @opentelemetry/exporter-metrics-otlp-http@0.223.3 \
+        @opentelemetry/exporter-metrics-otlp-proto@0.223.3
 fi
 
 # --- conda-forge -----------------------------------------------------------

@@ -27,6 +27,7 @@ pub mod monitor;
 pub mod network;
 pub mod oracle;
 pub mod process;
+pub mod prometheus;
 pub mod promqltest;
 pub mod proxy;
 pub mod remote_read;

@@ -42,6 +42,7 @@ mod nodes;
 mod objstore;
 mod open_files;
 mod otlp;
+mod otlp_deltas;
 mod pages;
 mod partition_moves;
 mod promqltest;

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use varve_runtime::{Clock, SystemClock};
-use varve_testkit::dependency;
 use varve_tests::client::Client;
 use varve_tests::compare::{compare_data, count_samples};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::{Process, free_port, wait_for};
+use varve_tests::prometheus;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::thanos::Thanos;
 use varve_tests::varve::Varve;
@@ -45,20 +45,10 @@ fn write(url: &str, number: usize, extra: &[(&str, &str)]) {
 
 /// Starts one Prometheus server of an HA pair and its sidecar.
 fn prometheus(dir: &Path, replica: &str) -> Option<(Process, Thanos)> {
-    let (port, name) = (free_port(), format!("prometheus-{replica}"));
-    let config = dir.join(format!("{name}.yml"));
+    let name = format!("prometheus-{replica}");
     let labels = format!("global:\n  external_labels: {{region: edge, replica: {replica}}}\n");
-    std::fs::write(&config, labels).expect("write configuration");
-    let mut command = Command::new(dependency::require("prometheus-3")?);
-    command.arg(format!("--config.file={}", config.display()));
-    command.arg(format!("--storage.tsdb.path={}", dir.join(&name).display()));
-    command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
-    command.arg("--web.enable-remote-write-receiver");
-    let server = Process::start(&name, dir, &mut command);
-    let url = format!("http://127.0.0.1:{port}");
-    wait_for("prometheus is ready", Duration::from_secs(60), || {
-        (http::get(&format!("{url}/-/ready"), &[]).status == 200).then_some(())
-    });
+    let (server, url) =
+        prometheus::start(&name, dir, &labels, &["--web.enable-remote-write-receiver"])?;
     write(&format!("{url}/api/v1/write"), 0, &[]);
     let sidecar = format!("sidecar-{replica}");
     let flags = [format!("--prometheus.url={url}"), format!("--tsdb.path={}", dir.display())];
