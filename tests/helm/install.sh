@@ -16,20 +16,21 @@ if [ ! -x "$prefix/bin/kube-apiserver" ]; then
   exit 1
 fi
 
-# Usage: build BINARY PACKAGE...
-# Builds the packages unless BINARY is already installed. `go install` rejects modules with replace
-# directives, so the packages are built as tools of a temporary module.
-build() (
-  [ ! -x "$prefix/bin/$1" ] || exit 0
+oracle=$(dirname "$0")/../oracle
+GOTOOLCHAIN=go$(sed -n 's/^go //p' "$oracle/go.mod")
+export GOTOOLCHAIN CGO_ENABLED=0
+flags=(-p "${JOBS:-2}" -tags 'remove_all_sd,enable_kubernetes_sd' -o "$prefix/bin/")
+
+# Prometheus has the version of the oracle. Go's build cache makes a repeated build fast.
+go -C "$oracle" build "${flags[@]}" github.com/prometheus/prometheus/cmd/prometheus
+
+# The operator depends on an older Prometheus module, and `go install` rejects its replace
+# directives. Build its programs as tools of a temporary module.
+if [ ! -x "$prefix/bin/prometheus-config-reloader" ]; then
   module=$(mktemp -d)
   trap 'rm -rf "$module"' EXIT
-  cd "$module"
-  export GOTOOLCHAIN=auto CGO_ENABLED=0
-  go mod init tools
-  go get -tool "${@:2}"
-  go build -p "${JOBS:-2}" -tags remove_all_sd,enable_kubernetes_sd -o "$prefix/bin/" tool
-)
-build prometheus github.com/prometheus/prometheus/cmd/prometheus@v0.316.0
-# Build these separately, because they depend on an older version of the Prometheus module.
-build prometheus-config-reloader \
-  github.com/prometheus-operator/prometheus-operator/cmd/{operator,prometheus-config-reloader}@v0.95.2
+  go -C "$module" mod init tools
+  go -C "$module" get -tool \
+    github.com/prometheus-operator/prometheus-operator/cmd/{operator,prometheus-config-reloader}@v0.95.2
+  go -C "$module" build "${flags[@]}" tool
+fi

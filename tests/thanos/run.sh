@@ -8,7 +8,9 @@ varve=$(realpath "$1") here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d) pid=''
 trap '[ -z "$pid" ] || kill "$pid"; wait; rm -rf "$work"' EXIT
 
-source=$(go mod download -json github.com/thanos-io/thanos@v0.42.4 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
+GOTOOLCHAIN=go$(sed -n 's/^go //p' "$here/../oracle/go.mod")
+export GOTOOLCHAIN
+source=$(go mod download -json github.com/thanos-io/thanos@v0.42.5 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
 cp -R "$source/." "$work/thanos"
 chmod -R u+w "$work/thanos"
 cp "$here/varve_test.go" "$work/thanos/pkg/store/"

@@ -1,7 +1,7 @@
 prometheus:
   prometheusSpec:
     # Must match the version that install.sh builds.
-    version: v3.16.0
+    version: v3.17.0
     # Short intervals keep the tests fast.
     scrapeInterval: 5s
     evaluationInterval: 5s
