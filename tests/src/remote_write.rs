@@ -1,8 +1,13 @@
-//! A minimal remote write client that sends 1.0 requests or arbitrary bodies.
+//! A minimal remote write client that sends requests of both versions, or arbitrary bodies.
 
+use varve_model::{CUSTOM_BUCKETS_SCHEMA, Counts, Histogram, Labels, ResetHint, Series, Span};
+use varve_wire::prompb::RequestV2;
 use varve_wire::prompb::v1::{Label, Sample, TimeSeries, WriteRequest};
 
 use crate::http::{self, Response};
+
+/// The content type of a remote write 2.0 request.
+pub const V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
 /// Builds a series from labels and float samples, given as `(timestamp in milliseconds, value)`.
 pub fn series(labels: &[(&str, &str)], samples: &[(i64, f64)]) -> TimeSeries {
@@ -42,4 +47,30 @@ pub fn send_as(url: &str, tenant: &str, content_type: &str, body: Vec<u8>) -> Re
         .header("X-Scope-OrgID", tenant)
         .body(body);
     http::send(request)
+}
+
+/// Sends a remote write 2.0 request for the default tenant. Panics unless it succeeds.
+pub fn write_v2(url: &str, request: RequestV2) {
+    let response = send_as(url, "anonymous", V2, varve_wire::prompb::compress(&request.finish()));
+    assert_eq!(response.status, 204, "{url}: {}", response.body);
+}
+
+/// Writes one float histogram with the custom bucket bounds 1 and `+Inf`.
+pub fn write_histogram(url: &str, name: &str, time_ms: i64, buckets: [f64; 2], count: f64) {
+    let histogram = Histogram {
+        schema: CUSTOM_BUCKETS_SCHEMA,
+        zero_threshold: 0.0,
+        sum: 1.0,
+        reset_hint: ResetHint::Unknown,
+        positive_spans: vec![Span { offset: 0, length: 2 }],
+        negative_spans: Vec::new(),
+        custom_bounds: vec![1.0],
+        counts: Counts::Float { count, zero: 0.0, positive: buckets.into(), negative: Vec::new() },
+    };
+    let labels = Labels::from_pairs([("__name__", name)]).expect("the labels are valid");
+    let mut series = Series { labels, ..Series::default() };
+    series.histograms.push(time_ms, histogram.into(), 0);
+    let mut request = RequestV2::new();
+    request.push(&series, &[], None);
+    write_v2(url, request);
 }

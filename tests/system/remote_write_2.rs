@@ -1,4 +1,4 @@
-//! Tests remote write 2.0 with the queue manager of Prometheus 3.16 as the sender.
+//! Tests remote write 2.0 with the queue manager of Prometheus 3.17 as the sender.
 //!
 //! Floats, all kinds of histograms, exemplars, metadata and start timestamps must arrive. The
 //! `Written` response headers must be exact, even if part of a request is refused.
@@ -12,7 +12,7 @@ use varve_tests::compare::{count_samples, query_and_compare};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
-use varve_tests::remote_write::{compress, send_as};
+use varve_tests::remote_write::{V2, compress, send_as};
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v2;
 use varve_wire::v1;
@@ -20,7 +20,6 @@ use varve_wire::v1;
 use crate::BINARY;
 
 const STEP: i64 = 4000;
-const V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
 fn now_ms() -> i64 {
     SystemClock.now_ms()

@@ -20,8 +20,8 @@ use varve_tests::client::Client;
 use varve_tests::compare::{compare_data, count_samples};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
-use varve_tests::process::{Process, free_port, wait_for};
-use varve_tests::prometheus;
+use varve_tests::process::{free_port, wait_for};
+use varve_tests::prometheus::Prometheus;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::thanos::Thanos;
 use varve_tests::varve::Varve;
@@ -44,12 +44,11 @@ fn write(url: &str, number: usize, extra: &[(&str, &str)]) {
 }
 
 /// Starts one Prometheus server of an HA pair and its sidecar.
-fn prometheus(dir: &Path, replica: &str) -> Option<(Process, Thanos)> {
-    let name = format!("prometheus-{replica}");
-    let labels = format!("global:\n  external_labels: {{region: edge, replica: {replica}}}\n");
-    let (server, url) =
-        prometheus::start(&name, dir, &labels, &["--web.enable-remote-write-receiver"])?;
-    write(&format!("{url}/api/v1/write"), 0, &[]);
+fn prometheus(dir: &Path, replica: &str) -> Option<(Prometheus, Thanos)> {
+    let config = format!("global:\n  external_labels: {{region: edge, replica: {replica}}}\n");
+    let server = Prometheus::start(&format!("prometheus-{replica}"), dir, &config, "")?;
+    write(&server.write_url(), 0, &[]);
+    let url = server.url("");
     let sidecar = format!("sidecar-{replica}");
     let flags = [format!("--prometheus.url={url}"), format!("--tsdb.path={}", dir.display())];
     let sidecar = Thanos::start(&sidecar, dir, "sidecar", &flags.each_ref().map(String::as_str))?;

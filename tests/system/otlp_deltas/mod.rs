@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 use varve_model::DAY_MS;
 use varve_tests::compare::{count_samples, query_and_compare};
 use varve_tests::http::{self, Response};
-use varve_tests::process::Process;
-use varve_tests::prometheus;
+use varve_tests::prometheus::Prometheus;
 
 /// The OTLP path that both Prometheus and Varve serve.
 const PATH: &str = "/api/v1/otlp/v1/metrics";
@@ -25,18 +24,16 @@ const T0: i64 = 1_700_000_000_000 / DAY_MS * DAY_MS;
 /// A Prometheus server that receives OTLP and uses start timestamps.
 struct Reference {
     url: String,
-    _process: Process,
+    _server: Prometheus,
 }
 
 impl Reference {
     fn start(dir: &Path, yaml: &str, accepts_deltas: bool) -> Option<Self> {
-        let mut flags = vec![
-            "--web.enable-otlp-receiver",
-            "--enable-feature=st-storage,use-start-timestamps,promql-experimental-functions",
-        ];
-        flags.extend(accepts_deltas.then_some("--enable-feature=otlp-native-delta-ingestion"));
-        let (process, url) = prometheus::start("prometheus", dir, yaml, &flags)?;
-        Some(Self { url, _process: process })
+        let mut features =
+            vec!["st-storage", "use-start-timestamps", "promql-experimental-functions"];
+        features.extend(accepts_deltas.then_some("otlp-native-delta-ingestion"));
+        let server = Prometheus::start("prometheus", dir, yaml, &features.join(","))?;
+        Some(Self { url: server.url(""), _server: server })
     }
 
     /// Asserts that the server at `url` returns the same non-empty result and annotations for an
