@@ -4,7 +4,7 @@ openapi: 3.1.0
 info:
   title: Varve
   description: >-
-    The HTTP API of Prometheus 3.16, extended for ingestion and administration. A tenant header
+    The HTTP API of Prometheus 3.17, extended for ingestion and administration. A tenant header
     (X-Scope-OrgID, THANOS-TENANT or server.tenant_header) or the /tenant/{tenant} path prefix
     selects the tenant. All that are present must agree. If server.tenant_from_basic_auth is
     enabled, the basic auth user name is used when none is present.
@@ -567,6 +567,7 @@ paths:
       operationId: postWrite
       tags: [Ingestion]
       summary: "Ingest samples with remote write 1.0 or 2.0."
+      description: "The content type of version 2.0 may have the parameter `mode`: `none`, `stateless` or `stateless-st`."
       requestBody:
         content:
           application/x-protobuf: {schema: {type: string, format: binary}}

@@ -57,6 +57,7 @@ mod reference_cache;
 mod regexes;
 mod remote_read;
 mod remote_write_2;
+mod remote_write_modes;
 mod replacement;
 mod replicas;
 mod results_cache;

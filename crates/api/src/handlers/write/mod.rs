@@ -3,13 +3,14 @@
 //! It decompresses the body, passes it to [`varve_service::Writer`] and maps the result to a status
 //! code. Errors are plain text, because senders log them.
 
+mod negotiation;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use varve_model::{Error, ErrorKind};
 use varve_service::{Admission, WriteFailure, WriteResult};
 use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
@@ -48,8 +49,10 @@ async fn accept(
 ) -> Result<Response, ApiError> {
     let Tenant(tenant) = tenant?;
     let (parts, body) = request.into_parts();
-    let protocol = protocol(&parts.headers)?;
-    check_encoding(&parts.headers)?;
+    let protocol = match negotiation::protocol(&parts.headers) {
+        Ok(protocol) => protocol,
+        Err(unsupported) => return Ok(unsupported.into_response()),
+    };
     let Some(writer) = state.writer.get() else {
         drain(body, state.max_body).await;
         let (error, retry_after) = (not_started("distributor"), Some(Duration::from_secs(1)));
@@ -94,44 +97,6 @@ fn decompress(
     admission.memory.grow((length as u64).saturating_mul(MEMORY_FACTOR))?;
     let message = remote_write::decompress(body, limit).map_err(to_error)?;
     Ok(RawRequest::new(protocol, message, limit))
-}
-
-/// Returns the protocol version from `Content-Type`. A missing header means version 1.
-fn protocol(headers: &HeaderMap) -> Result<Protocol, ApiError> {
-    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(Protocol::V1) };
-    let text = String::from_utf8_lossy(value.as_bytes());
-    let unsupported = || {
-        ApiError::unsupported(format!(
-            "content type {text:?} is not supported, use application/x-protobuf with proto=prometheus.WriteRequest or proto=io.prometheus.write.v2.Request"
-        ))
-    };
-    let mut parts = text.split(';').map(str::trim);
-    if !parts.next().is_some_and(|t| t.eq_ignore_ascii_case("application/x-protobuf")) {
-        return Err(unsupported());
-    }
-    for part in parts {
-        if let Some((name, value)) = part.split_once('=')
-            && name.trim().eq_ignore_ascii_case("proto")
-        {
-            return match value.trim().trim_matches('"') {
-                "prometheus.WriteRequest" => Ok(Protocol::V1),
-                "io.prometheus.write.v2.Request" => Ok(Protocol::V2),
-                _ => Err(unsupported()),
-            };
-        }
-    }
-    Ok(Protocol::V1)
-}
-
-/// Checks `Content-Encoding`. Both protocol versions use snappy blocks, and the header is optional.
-fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
-    match headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
-        None | Some(b"" | b"snappy") => Ok(()),
-        Some(other) => Err(ApiError::unsupported(format!(
-            "content encoding {:?} is not supported, use snappy",
-            String::from_utf8_lossy(other)
-        ))),
-    }
 }
 
 fn respond(protocol: Protocol, written: WriteResult) -> Response {
