@@ -55,6 +55,7 @@ mod recent_data;
 mod reference;
 mod reference_cache;
 mod regexes;
+mod relabeling;
 mod remote_read;
 mod remote_write_2;
 mod remote_write_modes;

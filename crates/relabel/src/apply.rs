@@ -115,6 +115,16 @@ mod tests {
     }
 
     #[test]
+    fn constant_type_label_must_be_a_metric_type() {
+        let is_valid = |replacement: &str| {
+            let rule = serde_json::json!({"target_label": "__type__", "replacement": replacement});
+            serde_json::from_value::<Rule>(rule).is_ok()
+        };
+        assert_eq!(["counter", "unknown", "", "gauge$1"].map(is_valid), [true; 4]);
+        assert_eq!(["untyped", "Counter"].map(is_valid), [false; 2]);
+    }
+
+    #[test]
     fn invalid_rules_are_rejected() {
         for json in [
             r#"{"action":"replace"}"#,

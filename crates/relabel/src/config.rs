@@ -2,7 +2,7 @@
 
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
-use varve_model::compile_regex;
+use varve_model::{MetricType, compile_regex};
 
 /// The action of a relabeling rule. The *source* is the joined value of the rule's `source_labels`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +89,20 @@ impl TryFrom<RelabelConfig> for Rule {
         }
         if config.action == Action::HashMod && config.modulus == 0 {
             return Err("relabel action HashMod requires a modulus greater than 0".to_owned());
+        }
+        let RelabelConfig { action, target_label, replacement, .. } = &config;
+        let is_constant = !replacement.is_empty() && !replacement.contains('$');
+        let types = MetricType::ALL.map(MetricType::as_str);
+        if *action == Action::Replace
+            && target_label == "__type__"
+            && is_constant
+            && !types.contains(&replacement.as_str())
+        {
+            return Err(format!(
+                "{replacement:?} is invalid 'replacement' for replace action on __type__, use one \
+                 of {}",
+                types.join(", ")
+            ));
         }
         let regex =
             compile_regex(&config.regex).map_err(|e| format!("invalid relabel regex: {e}"))?;
