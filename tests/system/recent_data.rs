@@ -133,6 +133,24 @@ fn federate_output_matches_prometheus() {
 }
 
 #[test]
+fn federated_histogram_count_is_at_least_the_sum_of_its_buckets() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let Some(oracle) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let time = SystemClock.now_ms() - 1000;
+    for (name, count) in [("rounded_down", 0.3), ("larger", 0.5)] {
+        for url in [varve.write_url(), oracle.write_url()] {
+            remote_write::write_histogram(&url, name, time, [0.1, 0.2], count);
+        }
+        for accept in ["text/plain", PROTOBUF] {
+            let theirs = families(&federate(oracle.url(), &[name], accept));
+            assert_eq!(theirs.len(), 1, "{name}: {accept}");
+            assert_eq!(families(&federate(&varve.url(""), &[name], accept)), theirs);
+        }
+    }
+}
+
+#[test]
 fn debian_prometheus_scrapes_federate_of_a_tenant() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     if dependency::require("prometheus").is_none() {

@@ -25,3 +25,13 @@ pub(super) fn classic(h: &Histogram) -> Vec<(f64, f64)> {
     };
     (0..).zip(&h.custom_bounds).map(up_to).collect()
 }
+
+/// Returns the count of the classic histogram, which is also its `+Inf` bucket.
+///
+/// Rounding can leave the count of a computed histogram below the sum of its buckets. The sum is
+/// then returned, because a scraper rejects cumulative counts that decrease.
+pub(super) fn classic_count(h: &Histogram) -> f64 {
+    let Counts::Float { positive, .. } = &h.counts else { return h.count() };
+    let sum: f64 = positive.iter().sum();
+    if sum > h.count() { sum } else { h.count() }
+}

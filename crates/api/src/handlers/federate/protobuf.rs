@@ -5,7 +5,7 @@ use varve_promql::value::{InstantSample, Value};
 use varve_wire::prompb::client;
 use varve_wire::prompb::client::{Bucket, BucketSpan, LabelPair, Metric, Untyped};
 
-use super::convert::{classic, labels};
+use super::convert::{classic, classic_count, labels};
 use super::names::Escaping;
 
 /// Converts a sample to a `Metric` message.
@@ -36,7 +36,7 @@ fn custom(h: &Histogram) -> client::Histogram {
         ..Bucket::default()
     };
     client::Histogram {
-        sample_count_float: Some(h.count()),
+        sample_count_float: Some(classic_count(h)),
         sample_sum: Some(h.sum),
         bucket: classic(h).into_iter().map(bucket).collect(),
         ..client::Histogram::default()

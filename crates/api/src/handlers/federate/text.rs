@@ -8,7 +8,7 @@ use varve_promql::number::general;
 use varve_promql::value::{InstantSample, Value};
 use varve_wire::prompb::client::MetricType;
 
-use super::convert::{classic, labels};
+use super::convert::{classic, classic_count, labels};
 use super::names::{Escaping, is_legacy_name};
 
 /// Appends the `# TYPE` line of a family. The format has no type for gauge histograms.
@@ -28,9 +28,9 @@ pub(super) fn push(out: &mut String, escaping: Escaping, sample: &InstantSample)
         Value::Float(v) => line("", None, *v),
         Value::Histogram(h) => {
             classic(h).into_iter().for_each(|(bound, sum)| line("_bucket", Some(bound), sum));
-            line("_bucket", Some(f64::INFINITY), h.count());
+            line("_bucket", Some(f64::INFINITY), classic_count(h));
             line("_sum", None, h.sum);
-            line("_count", None, h.count());
+            line("_count", None, classic_count(h));
         }
     }
 }
