@@ -1,5 +1,5 @@
 // Oracle is the reference implementation for Varve's tests. It serves the
-// storage, query engine and HTTP API of Prometheus 3.16 on one listener. Tests
+// storage, query engine and HTTP API of Prometheus 3.17 on one listener. Tests
 // write the same samples to Varve and to the oracle, and compare the results.
 //
 //	oracle -listen 127.0.0.1:0 -dir DIR [-forward URL -forward-proto v1|v2] [-all-features] [-plain-chunks]
@@ -177,7 +177,7 @@ func routes(db *tsdb.DB, engine *promql.Engine, queryParser parser.Parser, addre
 		false,
 		regexp.MustCompile(".*"),
 		func() (api.RuntimeInfo, error) { return api.RuntimeInfo{}, nil },
-		&api.PrometheusVersion{Version: "3.16.0"},
+		&api.PrometheusVersion{Version: "3.17.0"},
 		func() []notifications.Notification { return nil },
 		func() (<-chan notifications.Notification, func(), bool) { return nil, func() {}, false },
 		registry, registry, nil,

@@ -1,5 +1,5 @@
 //! Harness for system tests. It uses real processes, ports and disks. Results are checked against
-//! Prometheus 3.16, which the tests call the oracle.
+//! Prometheus 3.17, which the tests call the oracle.
 //!
 //! Each child process is killed by PID when the value that started it is dropped. If an external
 //! dependency is not installed, the test is skipped with a notice. In CI, a missing dependency is

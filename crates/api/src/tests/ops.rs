@@ -83,7 +83,7 @@ async fn rule_and_status_responses_match_the_prometheus_format() {
     }
     let got = get(&router, "/api/v1/status/buildinfo").await;
     let body: serde_json::Value = serde_json::from_str(&got.body).unwrap();
-    assert_eq!(body["data"]["version"], "3.16.0");
+    assert_eq!(body["data"]["version"], "3.17.0");
     assert_eq!(body["data"]["varveVersion"], "9.9.9");
     assert_eq!(body["data"]["revision"], "abc");
 }

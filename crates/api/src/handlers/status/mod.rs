@@ -32,7 +32,7 @@ pub(crate) use tsdb::tsdb;
 pub(crate) use usage::usage;
 
 /// The Prometheus version whose PromQL and API Varve implements. Clients use it to detect features.
-const PROMETHEUS_VERSION: &str = "3.16.0";
+const PROMETHEUS_VERSION: &str = "3.17.0";
 
 type Reply = Result<Response, ApiError>;
 
