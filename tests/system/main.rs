@@ -24,6 +24,7 @@ mod compare_tool;
 mod configuration;
 mod crash;
 mod credentials;
+mod default_time_range;
 mod deletions;
 mod diagnostics;
 mod differential;

@@ -201,6 +201,8 @@ pub struct Settings {
     pub retention_size: u64,
     /// Maximum time that an instant selector looks back for a sample.
     pub lookback: Duration,
+    /// Time range of series and label requests that omit `start`. `None` means all data.
+    pub metadata_default_range: Option<Duration>,
     /// Query timeout.
     pub timeout: Duration,
     /// Maximum number of concurrent queries.

@@ -1,6 +1,7 @@
 //! The querier's settings.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use varve_query::{QueryConfig, ShardingConfig};
@@ -37,6 +38,10 @@ pub struct Config {
     /// Feature flags to enable, with the same names as for Prometheus' `--enable-feature`, such as
     /// `promql-experimental-functions`.
     pub features: Features,
+    /// Time range of series, label name and label value requests that omit `start`. An omitted
+    /// `end` then means the current time, and the response has a warning. 0 means all data, or 1h
+    /// with the feature flag `metadata-default-time-range`.
+    pub metadata_default_time_range: HumanDuration,
     /// Maximum number of samples returned for one remote read query. It does not apply to streamed
     /// chunk responses.
     pub remote_read_max_samples: u64,
@@ -54,6 +59,16 @@ pub struct Config {
     pub reads: QueryConfig,
     /// Division of large queries into shards.
     pub sharding: ShardingConfig,
+}
+
+impl Config {
+    /// Returns the time range of series and label requests that omit `start`, or `None` if such
+    /// requests read all data.
+    pub fn metadata_default_range(&self) -> Option<Duration> {
+        let configured = Some(self.metadata_default_time_range.0).filter(|range| !range.is_zero());
+        let has_flag = self.features.is_enabled("metadata-default-time-range");
+        configured.or(has_flag.then_some(Duration::from_secs(3600)))
+    }
 }
 
 /// Returns the default of `max_concurrent`. It scales with memory, because each query uses some
@@ -76,6 +91,7 @@ impl Default for Config {
             threads: 0,
             results_cache_size: ByteSize::memory_share(2),
             features: Features::default(),
+            metadata_default_time_range: HumanDuration::from_secs(0),
             remote_read_max_samples: 50_000_000,
             remote_read_frame_size: ByteSize(1 << 20),
             query_log_file: None,

@@ -14,6 +14,8 @@ use varve_runtime::config::nearest;
 enum FeatureEffect {
     /// The flag changes how queries are parsed or evaluated.
     Sets(fn(&mut EngineOptions)),
+    /// The flag applies outside the engine, through [`Features::is_enabled`].
+    External,
     /// The feature is always enabled, so the flag has no effect.
     Always,
 }
@@ -28,13 +30,19 @@ const fn sets(name: &'static str, set: fn(&mut EngineOptions)) -> Feature {
     Feature { name, effect: FeatureEffect::Sets(set) }
 }
 
+const fn external(name: &'static str) -> Feature {
+    Feature { name, effect: FeatureEffect::External }
+}
+
 const fn always(name: &'static str) -> Feature {
     Feature { name, effect: FeatureEffect::Always }
 }
 
 /// All supported flags, in alphabetical order.
-static FEATURES: [Feature; 16] = [
+static FEATURES: &[Feature] = &[
+    external("auto-recording-metadata"),
     always("exemplar-storage"),
+    external("metadata-default-time-range"),
     always("metadata-wal-records"),
     always("native-histograms"),
     always("ooo-native-histograms"),
@@ -96,12 +104,20 @@ impl Features {
         Ok(())
     }
 
+    /// Returns whether the flag `name` is enabled.
+    pub fn is_enabled(&self, name: &str) -> bool {
+        self.on.iter().any(|i| FEATURES[*i].name == name)
+    }
+
     /// Applies the enabled features to the engine options.
     pub fn apply(&self, options: &mut EngineOptions) {
         for feature in self.on.iter().map(|i| &FEATURES[*i]) {
             match feature.effect {
                 FeatureEffect::Sets(set) => {
                     set(options);
+                    tracing::info!(feature = feature.name, "feature enabled");
+                }
+                FeatureEffect::External => {
                     tracing::info!(feature = feature.name, "feature enabled");
                 }
                 FeatureEffect::Always => {
@@ -151,7 +167,7 @@ mod tests {
         assert_eq!(all.parse, varve_promql::parse::Options::all());
         assert!(all.delayed_name_removal && all.start_timestamps);
         assert!(all.per_step_stats && all.type_and_unit_labels && all.query_cost);
-        for feature in &FEATURES {
+        for feature in FEATURES {
             let one = format!("{:?}", options(&[feature.name]));
             let changes = one != format!("{:?}", EngineOptions::default());
             assert_eq!(

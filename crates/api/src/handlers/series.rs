@@ -4,29 +4,78 @@ use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::request::Parts;
 use percent_encoding::percent_decode_str;
+use varve_model::{TenantId, TimeRange};
 use varve_promql::parse::{quote, quote_bytes};
-use varve_service::{MetadataQuery, SeriesQuery};
+use varve_service::{Batches, MetadataQuery, QueryResponse, SeriesQuery};
 
 use crate::request::form::Form;
 use crate::request::params::{integer, label_name};
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, query_success, success};
-use crate::response::json::{push_labels, push_list, push_string};
+use crate::response::json::{push_labels, push_list, push_string, push_utc};
 use crate::response::list::stream_batches;
 use crate::state::QueryState;
 
 type Reply = Result<Response, ApiError>;
 
-/// Returns the querier request and the client's limit. The querier request has a limit that is one
-/// higher, so that a truncated result can be detected.
-fn series_query(state: &QueryState, form: &Form) -> Result<(SeriesQuery, usize), ApiError> {
+/// The parts of a list request that apply to the response.
+struct ListOptions {
+    /// The client's limit. 0 means no limit.
+    limit: usize,
+    range_warning: Option<String>,
+}
+
+impl ListOptions {
+    async fn respond<T: Send + 'static>(
+        self,
+        mut result: QueryResponse<Batches<T>>,
+        push: impl FnMut(&mut String, &T) + Send + 'static,
+    ) -> Reply {
+        result.warnings.extend(self.range_warning);
+        stream_batches(result, self.limit, push).await
+    }
+}
+
+/// Parses a list request. The querier request has a limit that is one higher than the client's, so
+/// that a truncated result can be detected.
+fn series_query(
+    state: &QueryState,
+    tenant: &TenantId,
+    form: &Form,
+) -> Result<(SeriesQuery, ListOptions), ApiError> {
     let limit = form.limit()?;
-    let range = form.range()?;
+    let (range, range_warning) = default_range(state, tenant, form)?.unzip();
+    let range = range.or(form.range()?);
     let options = state.querier.parse_options();
     let selectors = form.selectors(&options).map_err(ApiError::bad_data)?;
     let fetch_limit = if limit == 0 { 0 } else { limit.saturating_add(1) };
-    let clusters = form.clusters()?;
-    Ok((SeriesQuery { selectors, range, limit: fetch_limit, clusters }, limit))
+    let query = SeriesQuery { selectors, range, limit: fetch_limit, clusters: form.clusters()? };
+    Ok((query, ListOptions { limit, range_warning }))
+}
+
+/// Returns the time range and the warning for a request that omits `start` or `end`, if a default
+/// time range is enabled.
+fn default_range(
+    state: &QueryState,
+    tenant: &TenantId,
+    form: &Form,
+) -> Result<Option<(TimeRange, String)>, ApiError> {
+    let (start, end) = (form.time("start")?, form.time("end")?);
+    let length = state.admin.settings(tenant).metadata_default_range;
+    let Some(length) = length.filter(|_| start.is_none() || end.is_none()) else { return Ok(None) };
+    let length_ms = i64::try_from(length.as_millis()).unwrap_or(i64::MAX);
+    let end = end.unwrap_or_else(|| state.clock.now_ms());
+    let start = start.unwrap_or(end.saturating_sub(length_ms));
+    let [from, to] = [start, end].map(shortest_rfc3339);
+    let warning = format!("start or end not given, applied a default: start={from}, end={to}");
+    Ok(Some((TimeRange { start: start.saturating_sub(1), end }, warning)))
+}
+
+/// Formats a time without trailing zeros in the fraction, like Go's `RFC3339Nano`.
+fn shortest_rfc3339(ms: i64) -> String {
+    let mut text = String::new();
+    push_utc(&mut text, ms);
+    format!("{}Z", text.trim_end_matches(['Z', '0']).trim_end_matches('.'))
 }
 
 pub(crate) async fn series(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
@@ -38,14 +87,14 @@ pub(crate) async fn series(state: QueryState, Tenant(tenant): Tenant, form: Form
     form.range()?;
     let options = state.querier.parse_options();
     form.selectors(&options).map_err(|e| ApiError::parameter("match[]", e))?;
-    let (query, limit) = series_query(&state, &form)?;
-    stream_batches(state.querier.series(tenant, query).await?, limit, push_labels).await
+    let (query, list) = series_query(&state, &tenant, &form)?;
+    list.respond(state.querier.series(tenant, query).await?, push_labels).await
 }
 
 pub(crate) async fn labels(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    let (query, limit) = series_query(&state, &form)?;
+    let (query, list) = series_query(&state, &tenant, &form)?;
     let names = state.querier.labels(tenant, query).await?;
-    stream_batches(names, limit, |out, name| push_string(out, name)).await
+    list.respond(names, |out, name| push_string(out, name)).await
 }
 
 pub(crate) async fn label_values(
@@ -56,9 +105,9 @@ pub(crate) async fn label_values(
     Tenant(tenant): Tenant,
     form: Form,
 ) -> Reply {
-    let (query, limit) = series_query(&state, &form)?;
+    let (query, list) = series_query(&state, &tenant, &form)?;
     let values = state.querier.label_values(tenant, name, query).await?;
-    stream_batches(values, limit, |out, value| push_string(out, value)).await
+    list.respond(values, |out, value| push_string(out, value)).await
 }
 
 /// The label name in the path `/label/{name}/values`.

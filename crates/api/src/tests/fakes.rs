@@ -588,6 +588,7 @@ impl Admin for Fake {
             retention: Duration::from_secs(days * 86_400),
             retention_size: days << 20,
             lookback: Duration::from_secs(300),
+            metadata_default_range: None,
             timeout: Duration::from_secs(90),
             max_concurrent: 20,
             max_samples: 50_000_000,

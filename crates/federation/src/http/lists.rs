@@ -14,6 +14,10 @@ use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
 use crate::unlimited::UnlimitedBudget;
 
+/// The bounds that replace an omitted `start` or `end`, so that a cluster does not apply its default
+/// time range. The range covers the years 1684 to 2255, which fit into 64-bit nanoseconds.
+const WIDEST_RANGE: TimeRange = TimeRange { start: -9_000_000_000_000, end: 9_000_000_000_000 };
+
 type JsonLabels = BTreeMap<String, String>;
 
 #[derive(Deserialize)]
@@ -126,7 +130,10 @@ impl HttpClient {
         if *limit > 0 {
             params.push(("limit", limit.to_string()));
         }
-        self.get(tenant, path, params, range.unwrap_or(TimeRange::ALL), budget).await
+        let TimeRange { start, end } = range.unwrap_or(TimeRange::ALL);
+        let start = if start == i64::MIN { WIDEST_RANGE.start } else { start };
+        let end = if end == i64::MAX { WIDEST_RANGE.end } else { end };
+        self.get(tenant, path, params, TimeRange { start, end }, budget).await
     }
 }
 

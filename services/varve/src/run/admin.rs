@@ -115,6 +115,7 @@ impl Admin for ProcessAdmin {
             retention: limits.retention.0,
             retention_size: self.config.compactor.max_bucket_size.0,
             lookback: querier.lookback_delta.0,
+            metadata_default_range: querier.metadata_default_range(),
             timeout: querier.timeout.0,
             max_concurrent: querier.max_concurrent,
             max_samples: querier.max_samples,

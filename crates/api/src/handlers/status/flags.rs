@@ -46,6 +46,10 @@ pub(crate) async fn flags(
         ("web.enable-otlp-receiver", "true".to_owned()),
         ("web.enable-remote-write-receiver", state.accepts_writes.to_string()),
         ("web.listen-address", settings.listen.to_string()),
+        (
+            "web.metadata.default-time-range",
+            duration(settings.metadata_default_range.unwrap_or_default()),
+        ),
     ];
     success(|out| push_strings(out, flags.each_ref().map(|(name, value)| (*name, &**value))))
 }
