@@ -1,7 +1,7 @@
 //! Queries and writes that Varve issues itself, for example during rule evaluation.
 
 use prost::Message;
-use varve_model::{Error, Labels, Series, TenantId, stale_nan};
+use varve_model::{Error, Labels, Metadata, Series, TenantId, stale_nan};
 use varve_promql::parse::parse_expr;
 use varve_promql::value::Value;
 use varve_wire::prompb::RequestV2;
@@ -9,8 +9,23 @@ use varve_wire::remote_write::{Protocol, RawRequest};
 
 use crate::{ClusterOptions, InstantQuery, Querier, Query, RefusalSummary, Stats, Writer};
 
-/// A sample for [`write_samples`]. A value of `None` is a staleness marker.
-pub type OutputSample = (Labels, Option<Value>);
+/// A sample for [`write_samples`].
+#[derive(Clone, Debug)]
+pub struct OutputSample {
+    /// The labels of the series.
+    pub labels: Labels,
+    /// The value, or `None` for a staleness marker.
+    pub value: Option<Value>,
+    /// The metadata to store for the metric.
+    pub metadata: Option<Metadata>,
+}
+
+impl OutputSample {
+    /// Creates a sample without metadata. A value of `None` is a staleness marker.
+    pub fn new(labels: Labels, value: Option<Value>) -> Self {
+        Self { labels, value, metadata: None }
+    }
+}
 
 /// Builds an instant query at `time_ms` with the tenant's limits and default options.
 ///
@@ -73,14 +88,14 @@ pub async fn try_write_samples(
 ) -> Result<RefusalSummary, Error> {
     let mut request = RequestV2::new();
     let mut is_empty = true;
-    for (labels, value) in samples {
+    for OutputSample { labels, value, metadata } in samples {
         let mut series = Series { labels, ..Series::default() };
         match value {
             None => series.floats.push(time_ms, stale_nan(), 0),
             Some(Value::Float(value)) => series.floats.push(time_ms, value, 0),
             Some(Value::Histogram(histogram)) => series.histograms.push(time_ms, histogram, 0),
         }
-        request.push(&series, &[], None);
+        request.push(&series, &[], metadata.as_ref());
         is_empty = false;
     }
     if is_empty {

@@ -43,7 +43,7 @@ impl<'a> SampleWriter<'a> {
             && let Some((labels, value)) = samples.next()
         {
             self.pending_bytes += labels.memory();
-            self.pending.push((labels, value.map(Value::Float)));
+            self.pending.push(OutputSample::new(labels, value.map(Value::Float)));
             if self.pending_bytes >= REQUEST_BYTES {
                 self.flush().await;
             }

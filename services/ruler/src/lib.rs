@@ -26,4 +26,5 @@ pub use config::{Config, RuleFiles};
 pub use kubernetes::{KubernetesConfig, PrometheusRuleSelector};
 pub use listing::BuiltinGroup;
 pub use ruler::{Deps, Ruler, StartError, start};
+pub use rules::MetadataFeatures;
 pub use state::state_objects;

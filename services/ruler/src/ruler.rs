@@ -23,7 +23,7 @@ use crate::discovery::DiscoveryCache;
 use crate::group::{GroupRunner, SearchCache, Shared};
 use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
-use crate::rules::{Group, GroupKey, RuleStore};
+use crate::rules::{Group, GroupKey, MetadataFeatures, RuleStore};
 use crate::storage::Storage;
 use crate::{BuiltinGroup, Config};
 
@@ -58,6 +58,8 @@ pub struct Deps {
     pub tenants: Arc<TenantRegistry>,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
+    /// The feature flags for recording rules.
+    pub metadata_features: MetadataFeatures,
     /// Whether this node has the ruler role. Without it, the ruler only serves the API.
     pub has_role: bool,
     /// The registry for the ruler's metrics.
@@ -121,6 +123,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         groups: watch::Sender::new(None),
         search_cache: tokio::sync::Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
+        metadata_features: deps.metadata_features,
         resend_delay: config.resend_delay.as_ms(),
         catch_up_window: config.catch_up_window.as_ms(),
     };

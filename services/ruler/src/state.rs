@@ -2,6 +2,7 @@
 //!
 //! The state is stored in the bucket, so that the next owner of the group can continue from it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
-use varve_model::{Error, TenantId};
+use varve_model::{Error, TenantId, is_metadata_label};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::rules::{GroupKey, Signature};
@@ -87,12 +88,24 @@ impl From<StateObject> for SavedState {
             }));
         }
         let rule = |RuleEntry { signature, key, removed_ms }| {
-            let alerts = key.and_then(|key| alerts.remove(&key)).into_iter().flatten();
-            let alerts = alerts.map(|alert| (alert.labels.clone(), alert)).collect();
-            RuleAlerts { signature, removed_ms, alerts }
+            let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
+            RuleAlerts { signature, removed_ms, alerts: index_alerts(alerts) }
         };
         Self { group, evaluated_ms, rules: rules.into_iter().map(rule).collect() }
     }
+}
+
+/// Indexes saved alerts by their labels, without the `__type__` and `__unit__` labels that earlier
+/// builds saved. If label sets become equal, the alert that has been active longest is kept.
+fn index_alerts(mut saved: Vec<Alert>) -> Alerts {
+    saved.sort_by_key(|alert| (alert.is_active(), Reverse(alert.active_ms)));
+    let mut alerts = Alerts::new();
+    for alert in saved {
+        let labels = alert.labels.filter(|name| !is_metadata_label(name));
+        let sent_ms = alert.sent_ms.filter(|_| labels == alert.labels);
+        alerts.insert(labels.clone(), Alert { labels, sent_ms, ..alert });
+    }
+    alerts
 }
 
 pub(crate) fn path(key: &GroupKey) -> ObjectPath {
@@ -171,6 +184,23 @@ mod tests {
         let [rule] = &parse(EARLIER_BUILD).rules[..] else { panic!("expected one rule") };
         assert_eq!(rule.signature.identity, "alert A {}");
         assert_eq!(rule.alerts.values().map(|alert| alert.active_ms).collect::<Vec<_>>(), [3]);
+    }
+
+    #[test]
+    fn saved_alerts_lose_reserved_labels_and_keep_their_start() {
+        let alert = |label: &str, active_ms: i64, resolved_ms: Option<i64>| {
+            serde_json::json!({
+                "labels": {"alertname": "A", label: "gauge"}, "annotations": {}, "value": "1e+00",
+                "active_ms": active_ms, "fired_ms": 5, "resolved_ms": resolved_ms, "sent_ms": 5,
+            })
+        };
+        let all =
+            [alert("__type__", 3, None), alert("__unit__", 4, None), alert("__unit__", 1, Some(2))];
+        let saved =
+            serde_json::json!({"group": "g", "evaluated_ms": 9, "alerts": {"alert A {}": all}});
+        let mut expected = parse(EARLIER_BUILD);
+        expected.rules[0].alerts.values_mut().for_each(|alert| alert.sent_ms = None);
+        assert_eq!(parse(&saved.to_string()), expected);
     }
 
     #[test]

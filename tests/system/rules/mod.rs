@@ -6,6 +6,7 @@ mod cluster_status;
 mod for_each;
 mod generator;
 mod listing;
+mod metadata;
 mod prometheus_rules;
 mod restarts;
 mod setup;

@@ -28,6 +28,7 @@ rules:
     annotations:
       summary: "{{ $labels.instance }}: \"down\""
   - record: job:up:sum
+    metadata: {type: gauge, help: Healthy targets.}
     expr: "sum by(job)(up) # \t \\d \u00e9"
 "#;
 
@@ -38,10 +39,14 @@ fn uploaded_rules_are_returned_verbatim_and_evaluated() {
     assert_eq!(call(&varve, "GET", "", "").status, 404);
     let response = call(&varve, "POST", "/ns%2Fone", GROUP);
     assert_eq!(response.status, 202, "{}", response.body);
+    assert!(call(&varve, "GET", "", "").body.contains("help: Healthy targets."));
     for (body, expected_error) in [
         ("name: g\nrules:\n- record: a\n  expr: sum(\n", "could not parse expression"),
         ("name: g\nrules:\n- record: a\n  exprr: a\n", "exprr"),
         ("name: g\nrules:\n- alert: a\n  expr: a\n  annotations: {a: '{{ nofunc }}'}\n", "nofunc"),
+        ("name: g\nrules: [{alert: a, expr: a, metadata: {}}]", "invalid field 'metadata'"),
+        ("name: g\nrules: [{record: a, expr: a, metadata: {type: x}}]", "invalid metric type"),
+        ("name: g\nrules: [{record: a, expr: a, metadata: {units: x}}]", "units"),
         ("rules: []\n", "group name must not be empty"),
     ] {
         let response = call(&varve, "POST", "/other", body);

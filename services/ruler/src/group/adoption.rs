@@ -84,7 +84,7 @@ impl Shared {
             state.alerts.clone_from(&source.alerts);
             state.alerts.retain(|_, alert| !alert.is_pending() || evaluated_ms >= continuous_since);
             let samples = alert_samples(rule, &state.alerts);
-            state.written = samples.into_iter().map(|(labels, _)| labels).collect();
+            state.written = samples.into_iter().map(|sample| sample.labels).collect();
         }
     }
 

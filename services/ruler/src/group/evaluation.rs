@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use varve_model::{Error, LabelSet};
 use varve_promql::value::InstantSample;
 
-use super::results::{alert_samples, recording_samples};
+use super::results::alert_samples;
 use super::state::Gap;
 use super::{GroupRunner, GroupState, RuleState};
 use crate::rules::{Group, Kind, Rule};
@@ -151,7 +151,9 @@ impl GroupRunner {
             state.lock().rules.get_mut(i).into_iter().for_each(work);
         };
         let samples: Vec<OutputSample> = match &rule.kind {
-            Kind::Record => recording_samples(rule, result?, group.limit)?,
+            Kind::Record(metadata) => {
+                self.recording_samples(rule, metadata, result?, group.limit)?
+            }
             Kind::Alert { durations, labels, annotations, .. } => {
                 let conditions = match result {
                     Ok(samples) => {
@@ -197,13 +199,14 @@ impl GroupRunner {
                 output?
             }
         };
-        let current: LabelSet = samples.iter().map(|(labels, _)| labels.clone()).collect();
+        let current: LabelSet = samples.iter().map(|sample| sample.labels.clone()).collect();
         let mut stale = Vec::new();
         with_state(&mut |state| {
             let before = std::mem::replace(&mut state.written, current.clone());
             stale.extend(before.into_iter().filter(|labels| !current.contains(labels)));
         });
-        Ok(samples.into_iter().chain(stale.into_iter().map(|labels| (labels, None))).collect())
+        let markers = stale.into_iter().map(|labels| OutputSample::new(labels, None));
+        Ok(samples.into_iter().chain(markers).collect())
     }
 
     /// Determines which series the group's previous owner (the ruler that evaluated it before this
@@ -217,15 +220,15 @@ impl GroupRunner {
             let Some(result) = results.next().await else { return false };
             let mut state = state.lock();
             let Some(state) = state.rules.get_mut(i) else { continue };
-            let written = match rule.kind {
-                Kind::Record => {
-                    result.and_then(|samples| recording_samples(rule, samples, group.limit))
-                }
+            let written = match &rule.kind {
+                Kind::Record(metadata) => result.and_then(|samples| {
+                    self.recording_samples(rule, metadata, samples, group.limit)
+                }),
                 Kind::Alert { .. } => Ok(alert_samples(rule, &state.alerts)),
             };
             match written {
                 Ok(samples) => {
-                    state.written = samples.into_iter().map(|(labels, _)| labels).collect();
+                    state.written = samples.into_iter().map(|sample| sample.labels).collect();
                 }
                 Err(error) if error.kind.is_retryable() => return false,
                 // The rule failed for the previous owner too, so it wrote nothing.

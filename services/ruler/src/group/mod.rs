@@ -24,7 +24,7 @@ use varve_service::{InactiveClusters, TenantRegistry};
 use crate::discovery::Groups;
 use crate::for_each::CLUSTER_LABEL;
 use crate::metrics::Metrics;
-use crate::rules::{ForEachValue, Group, GroupKey, Rule};
+use crate::rules::{ForEachValue, Group, GroupKey, MetadataFeatures, Rule};
 use crate::state::SavedState;
 use crate::storage::Storage;
 pub(crate) use adoption::SearchCache;
@@ -45,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) groups: watch::Sender<Option<Arc<Groups>>>,
     pub(crate) search_cache: tokio::sync::Mutex<SearchCache>,
     pub(crate) external_labels: Labels,
+    pub(crate) metadata_features: MetadataFeatures,
     pub(crate) resend_delay: i64,
     pub(crate) catch_up_window: i64,
 }

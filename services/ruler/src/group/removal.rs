@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use varve_alerting::alerts;
 use varve_model::{LabelSet, Labels};
+use varve_service::OutputSample;
 
 use super::{GroupRunner, GroupState};
 use crate::state::{self, RuleAlerts};
@@ -65,7 +66,8 @@ impl GroupRunner {
         if stale.is_empty() {
             return;
         }
-        let markers: Vec<_> = stale.into_iter().map(|labels| (labels, None)).collect();
+        let markers: Vec<_> =
+            stale.into_iter().map(|labels| OutputSample::new(labels, None)).collect();
         let write = self.shared.storage.write(&group.key.tenant, markers, at - group.offset);
         if let Err(error) = write.await {
             tracing::warn!(group = group.key.name, %error, "failed to write staleness markers for deleted rules");

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use tokio::runtime::Handle;
-use varve_model::{Error, LabelSet, Labels, METRIC_NAME, Matcher};
+use varve_model::{Error, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, is_metadata_label};
 use varve_promql::parse::parse_expr;
 use varve_promql::value::{InstantSample, Value};
 use varve_template::{Data, Template};
 
 use super::GroupRunner;
-use crate::rules::{Rule, Templates};
+use crate::rules::{Rule, RuleMetadata, Templates};
 use crate::storage::Scope;
 use varve_alerting::alerts::{Alerts, Condition, Conditions};
 use varve_service::OutputSample;
@@ -51,7 +51,6 @@ impl GroupRunner {
                     .unwrap_or_else(|e| format!("<error expanding template: {e}>"))
             };
             let mut alert_labels = sample.labels.builder();
-            alert_labels.remove(METRIC_NAME);
             for (name, template) in labels {
                 alert_labels.set(name, &expand(template));
             }
@@ -62,7 +61,8 @@ impl GroupRunner {
                 Value::Histogram(_) => scientific(0.0),
             };
             let condition = Condition { annotations: annotations.collect(), value };
-            if conditions.insert(alert_labels.build(), condition).is_some() {
+            let alert_labels = alert_labels.build().filter(|name| !is_metadata_label(name));
+            if conditions.insert(alert_labels, condition).is_some() {
                 let text =
                     "vector contains metrics with the same labelset after applying alert labels";
                 return Err(Error::execution(text));
@@ -70,34 +70,46 @@ impl GroupRunner {
         }
         Ok(conditions)
     }
-}
 
-/// Returns the samples that a recording rule writes.
-pub(super) fn recording_samples(
-    rule: &Rule,
-    samples: Vec<InstantSample>,
-    limit: usize,
-) -> Result<Vec<OutputSample>, Error> {
-    let mut seen = LabelSet::default();
-    let mut output = Vec::with_capacity(samples.len());
-    for sample in samples {
-        let mut labels = sample.labels.builder();
-        labels.set(METRIC_NAME, &rule.name);
-        for (name, value) in &rule.labels {
-            labels.set(name, value);
+    /// Returns the samples that a recording rule writes.
+    pub(super) fn recording_samples(
+        &self,
+        rule: &Rule,
+        metadata: &RuleMetadata,
+        samples: Vec<InstantSample>,
+        limit: usize,
+    ) -> Result<Vec<OutputSample>, Error> {
+        let features = self.shared.metadata_features;
+        let mut seen = LabelSet::default();
+        let mut output = Vec::with_capacity(samples.len());
+        for sample in samples {
+            let mut labels = sample.labels.builder();
+            labels.set(METRIC_NAME, &rule.name);
+            for (name, value) in &rule.labels {
+                labels.set(name, value);
+            }
+            labels.remove("__type__").remove("__unit__");
+            let metadata = metadata.of(&sample, features);
+            if let Some(metadata) = metadata.as_ref().filter(|_| features.labels) {
+                labels.set("__unit__", &metadata.unit);
+                if metadata.kind != MetricType::Unknown {
+                    labels.set("__type__", metadata.kind.as_str());
+                }
+            }
+            let labels = labels.build();
+            if !seen.insert(labels.clone()) {
+                let text =
+                    "vector contains metrics with the same labelset after applying rule labels";
+                return Err(Error::execution(text));
+            }
+            output.push(OutputSample { labels, value: Some(sample.value), metadata });
         }
-        let labels = labels.build();
-        if !seen.insert(labels.clone()) {
-            let text = "vector contains metrics with the same labelset after applying rule labels";
+        if limit > 0 && output.len() > limit {
+            let text = format!("exceeded limit of {limit} with {} series", output.len());
             return Err(Error::execution(text));
         }
-        output.push((labels, Some(sample.value)));
+        Ok(output)
     }
-    if limit > 0 && output.len() > limit {
-        let text = format!("exceeded limit of {limit} with {} series", output.len());
-        return Err(Error::execution(text));
-    }
-    Ok(output)
 }
 
 /// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of the active alerts.
@@ -110,12 +122,12 @@ pub(super) fn alert_samples(rule: &Rule, alerts: &Alerts) -> Vec<OutputSample> {
         for (name, value) in rule.labels.iter().map(|(n, v)| (&**n, &**v)).chain(&alert.labels) {
             labels.set(name, value);
         }
-        labels.set(METRIC_NAME, "ALERTS_FOR_STATE");
+        labels.remove("__type__").remove("__unit__").set(METRIC_NAME, "ALERTS_FOR_STATE");
         let since = alert.active_ms.div_euclid(1_000) as f64;
-        samples.push((labels.build(), Some(Value::Float(since))));
+        samples.push(OutputSample::new(labels.build(), Some(Value::Float(since))));
         let state = if alert.is_firing() { "firing" } else { "pending" };
         labels.set(METRIC_NAME, "ALERTS").set("alertstate", state);
-        samples.push((labels.build(), Some(Value::Float(1.0))));
+        samples.push(OutputSample::new(labels.build(), Some(Value::Float(1.0))));
     }
     samples
 }

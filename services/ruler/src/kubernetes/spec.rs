@@ -46,10 +46,12 @@ mod tests {
     fn operator_notations_equal_their_rule_file_form() {
         let spec = json!({"groups": [{
             "name": "g", "interval": "", "limit": 5, "partial_response_strategy": "wArN",
-            "rules": [{"alert": "A", "expr": 1, "for": "", "labels": {"removed": ""}}],
+            "rules": [{"alert": "A", "expr": 1, "for": "", "labels": {"removed": ""}},
+                      {"record": "b", "expr": 1, "metadata": {"type": "gauge", "unit": ""}}],
         }]});
         let file = "groups: [{name: g, limit: 5, partial_response_strategy: warn, \
-                    rules: [{alert: A, expr: '1', labels: {removed: ''}}]}]";
+                    rules: [{alert: A, expr: '1', labels: {removed: ''}}, \
+                    {record: b, expr: '1', metadata: {type: gauge}}]}]";
         assert_eq!(parse(spec).unwrap(), RuleFile::parse(file.as_bytes(), "f").unwrap().groups);
         assert_eq!(parse(Value::Null).unwrap(), []);
     }

@@ -9,6 +9,7 @@ use varve_runtime::config::HumanDuration;
 use varve_template::Template;
 
 use super::format::{GroupConfig, RuleConfig, Strategy};
+use super::metadata::RuleMetadata;
 use crate::Config;
 use crate::schedule::Schedule;
 use crate::storage::Scope;
@@ -68,7 +69,7 @@ pub(crate) type Templates = Vec<(String, Template)>;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
-    Record,
+    Record(RuleMetadata),
     Alert {
         durations: Durations,
         labels: Templates,
@@ -162,7 +163,7 @@ impl Kind {
     /// Returns whether a template of the rule may run a query.
     fn has_queries(&self) -> bool {
         match self {
-            Self::Record => false,
+            Self::Record(_) => false,
             Self::Alert { labels, annotations, .. } => {
                 labels.iter().chain(annotations).any(|(_, template)| template.has_queries())
             }
@@ -209,7 +210,10 @@ impl Rule {
             if name.contains(['{', '}']) {
                 return Err(rule_error("invalid recording rule name".to_owned()));
             }
-            Kind::Record
+            let metadata = config.metadata.clone().unwrap_or_default();
+            Kind::Record(RuleMetadata::new(metadata, &expr).map_err(rule_error)?)
+        } else if config.metadata.is_some() {
+            return Err(rule_error("invalid field 'metadata' in alerting rule".to_owned()));
         } else {
             let template = |(name, text): (&String, &String)| {
                 let parsed = Template::parse(text);
@@ -236,10 +240,12 @@ impl Rule {
 
     /// Returns whether `expr` may read this rule's output.
     fn is_read_by(&self, expr: &Expr) -> bool {
-        let recorded_name = [self.name.as_str()];
         let names = match self.kind {
-            Kind::Record => &recorded_name[..],
-            Kind::Alert { .. } => &["ALERTS", "ALERTS_FOR_STATE"],
+            // With `promql-native-histograms-as-classic`, a recorded histogram has further names.
+            Kind::Record(_) => ["", "_bucket", "_count", "_sum"]
+                .map(|suffix| format!("{}{suffix}", self.name))
+                .to_vec(),
+            Kind::Alert { .. } => vec!["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()],
         };
         let selects = |selector: &VectorSelector, name: &str| {
             let mut name_matchers = selector.matchers.iter().filter(|m| m.name() == METRIC_NAME);
@@ -252,7 +258,7 @@ impl Rule {
     /// Returns the rule's kind, name and labels. The format must not change, because the string is
     /// stored in the bucket.
     pub(crate) fn identity(&self) -> String {
-        let kind = if matches!(self.kind, Kind::Record) { "record" } else { "alert" };
+        let kind = if matches!(self.kind, Kind::Record(_)) { "record" } else { "alert" };
         format!("{kind} {} {:?}", self.name, self.labels)
     }
 }
@@ -276,6 +282,7 @@ mod tests {
             ("record: a", "x", 0),
             ("alert: I, annotations: {a: '{{ query \"x\" }}'}", "x", 9),
             ("alert: J, annotations: {a: '{{ $value }}'}", "x", 0),
+            ("record: k", "d_bucket", 4),
         ];
         let text: String = rules
             .iter()

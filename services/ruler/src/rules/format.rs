@@ -111,6 +111,20 @@ pub(crate) struct RuleConfig {
     pub(crate) labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) metadata: Option<MetadataConfig>,
+}
+
+/// The metadata of a recorded metric. Empty fields are unset.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct MetadataConfig {
+    #[serde(rename = "type", skip_serializing_if = "String::is_empty")]
+    pub(crate) kind: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) unit: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) help: String,
 }
 
 impl From<GroupConfig> for RuleFile {

@@ -4,6 +4,7 @@
 mod compiled;
 mod files;
 mod format;
+mod metadata;
 mod signature;
 mod stored;
 #[cfg(test)]
@@ -12,5 +13,7 @@ mod tests;
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
 pub(crate) use files::{CachedFile, paths};
 pub(crate) use format::{GroupConfig, RuleFile, Strategy};
+pub use metadata::MetadataFeatures;
+pub(crate) use metadata::RuleMetadata;
 pub(crate) use signature::{Signature, predecessors};
 pub(crate) use stored::RuleStore;

@@ -16,7 +16,7 @@ pub(crate) struct Signature {
 impl Rule {
     pub(crate) fn signature(&self) -> Signature {
         let for_ms = match &self.kind {
-            Kind::Record => 0,
+            Kind::Record(_) => 0,
             Kind::Alert { durations, .. } => durations.for_ms,
         };
         Signature { identity: self.identity(), expr: self.expr.clone(), for_ms }

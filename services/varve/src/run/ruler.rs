@@ -73,6 +73,7 @@ impl RulerServices {
         };
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
+        let features = &shared.config.querier.features;
         let deps = varve_ruler::Deps {
             querier,
             writer,
@@ -84,6 +85,10 @@ impl RulerServices {
             inactive_clusters: sender_monitor.inactive_clusters(),
             tenants: Arc::clone(&shared.tenants),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
+            metadata_features: varve_ruler::MetadataFeatures {
+                inference: features.is_enabled("auto-recording-metadata"),
+                labels: features.is_enabled("type-and-unit-labels"),
+            },
             has_role: shared.config.has(Role::Ruler),
             registry: shared.registry.clone(),
         };
