@@ -154,6 +154,19 @@ fn query_page_explores_metrics_and_draws_their_values() {
 }
 
 #[test]
+fn editor_completes_and_highlights_current_promql() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let labels = [("__name__", "room.température.max"), ("場所.name", "first\nfloor")];
+    let one = series(&labels, &[(SystemClock.now_ms(), 1.0)]);
+    assert_eq!(send(&varve.write_url(), "anonymous", body(vec![one])).status, 204);
+    drive("editor.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
 fn operator_manages_tenants_and_queries_in_a_browser() {
     if !has_browser() {
         return;

@@ -13,11 +13,11 @@ import { type Diagnostic, linter } from "@codemirror/lint";
 import { EditorState, Prec } from "@codemirror/state";
 import { EditorView, keymap, placeholder } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
-import { PromQLExtension } from "@prometheus-io/codemirror-promql";
 import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm/client/prometheus";
 
 import { call, ApiError } from "./api";
 import { h } from "./dom";
+import { promql } from "./promql-language";
 import { tenant } from "./settings";
 
 export interface Editor {
@@ -82,7 +82,7 @@ async function lint(view: EditorView): Promise<Diagnostic[]> {
     const match = error instanceof ApiError ? /(\d+):(\d+): parse error: (.*)/s.exec(error.message) : null;
     if (!match) return [];
     const from = offsetOf(text, Number(match[1]), Number(match[2]));
-    const word = /^[\w:.]+|^./s.exec(text.slice(from));
+    const word = /^[\p{L}\w:.]+|^./su.exec(text.slice(from));
     // For an error at the end of the text, underline the last character.
     const [begin, end] = word ? [from, from + word[0].length] : [Math.max(0, text.length - 1), text.length];
     return [{ from: begin, to: end, severity: "error", message: match[3]! }];
@@ -139,7 +139,6 @@ export function editor(text: string, run: () => void, changed: () => void): Edit
   // In a shadow root, CodeMirror uses constructed style sheets instead of forbidden inline styles.
   const root = element.attachShadow({ mode: "open" });
   const enter = { key: "Enter", run: () => (run(), true), shift: insertNewlineAndIndent };
-  const language = new PromQLExtension().activateLinter(false).setComplete({ remote: shared });
   const view = new EditorView({
     root,
     parent: root,
@@ -159,7 +158,7 @@ export function editor(text: string, run: () => void, changed: () => void): Edit
           ...defaultKeymap,
           ...historyKeymap,
         ]),
-        language.asExtension(),
+        promql(shared),
         linter(lint, { delay: 300 }),
         syntaxHighlighting(highlightStyle),
         editorTheme,

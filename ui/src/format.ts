@@ -38,16 +38,20 @@ export function bytes(n: number): string {
 /** Formats a duration in units from milliseconds to days. */
 export function duration(seconds: number): string {
   if (seconds <= 0) return "0 s";
-  if (seconds < 1) return `${seconds < 0.01 ? (seconds * 1000).toFixed(1) : Math.round(seconds * 1000)} ms`;
-  if (seconds < 60) return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s`;
-  if (seconds < 3600) return `${Math.floor(seconds / 60)} min ${Math.floor(seconds % 60)} s`;
+  if (seconds < 0.9995)
+    return `${seconds < 0.01 ? (seconds * 1000).toFixed(1) : Math.round(seconds * 1000)} ms`;
+  if (seconds < 9.95) return `${seconds.toFixed(1)} s`;
+  // Round before choosing the units, so that 59.7 does not become `60 s`.
+  seconds = Math.round(seconds);
+  if (seconds < 60) return `${seconds} s`;
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min ${seconds % 60} s`;
   if (seconds < 86400) return `${Math.floor(seconds / 3600)} h ${Math.floor((seconds % 3600) / 60)} min`;
   return `${Math.floor(seconds / 86400)} d ${Math.floor((seconds % 86400) / 3600)} h`;
 }
 
 /** Formats a duration without fractions of a second. */
 export function age(seconds: number): string {
-  return seconds < 60 ? `${Math.max(0, Math.round(seconds))} s` : duration(seconds);
+  return seconds < 10 ? `${Math.max(0, Math.round(seconds))} s` : duration(seconds);
 }
 
 const pad2 = (n: number): string => String(n).padStart(2, "0");

@@ -82,6 +82,7 @@ export function graph(
     stacked ? stack(lines, state.hidden, times.length) : lines.map(({ values }) => values);
   let edges = positions();
   let focused = -1;
+  const width = stacked ? 1 : 1.4;
 
   /** Fills the area of each stacked line, leaving gaps where the line has no value. */
   function paint(plot: uPlot): void {
@@ -106,6 +107,8 @@ export function graph(
   /** Highlights a line, or no line for -1. */
   function focus(line: number): void {
     if (line === focused) return;
+    if (focused >= 0) plot.series[focused + 1]!.width = width;
+    if (line >= 0) plot.series[line + 1]!.width = 2 * width;
     focused = line;
     plot.setSeries(line < 0 ? null : line + 1, { focus: true });
   }
@@ -148,7 +151,7 @@ export function graph(
     range,
     zoom,
     series: lines.map(({ key, color }, line) => ({
-      style: { stroke: color, width: stacked ? 1 : 1.4, points: { size: 4 }, show: !state.hidden.has(key) },
+      style: { stroke: color, width, points: { size: 4 }, show: !state.hidden.has(key) },
       values: edges[line]!,
     })),
     valueAxis: { values: (_, splits) => scale(splits) },
