@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
+use varve_model::format::Data;
 
 /// The maximum number of lines in a source file, including tests.
 const MAX_LINES: usize = 1000;
@@ -220,24 +221,9 @@ fn source_files_contain_no_todo_markers() {
 #[test]
 fn shared_format_versions_match_the_cluster_format_docs() {
     let page = read(&root().join("docs/formats/cluster.md"));
-    let rows = page.lines().filter_map(|line| match line.split('`').collect::<Vec<_>>()[..] {
-        [_, file, _, constant, version] if file.starts_with("crates/") => {
-            Some((file, constant, version.trim_matches([' ', '|'])))
-        }
-        _ => None,
-    });
-    let rows: Vec<_> = rows.collect();
-    assert!(rows.len() >= 6, "{rows:?}");
-    let has_changed = |(file, constant, version): &(&str, &str, &str)| {
-        let (name, value) = (format!("const {constant}: "), format!(" = {version};"));
-        let source = read(&root().join(file));
-        !source.lines().any(|line| line.contains(&name) && line.ends_with(&value))
-    };
-    let describe = |(file, ..): (&str, _, _)| {
-        format!(
-            "{file}: format version differs from the table; see \"Formats\" in \
-             docs/formats/cluster.md"
-        )
-    };
-    assert_no_violations(rows.into_iter().filter(has_changed).map(describe).collect());
+    let rows = Data::ALL.map(|data| format!("| `{data:?}` | {} |", data.newest_version()));
+    let missing = rows.iter().filter(|row| !page.contains(row.as_str()));
+    assert_no_violations(
+        missing.map(|row| format!("docs/formats/cluster.md lacks {row}")).collect(),
+    );
 }

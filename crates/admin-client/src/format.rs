@@ -19,12 +19,14 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
         let _ = writeln!(
             out,
             "cluster {cluster}, table version {version}, {partitions} partitions, replication factor \
-             {}\nreported by {}; controller: {}\n",
+             {}, format {}\nreported by {}; controller: {}\n",
             status.replication_factor,
+            status.format,
             label(*node).as_deref().unwrap_or("a process that has not joined"),
             label(*controller).as_deref().unwrap_or("unreachable"),
         );
         write_node_table(nodes, &mut out);
+        write_pending_format(status, &mut out);
     }
     if status.moving > 0 {
         let moving = status.moving;
@@ -44,6 +46,21 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
         write_members(problem, &mut out);
     }
     out
+}
+
+/// Lists the nodes that keep the cluster from a newer format that other nodes allow.
+fn write_pending_format(status: &ClusterStatus, out: &mut String) {
+    let newest = status.nodes.iter().map(|node| node.max_format).max().unwrap_or(0);
+    let awaited = status.nodes.iter().filter(|node| node.max_format < newest || !node.up);
+    let awaited: Vec<String> = awaited.map(NodeStatus::label).collect();
+    if newest > status.format && !awaited.is_empty() {
+        let _ = writeln!(
+            out,
+            "\nformat {newest} is waiting for nodes that are down, run an older build or set \
+             cluster.max_format: {}",
+            awaited.join(", ")
+        );
+    }
 }
 
 /// Lists further problems of a merged entry. The entry's summary contains the first problem.

@@ -24,7 +24,7 @@ pub struct FileEntry {
 /// The catalog's record of one block. Fields that also exist in `BlockMeta` have the same meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockEntry {
-    /// The block format version. See [`crate::BLOCK_VERSION`].
+    /// The block format version.
     #[serde(default = "first_version")]
     pub version: u32,
     /// The block ID, which is also the name of its directory.

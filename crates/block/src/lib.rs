@@ -40,7 +40,7 @@ pub use error::{BlockError, Result};
 pub use estimate::Estimate;
 pub use files::{BlockFiles, LocalFiles};
 pub use filter::{FILTER_FILE, FilterMatch, FilterQuery, LabelFilter};
-pub use meta::{BLOCK_JSON, BLOCK_VERSION, BlockCounts, BlockMeta, FileMeta};
+pub use meta::{BLOCK_JSON, BlockCounts, BlockMeta, FileMeta};
 pub use order::{SORT_LABELS, block_order};
 pub use provenance::Provenance;
 pub use read::{BlockReader, ReaderPool, SeriesExemplars, verify};

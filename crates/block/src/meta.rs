@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::TimeRange;
+use varve_model::format::Data;
 
 use crate::{BlockError, Digests, LabelFilter, Provenance, Result};
 
 /// The name of a block's metadata file.
 pub const BLOCK_JSON: &str = "block.json";
-/// The block format version that this build writes, and the newest version that it reads.
-pub const BLOCK_VERSION: u32 = 4;
 /// The maximum size of `block.json` in bytes.
 const MAX_BLOCK_JSON: usize = 16 << 20;
 
@@ -51,7 +50,7 @@ pub struct BlockCounts {
 /// The content of `block.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockMeta {
-    /// The block format version. See [`BLOCK_VERSION`].
+    /// The block format version.
     pub version: u32,
     /// The block ID, which is also the name of its directory.
     #[serde(with = "crate::json::ulid")]
@@ -152,8 +151,9 @@ impl BlockMeta {
         }
         let Version { version } =
             serde_json::from_slice(bytes).map_err(|e| BlockError::corrupt(BLOCK_JSON, e))?;
-        if version > BLOCK_VERSION {
-            return Err(BlockError::Version { found: version, supported: BLOCK_VERSION });
+        let supported = u32::from(Data::Block.newest_version());
+        if version > supported {
+            return Err(BlockError::Version { found: version, supported });
         }
         serde_json::from_slice(bytes).map_err(|e| BlockError::corrupt(BLOCK_JSON, e))
     }

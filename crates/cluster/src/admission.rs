@@ -100,7 +100,8 @@ pub(crate) fn admit_all(
     reports: &Reports,
     (now, now_ms): (Instant, i64),
 ) {
-    for request in reports.join_requests(table, now) {
+    // A request may have arrived before the format was raised.
+    for request in reports.join_requests(table, now).filter(|r| r.info.format >= table.format) {
         match decide(next, reports, request, now) {
             Admission::Wait | Admission::Conflict(_) => continue,
             Admission::Add => {}

@@ -7,6 +7,7 @@ use varve_model::Error;
 use crate::member::{Member, Phase, bucket_poll_delay, new_id};
 use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
+use crate::upgrade::TOO_NEW;
 use crate::{ClusterError, Table};
 
 impl Member {
@@ -111,7 +112,7 @@ impl Member {
 
     /// Verifies, once after startup, that the bucket belongs to this node's cluster. If the bucket
     /// has data but lacks this node's version of the cluster table, uploads that version.
-    async fn check_bucket(&self, table: &Table) -> Result<(), RoundError> {
+    pub(crate) async fn check_bucket(&self, table: &Table) -> Result<(), RoundError> {
         if self.state.lock().bucket_checked {
             return Ok(());
         }
@@ -226,7 +227,10 @@ pub(crate) enum RoundError {
 
 impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
-        Self::Bucket(error)
+        match error.kind {
+            TOO_NEW => Self::Fatal(ClusterError::Refused(error.message)),
+            _ => Self::Bucket(error),
+        }
     }
 }
 

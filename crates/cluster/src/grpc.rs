@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, format};
 use varve_wire::status::status;
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster;
@@ -18,7 +18,6 @@ use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
 use crate::problems::problem;
 use crate::reports::Report;
-use crate::table::{FORMAT, MIN_FORMAT};
 
 /// The `Cluster` gRPC service of a member.
 #[derive(Clone)]
@@ -82,7 +81,12 @@ impl Member {
         if self.is_bucket_isolated() {
             return Err(status(ErrorKind::Unavailable, "the node cannot reach the bucket"));
         }
-        let mut response = v1::ReportResponse { format: FORMAT, ..Default::default() };
+        let mut response = v1::ReportResponse { format: format::supported(), ..Default::default() };
+        if report.info.format < table.format {
+            // The caller stops when it reads the table's format. It may be unable to parse deltas.
+            response.table = table.encode();
+            return Ok(response);
+        }
         if accepts_deltas {
             response.deltas = self.state.lock().deltas.since(report.version);
         }
@@ -162,7 +166,7 @@ impl Member {
 
     /// Refuses a caller whose build is too old, and lists it as stopped in the cluster status.
     fn check_format(&self, table: &Table, report: &Report) -> Result<(), Status> {
-        if report.info.format >= MIN_FORMAT {
+        if report.info.format >= format::OLDEST {
             return Ok(());
         }
         let cause = incompatible_build(report.info.format);
@@ -218,6 +222,7 @@ impl Member {
 pub(crate) fn incompatible_build(format: u32) -> String {
     format!(
         "its build of varve supports cluster format {format}, but the cluster requires format \
-         {MIN_FORMAT}; stop all nodes and start them with the new build"
+         {}; stop all nodes and start them with the new build",
+        format::OLDEST
     )
 }

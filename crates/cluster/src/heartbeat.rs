@@ -7,6 +7,7 @@
 //! returned. Each node therefore makes one call per round, or a few while the controller is down.
 
 use tokio::time::Instant;
+use varve_model::format;
 use varve_wire::v1;
 
 use crate::checkpoint::merge_checkpoints;
@@ -15,8 +16,7 @@ use crate::member::Member;
 use crate::peers::with_timeout;
 use crate::reconcile::controllers;
 use crate::reports::Reports;
-use crate::table::MIN_FORMAT;
-use crate::{ClusterError, Table};
+use crate::{ClusterError, Table, TableError};
 
 /// Maximum number of nodes tried in one round.
 const MAX_CANDIDATES_PER_ROUND: usize = 3;
@@ -139,7 +139,7 @@ impl Member {
                 return Ok(false);
             }
         };
-        if response.format < MIN_FORMAT {
+        if response.format < format::OLDEST {
             let cause = incompatible_build(response.format.max(1));
             let reason = format!("{label} at {address} is incompatible: {cause}");
             if self.state.lock().incompatible_peer.replace(reason.clone()).is_none() {
@@ -198,6 +198,9 @@ impl Member {
             Table::decode(&newer)
         } {
             Ok(newer) => self.adopt(newer).await?,
+            Err(error @ TableError::TooNew(_)) => {
+                return Err(ClusterError::Refused(error.to_string()));
+            }
             Err(error) => self.wait_for(
                 format!("failed to read the cluster table from {label} at {address}: {error}"),
                 String::new(),

@@ -55,6 +55,7 @@ mod table_guard;
 mod tests;
 mod topology;
 mod unshipped;
+mod upgrade;
 mod versions;
 
 pub use address::{Address, AddressError};
@@ -73,3 +74,4 @@ pub use table::{
     FIRST_REPLICA, FormerGroup, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError,
 };
 pub use topology::{Group, GroupMember, ReplicaState, Topology};
+pub use upgrade::activate_stored_format;

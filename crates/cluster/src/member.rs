@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use ulid::Ulid;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, format};
 use varve_runtime::{Clock, RateLimitedLog, random_bytes, random_fraction};
 use varve_wire::nodes::node_label;
 use varve_wire::v1::ClusterProblem;
@@ -23,6 +23,7 @@ use crate::problems::problem;
 use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
 use crate::table_guard::TableGuard;
+use crate::upgrade::{TOO_NEW, check_max_format};
 use crate::{Address, ClusterError, Pool, Table, TableStore, Topology};
 
 /// Interval between a node's reports.
@@ -222,6 +223,7 @@ impl Member {
     async fn rejoin(&self) -> Result<(), ClusterError> {
         let Some(table) = self.table() else { return Ok(()) };
         self.check_for_copy().await?;
+        self.record_rollback(&table).await?;
         self.report_round().await?;
         if table.nodes.len() == 1
             && let Ok(done) = timeout(STARTUP_BUCKET_TIMEOUT, self.bucket_round()).await
@@ -301,9 +303,11 @@ impl Member {
     /// before it takes effect.
     ///
     /// # Errors
-    /// Fails if the table belongs to another cluster or no longer lists this ingester.
+    /// Fails if the table belongs to another cluster, has a format that this node does not allow,
+    /// or no longer lists this ingester.
     pub(crate) async fn adopt(&self, new: Table) -> Result<(), ClusterError> {
         let _guard = self.adopting.lock().await;
+        check_max_format(&new, self.info.format).map_err(ClusterError::Refused)?;
         let old = self.table();
         let own = |table: &Table| table.node_of(&self.info.data_dir_id).cloned();
         if let Some(old) = &old {
@@ -368,15 +372,21 @@ impl Member {
         ))
     }
 
-    /// Makes `table` the current table and publishes its topology.
+    /// Makes `table` the current table, activates its format and publishes its topology.
     pub(crate) fn follow(&self, table: Table) {
+        format::activate(table.format);
         self.pool.credentials().set_secret(&table.secret);
         let own = self.number(&table).map(|number| (number, &self.info.address));
         self.topology.send_replace(Arc::new(Topology::of(&table, own)));
         let known =
             |address: &Address| table.nodes.iter().any(|node| node.info.address == *address);
         self.pool.retain_channels(|address| self.pool.is_own(address) || known(address));
-        tracing::info!(version = table.version, nodes = table.nodes.len(), "applied cluster table");
+        tracing::info!(
+            version = table.version,
+            format = table.format,
+            nodes = table.nodes.len(),
+            "applied cluster table"
+        );
         let (table, mut state) = (Arc::new(table), self.state.lock());
         if let Some(old) = state.table.replace(Arc::clone(&table)) {
             state.deltas.push(&old, &table);
@@ -432,6 +442,7 @@ impl Member {
             let newest = self.store.newest().await?;
             let missing = || Error::new(ErrorKind::Unavailable, "the bucket has no cluster table");
             let mut table = newest.ok_or_else(missing)?;
+            check_max_format(&table, self.info.format).map_err(|e| Error::new(TOO_NEW, e))?;
             if !change(&mut table)? {
                 return Ok(());
             }

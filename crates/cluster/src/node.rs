@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use varve_disk::Disk;
-use varve_model::Error;
+use varve_model::{Error, format};
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
 use varve_wire::v1::cluster_server::ClusterServer;
 use varve_wire::v1::{ClusterProblem, ClusterStatus};
@@ -20,7 +20,8 @@ use crate::grpc::Service;
 use crate::member::{Member, Phase, State, new_id};
 use crate::peers::Peers;
 use crate::replication::MAX_FACTOR;
-use crate::table::{FORMAT, INGESTER, MAX_PARTITIONS, NodeInfo};
+use crate::table::{INGESTER, MAX_PARTITIONS, NodeInfo};
+use crate::upgrade::check_max_format;
 use crate::{Address, LateRoutes, Pool, ReplicaReport, TableStore, Topology};
 
 /// Cluster settings: the initial layout of a new cluster, and this process's name and zone.
@@ -44,6 +45,10 @@ pub struct ClusterConfig {
     /// same name, provided that no data is lost. Empty selects the host name, which is the pod name
     /// in Kubernetes.
     pub node_name: String,
+    /// Maximum cluster format that this node allows. Set it to the current format before an upgrade
+    /// to keep a rollback possible. A node does not start if the cluster already has a newer format.
+    /// 0 allows the newest format of the build.
+    pub max_format: u32,
 }
 
 /// Maximum length of a node name in bytes, which is that of a DNS name.
@@ -60,6 +65,13 @@ impl ClusterConfig {
         }
         if self.replication_factor > MAX_FACTOR {
             return Err(format!("cluster.replication_factor must be at most {MAX_FACTOR}"));
+        }
+        if (1..format::OLDEST).contains(&self.max_format) {
+            return Err(format!(
+                "cluster.max_format must be 0 or at least {}, got {}",
+                format::OLDEST,
+                self.max_format
+            ));
         }
         let name = &self.node_name;
         let is_invalid = |c: char| c.is_whitespace() || c.is_control();
@@ -80,6 +92,7 @@ impl Default for ClusterConfig {
             replication_factor: 0,
             zone: String::new(),
             node_name: String::new(),
+            max_format: 0,
         }
     }
 }
@@ -176,6 +189,13 @@ impl Cluster {
         };
         let data_dir = DataDir::open(disk, (&data_dir, &ingester_dir), new_id(&*clock)).await;
         let (data_dir, table) = data_dir.map_err(ClusterError::Refused)?;
+        let max_format = match cluster.max_format {
+            0 => format::supported(),
+            limit => limit.min(format::supported()),
+        };
+        if let Some(table) = &table {
+            check_max_format(table, max_format).map_err(ClusterError::Refused)?;
+        }
         let checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
         let node = table.as_ref().and_then(|table| table.node_of(&data_dir.id));
         if let Some((table, node)) = table.as_ref().zip(node)
@@ -200,7 +220,7 @@ impl Cluster {
             address,
             zone,
             roles,
-            format: FORMAT,
+            format: max_format,
         };
         let starting = Phase::Waiting("starting".to_owned(), String::new());
         let member = Member {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use varve_model::format;
 
 use crate::Table;
 use crate::admission::admit_all;
@@ -15,7 +16,8 @@ use crate::growth::spread_tenants;
 use crate::leader_balance::balance_leaders;
 use crate::reports::Reports;
 use crate::series_balance::balance_series;
-use crate::table::{INGESTER, MIN_FORMAT, Node};
+use crate::table::{INGESTER, Node};
+use crate::upgrade::next_format;
 
 /// How long a node may be down before its replicas are reassigned to other nodes. After the same
 /// time, a node that is not an ingester and hosts no partitions is removed from the table. It is
@@ -84,8 +86,10 @@ pub(crate) fn next_table(
     spread_tenants(&mut next, reports.live(table, now).map(|(_, report)| report), now_ms);
     next.enable_reach();
     next.extend_reach(reports.live(table, now).map(|(_, report)| report));
-    let known = next.nodes.iter().map(|node| node.info.format).min();
-    next.format = next.format.max(known.unwrap_or(0)).max(MIN_FORMAT);
+    if next.nodes == table.nodes {
+        next.format = next_format(table, reports, now);
+    }
+    next.format = next.format.max(format::OLDEST);
     let all_know = reports.live(table, now).all(|(_, report)| report.version >= table.version);
     if next == *table && all_know {
         let hosts = hosts_of(table, reports, now);

@@ -76,6 +76,7 @@ impl Member {
         let Some(table) = self.table() else { return status };
         status.cluster.clone_from(&table.cluster);
         status.version = table.version;
+        status.format = table.format;
         status.replication_factor = table.replication_factor();
         status.node = self.number(&table).unwrap_or(0);
         status.partitions = u32::try_from(table.partitions.len()).unwrap_or(u32::MAX);
@@ -170,6 +171,7 @@ pub(crate) fn table_status(node: &Node, hosted: &BTreeMap<u64, Vec<u32>>) -> Nod
         roles: node.info.roles.iter().cloned().collect(),
         since_ms: node.since_ms,
         leaving: node.leaving,
+        max_format: node.info.format,
         partitions: hosted.get(&node.number).cloned().unwrap_or_default(),
         ..NodeStatus::default()
     }

@@ -10,18 +10,12 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use varve_model::date::CivilTime;
+use varve_model::format;
 use varve_wire::nodes::node_label;
 
 use crate::Address;
 use crate::credentials::Secret;
 use crate::replication::may_lose_samples;
-
-/// The newest cluster format version that this build supports. The version applies to all data that
-/// nodes share, including the cluster table.
-pub(crate) const FORMAT: u32 = 4;
-/// The oldest format that another node may be limited to. Earlier builds cannot read the
-/// blocks of this build, so they cannot be in one cluster with it.
-pub(crate) const MIN_FORMAT: u32 = 4;
 
 /// The role that hosts partitions.
 pub(crate) const INGESTER: &str = "ingester";
@@ -171,7 +165,7 @@ pub struct NodeInfo {
     pub zone: String,
     /// The names of the node's roles, which may include roles of newer builds.
     pub roles: BTreeSet<String>,
-    /// The newest cluster format that the node supports.
+    /// The newest cluster format that the node's build and `cluster.max_format` allow.
     pub format: u32,
 }
 
@@ -218,7 +212,8 @@ pub enum TableError {
     /// The table has a newer format than this build supports.
     #[error(
         "the cluster table has format {0}, but this build of varve supports formats up to \
-         {FORMAT}: run a newer build"
+         {supported}: run a newer build, because the cluster format cannot be lowered",
+        supported = format::supported()
     )]
     TooNew(u32),
 }
@@ -274,7 +269,7 @@ impl Table {
             format: u32,
         }
         let FormatOnly { format } = serde_json::from_slice(bytes)?;
-        if format > FORMAT {
+        if format > format::supported() {
             return Err(TableError::TooNew(format));
         }
         serde_json::from_slice::<Self>(bytes)?.checked()

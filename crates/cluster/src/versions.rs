@@ -6,7 +6,8 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use varve_model::{Error, ErrorKind};
 
-use crate::{Table, TableStore};
+use crate::upgrade::TOO_NEW;
+use crate::{Table, TableError, TableStore};
 
 /// Timeout for one bucket request.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,11 +35,15 @@ impl dyn TableStore {
     /// Reads one version. Returns `None` if it does not exist.
     pub(crate) async fn version(&self, version: u64) -> Result<Option<Table>, Error> {
         let Some(bytes) = with_timeout(self.get(&name(version))).await? else { return Ok(None) };
-        let of_version =
-            |e| format!("failed to read cluster table version {version} from the bucket: {e}");
-        let table =
-            Table::decode(&bytes).map_err(|e| Error::new(ErrorKind::Corrupt, of_version(e)));
-        table.map(Some)
+        Table::decode(&bytes).map(Some).map_err(|e| {
+            let kind = match e {
+                TableError::Corrupt(_) => ErrorKind::Corrupt,
+                TableError::TooNew(_) => TOO_NEW,
+            };
+            let text =
+                format!("failed to read cluster table version {version} from the bucket: {e}");
+            Error::new(kind, text)
+        })
     }
 
     /// Writes `table` under its version number. Returns `false` if that version already exists.

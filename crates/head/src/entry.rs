@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use varve_model::TenantId;
+use varve_model::format::Data;
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::ha_dedup::ServerId;
-
-/// The version byte at the start of every payload.
-const VERSION: u8 = 1;
 
 /// A log entry that starts a seal. It closes all open sample buffers into chunks and drops the
 /// listed shipped cuts from the head.
@@ -71,7 +69,7 @@ impl<'a> BatchesEntry<'a> {
     pub(crate) fn encode(&self) -> Bytes {
         let capacity = self.0.iter().map(|(_, batch)| batch.len() + Self::MAX_OVERHEAD).sum();
         let mut out = Vec::with_capacity(capacity);
-        out.push(VERSION);
+        out.push(Data::LogEntry.write_version());
         put_u64(&mut out, self.0.len() as u64);
         for (server, batch) in &self.0 {
             put_u64(&mut out, server.map_or(0, ServerId::to_u32).into());
@@ -98,7 +96,7 @@ impl<'a> BatchesEntry<'a> {
 
 impl SealEntry {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION];
+        let mut out = vec![Data::LogEntry.write_version()];
         put_i64(&mut out, self.at_ms);
         put_u64(&mut out, self.release.len() as u64);
         for (window_end, number) in &self.release {
@@ -120,7 +118,7 @@ impl SealEntry {
 
 impl CutEntry {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION];
+        let mut out = vec![Data::LogEntry.write_version()];
         put_i64(&mut out, self.window_end);
         put_u64(&mut out, self.number);
         put_i64(&mut out, self.at_ms);
@@ -137,7 +135,7 @@ impl CutEntry {
 
 impl ShippedEntry {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION];
+        let mut out = vec![Data::LogEntry.write_version()];
         put_i64(&mut out, self.window_end);
         put_u64(&mut out, self.number);
         put_i64(&mut out, self.at_ms);
@@ -156,7 +154,7 @@ impl ShippedEntry {
 
 impl ConfigEntry {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION];
+        let mut out = vec![Data::LogEntry.write_version()];
         put_bytes(&mut out, self.tenant.as_str().as_bytes());
         put_i64(&mut out, self.out_of_order_window);
         put_u64(&mut out, self.first_reference);
@@ -181,7 +179,7 @@ impl ConfigEntry {
 
 fn open(bytes: &[u8]) -> Result<Reader<'_>, DecodeError> {
     let mut r = Reader::new(bytes);
-    if r.u8()? != VERSION {
+    if !Data::LogEntry.can_read(r.u8()?) {
         return Err(DecodeError { at: 0, detail: "unknown version" });
     }
     Ok(r)
@@ -231,7 +229,7 @@ mod tests {
         #[test]
         fn decoding_arbitrary_bytes_never_panics(mut b in proptest::collection::vec(any::<u8>(), 0..40)) {
             if let Some(first) = b.first_mut() {
-                *first = VERSION;
+                *first = Data::LogEntry.write_version();
             }
             let _ = (SealEntry::decode(&b), CutEntry::decode(&b));
             let _ = (ShippedEntry::decode(&b), ConfigEntry::decode(&b), BatchesEntry::decode(&b));

@@ -10,6 +10,7 @@ mod deletion;
 mod error;
 mod exemplar;
 mod extremes;
+pub mod format;
 mod hash_range;
 mod histogram;
 mod label_hash_set;

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use varve_bucket::paths::{self, ObjectPath};
+use varve_model::format::Data;
 use varve_model::{Labels, TenantId};
 use varve_push::Family;
 use xxhash_rust::xxh3::xxh3_128;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::group::{Group, GroupingLabels, Stamp, StampedFamily};
-
-/// The format of new objects. Legacy objects have no format number.
-const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct StoredGroup {
@@ -67,14 +65,15 @@ pub(crate) fn encode(group: &Group) -> Result<Vec<u8>, String> {
     let Group { labels, changed, cleared, pushed_ms, families } = group.clone();
     let stored = |(name, StampedFamily { stamp, series })| (name, (stamp, StoredSeries(series)));
     let families = families.into_iter().map(stored).collect();
-    let group = StoredGroup { format: FORMAT, labels, changed, cleared, pushed_ms, families };
+    let format = Data::PushedGroup.write_version().into();
+    let group = StoredGroup { format, labels, changed, cleared, pushed_ms, families };
     serde_json::to_vec(&group).map_err(|e| e.to_string())
 }
 
 pub(crate) fn decode(json: &[u8]) -> Result<Group, String> {
     let StoredGroup { format, labels, changed, cleared, pushed_ms, families } =
         serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    if format != FORMAT {
+    if !Data::PushedGroup.can_read(format) {
         return Err(format!("format {format} is not supported"));
     }
     Labels::from_pairs(&labels).map_err(|e| e.to_string())?;

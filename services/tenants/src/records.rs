@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use varve_bucket::{Bucket, PutOutcome, paths};
+use varve_model::format::Data;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::random_bytes;
 use varve_service::TenantDeletion;
 
-const FORMAT: u32 = 1;
 const MAX_RECORD_BYTES: u64 = 64 << 10;
 /// Maximum number of records that are read concurrently.
 const READ_CONCURRENCY: usize = 32;
@@ -77,7 +77,8 @@ pub(crate) async fn append(
     deletion: Option<TenantDeletion>,
 ) -> Result<Option<Record>, Error> {
     let token = format!("{:032x}", u128::from_le_bytes(random_bytes()));
-    let json = serde_json::to_vec(&RecordObject { format: FORMAT, token, deletion });
+    let format = Data::TenantDeletion.write_version().into();
+    let json = serde_json::to_vec(&RecordObject { format, token, deletion });
     let json = json.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
     let number = previous.number + 1;
     let outcome =
@@ -88,7 +89,7 @@ pub(crate) async fn append(
 async fn read(bucket: &Bucket, tenant: &TenantId, number: u64) -> Result<Record, Error> {
     let path = paths::tenant_deletion(tenant, number);
     let cause = match serde_json::from_slice(&bucket.get(&path, MAX_RECORD_BYTES).await?) {
-        Ok(RecordObject { format: FORMAT, deletion, .. }) => {
+        Ok(RecordObject { format, deletion, .. }) if Data::TenantDeletion.can_read(format) => {
             return Ok(Record { number, deletion });
         }
         Ok(RecordObject { format, .. }) => format!("format {format} is not supported"),

@@ -1,8 +1,9 @@
 //! A bounds-checked cursor over the bytes of a chunk.
 
+use varve_model::format::Data;
 use varve_model::varint::{VarintError, take_varint, unzigzag};
 
-use super::{ChunkError, VERSION};
+use super::ChunkError;
 
 /// A cursor that reads a byte slice from the front. Its methods take a `field` argument, which is
 /// the name used in the error if the read fails.
@@ -94,7 +95,7 @@ impl<'a> Cursor<'a> {
     /// the low nibble, which identifies the column's encoding (its *kind*).
     pub(super) fn read_header(&mut self) -> Result<u8, ChunkError> {
         let byte = self.byte("version")?;
-        if byte >> 4 != VERSION {
+        if !Data::Chunk.can_read(byte >> 4) {
             return Err(ChunkError::Version(byte >> 4));
         }
         Ok(byte & 0x0f)
@@ -108,7 +109,7 @@ impl<'a> Cursor<'a> {
 
 /// Returns the header byte for a column of the given kind (0 to 15).
 pub(super) fn header_byte(kind: u8) -> u8 {
-    VERSION << 4 | kind
+    Data::Chunk.write_version() << 4 | kind
 }
 
 /// Returns the number of significant bits in `value`, from 0 to 64.

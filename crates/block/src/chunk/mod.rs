@@ -35,9 +35,6 @@ pub use times_cache::decode_increasing_times;
 /// this limit, and decoders return an error.
 pub const MAX_CHUNK_SAMPLES: usize = 1 << 20;
 
-/// The format version, stored in the high nibble of each column's first byte.
-const VERSION: u8 = 1;
-
 /// Panics if `len` exceeds [`MAX_CHUNK_SAMPLES`].
 fn check_len(len: usize) {
     assert!(

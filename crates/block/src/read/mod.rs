@@ -40,6 +40,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use varve_model::format::Data;
 use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
@@ -58,7 +59,6 @@ use self::series_table::SeriesTable;
 use self::source::Source;
 use self::vectors::VectorCache;
 pub use self::verify::verify;
-use crate::meta::BLOCK_VERSION;
 use crate::schema::{
     self, EXEMPLARS, LABELS, METADATA, ROLLUP, SAMPLES, SERIES, SUMS, TIMESTAMPS, VECTORS,
 };
@@ -440,8 +440,8 @@ impl Inner {
 
     /// Opens a file and caches its footer. Returns `None` if the block does not have the file.
     async fn open(&self, name: &'static str) -> Result<Option<Source>> {
-        if self.entry.version > BLOCK_VERSION {
-            let (version, supported) = (self.entry.version, BLOCK_VERSION);
+        let (version, supported) = (self.entry.version, u32::from(Data::Block.newest_version()));
+        if version > supported {
             return Err(BlockError::Version { found: version, supported });
         }
         let Some(entry) = self.entry.files.get(name) else {

@@ -23,6 +23,7 @@ mod vocabulary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use varve_model::format::Data;
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{
     Exemplar, FloatSamples, HashRange, HistogramSamples, Labels, MAX_METADATA, Metadata,
@@ -37,7 +38,7 @@ pub(crate) use self::segment::Segment;
 pub use self::spec::{BlockSpec, Layout};
 use self::times::TimesSpool;
 use self::vocabulary::Vocabulary;
-use crate::meta::{BLOCK_JSON, BLOCK_VERSION};
+use crate::meta::BLOCK_JSON;
 use crate::rollup::WindowColumns;
 use crate::schema::TIMESTAMPS;
 use crate::{BlockCounts, BlockEntry, BlockError, BlockMeta, Result, block_order};
@@ -226,7 +227,7 @@ impl BlockWriter {
 
     /// Writes the remaining files, ending with `block.json`. No file is fsynced.
     pub fn finish(mut self) -> Result<FinishedBlock> {
-        let layout = self.layout;
+        let (layout, version) = (self.layout, u32::from(Data::Block.write_version()));
         self.counts.exemplars = self.exemplars.count;
         let mut written = Vec::new();
         let mut times = self.vectors.finish()?;
@@ -234,7 +235,7 @@ impl BlockWriter {
         written.push(self.samples.write(&self.dir, layout, &mut times, self.spec.is_raw_week())?);
         drop(times);
         if let Some(rollup) = self.rollup {
-            written.extend(rollup.write(layout)?);
+            written.extend(rollup.write(layout, version)?);
         }
         written.push(self.series.write(&self.dir, layout, &self.vocabulary)?);
         if self.counts.series >= layout.min_series_for_labels_file {
@@ -247,7 +248,7 @@ impl BlockWriter {
 
         let spec = self.spec;
         let meta = BlockMeta {
-            version: BLOCK_VERSION,
+            version,
             id: spec.id,
             tenant: spec.tenant.to_string(),
             range: spec.range,

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use varve_block::{
-    BLOCK_JSON, BLOCK_VERSION, BlockEntry, BlockMeta, BlockReader, BlockSpec, BlockWriter,
-    LocalFiles, verify,
+    BLOCK_JSON, BlockEntry, BlockMeta, BlockReader, BlockSpec, BlockWriter, LocalFiles, verify,
 };
+use varve_model::format::Data;
 use varve_model::rollup::{Resolution, Rollup};
 use varve_model::{Exemplar, FloatSamples, Matcher, PageBuilder, TimeRange, WINDOW_MS, stale_nan};
 
@@ -116,7 +116,9 @@ fn version_2_block_is_readable() {
 #[test]
 fn version_4_block_is_readable() {
     let (version, dir) = (4, golden(4));
-    if version == BLOCK_VERSION && std::env::var_os("VARVE_BLESS").is_some() {
+    if version == u32::from(Data::Block.write_version())
+        && std::env::var_os("VARVE_BLESS").is_some()
+    {
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).expect("create");
         write(&dir, WEEK, &mut inputs(version));
@@ -127,8 +129,8 @@ fn version_4_block_is_readable() {
 #[test]
 fn current_block_format_round_trips() {
     let dir = tempfile::tempdir().expect("dir");
-    write(dir.path(), WEEK, &mut inputs(BLOCK_VERSION));
-    check(dir.path(), BLOCK_VERSION);
+    write(dir.path(), WEEK, &mut inputs(u32::from(Data::Block.write_version())));
+    check(dir.path(), u32::from(Data::Block.write_version()));
 }
 
 /// Returns the input of the golden rollups, with one sample per minute: a resetting counter, a
@@ -173,7 +175,9 @@ fn check_rollups(version: u32) {
         rollup.extend(Resolution::Hour, &floats, &histograms);
         expected.insert(labels, (rollup, floats));
     }
-    if version == BLOCK_VERSION && std::env::var_os("VARVE_BLESS").is_some() {
+    if version == u32::from(Data::Block.write_version())
+        && std::env::var_os("VARVE_BLESS").is_some()
+    {
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).expect("create");
         let spec = BlockSpec { resolution: Resolution::Hour, ..spec(DAY) };

@@ -15,7 +15,7 @@ use varve_model::TenantId;
 
 use super::CutKey;
 use super::error::{CatalogError, Result};
-use super::format::{self, FORMAT, MAX_BYTES};
+use super::format::{self, MAX_BYTES};
 use super::tenant::Inner;
 use crate::paths::{self, ObjectPath};
 
@@ -40,7 +40,7 @@ impl Inner {
             return Ok(());
         }
         let path = paths::gone(tenant).join(&format!("{}.json", self.token().to_string()));
-        let bytes = format::encode(&DeletedCuts { format: FORMAT, cuts })?;
+        let bytes = format::encode(&DeletedCuts { format: format::write_version(), cuts })?;
         Ok(self.bucket.put(&path, bytes).await?)
     }
 

@@ -17,7 +17,7 @@ use ulid::Ulid;
 use varve_model::{Deletion, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 
 use super::error::{CatalogError, Result};
-use super::format::{self, FORMAT, MAX_BYTES, Manifest};
+use super::format::{self, MAX_BYTES, Manifest};
 use super::tenant::Inner;
 use super::{Catalog, Change, ListedDeletion};
 use crate::paths;
@@ -142,7 +142,13 @@ impl Inner {
             let (path, bytes) = match note {
                 DeletionEvent::Listed(deletion) => {
                     let path = paths::deletion(tenant, deletion.id);
-                    (path, format::encode(&DeletionRecord { format: FORMAT, deletion })?)
+                    (
+                        path,
+                        format::encode(&DeletionRecord {
+                            format: format::write_version(),
+                            deletion,
+                        })?,
+                    )
                 }
                 DeletionEvent::Erased(id, version, ms) => {
                     (paths::deletion_erased(tenant, id, version, ms), Default::default())

@@ -11,7 +11,7 @@ use ulid::Ulid;
 use varve_model::TenantId;
 
 use super::error::Result;
-use super::format::{self, FORMAT, FloorObject};
+use super::format::{self, FloorObject};
 use crate::bucket::PutOutcome;
 use crate::{Bucket, paths};
 
@@ -89,7 +89,7 @@ pub(crate) async fn raise(
 ) -> Result<bool> {
     let Floor { sequence, version, observed_version, created_ms } = raised;
     let object = FloorObject {
-        format: FORMAT,
+        format: format::write_version(),
         version,
         observed_version,
         token: token.to_string(),

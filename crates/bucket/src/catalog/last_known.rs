@@ -20,7 +20,7 @@ use varve_disk::{Disk, RealDisk, read_file, write_file_atomic};
 use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 
-use super::format::{self, FORMAT, MAX_BYTES, Manifest};
+use super::format::{self, MAX_BYTES, Manifest};
 use super::tenant::TENANT_EVICTION_THRESHOLD;
 use super::{Catalog, Result, Snapshot};
 use crate::paths;
@@ -165,8 +165,12 @@ impl LastKnown {
 
     fn write(&self, epoch: u64, snapshot: &Snapshot) -> io::Result<()> {
         let bucket = self.catalog.bucket().url().to_owned();
-        let record =
-            Record { format: FORMAT, bucket, epoch, manifest: snapshot.manifest().clone() };
+        let record = Record {
+            format: format::write_version(),
+            bucket,
+            epoch,
+            manifest: snapshot.manifest().clone(),
+        };
         let bytes = format::pack(&record).map_err(io::Error::other)?;
         write_file_atomic(&RealDisk, &self.path(snapshot.tenant()), &bytes)
     }

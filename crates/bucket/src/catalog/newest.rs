@@ -18,7 +18,7 @@ use varve_model::TenantId;
 
 use super::error::{CatalogError, Result};
 use super::floor::{self, Floor};
-use super::format::{self, FORMAT, Hint, MAX_BYTES, Manifest, corrupt};
+use super::format::{self, Hint, MAX_BYTES, Manifest, corrupt};
 use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
 use crate::paths;
@@ -145,7 +145,7 @@ impl Inner {
             Err(error) => return Err(error.into()),
         };
         let Hint { version, floor_sequence, .. } =
-            hint.unwrap_or(Hint { format: FORMAT, version: 0, floor_sequence: 0 });
+            hint.unwrap_or(Hint { format: format::write_version(), version: 0, floor_sequence: 0 });
         if state.cache.lock().floor.sequence < floor_sequence {
             let floor = floor::read_from(&self.bucket, tenant, floor_sequence).await?;
             state.cache.lock().floor = floor;
@@ -294,7 +294,8 @@ impl Inner {
     /// Updates the hint, which points readers to a recent version. Failures are only logged,
     /// because the hint is just an optimization.
     pub(crate) async fn write_hint(&self, tenant: &TenantId, version: u64, floor: Floor) {
-        let hint = Hint { format: FORMAT, version, floor_sequence: floor.sequence };
+        let hint =
+            Hint { format: format::write_version(), version, floor_sequence: floor.sequence };
         let Ok(bytes) = format::encode(&hint) else { return };
         if let Err(error) = self.bucket.put(&paths::hint(tenant), bytes).await {
             tracing::debug!(%error, %tenant, "failed to write the latest-version hint of the catalog");
@@ -305,7 +306,7 @@ impl Inner {
 /// Returns the empty manifest of version 0.
 pub(super) fn empty(tenant: &TenantId) -> Manifest {
     Manifest {
-        format: FORMAT,
+        format: format::write_version(),
         tenant: tenant.to_string(),
         version: 0,
         token: String::new(),

@@ -20,7 +20,7 @@ use varve_block::{BlockEntry, BlockReader};
 use varve_model::{Error, TenantId, TimeRanges, window_end};
 
 use super::error::{CatalogError, Result};
-use super::format::{self, FORMAT, MAX_BYTES};
+use super::format::{self, MAX_BYTES};
 use super::tenant::Inner;
 use super::{BlockKey, Catalog, Change, CommitOutcome};
 use crate::{Suspect, paths};
@@ -116,7 +116,8 @@ impl Catalog {
             && !others.iter().any(|b| b.lacks_moments);
         let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };
         let (id, change) = (block.id, Change::quarantine(&block, reason));
-        let note = format::encode(&QuarantineNote { format: FORMAT, block, rolled_up })?;
+        let note =
+            format::encode(&QuarantineNote { format: format::write_version(), block, rolled_up })?;
         self.0.bucket.put(&paths::block_file(tenant, id, paths::QUARANTINE_NOTE), note).await?;
         let outcome = self.commit(tenant, change).await?;
         if matches!(outcome, CommitOutcome::Applied { .. }) {

@@ -17,7 +17,7 @@ use varve_model::{TenantId, window_end};
 use super::block_marks::Mark;
 use super::error::{CatalogError, Result};
 use super::floor::{self, Floor};
-use super::format::{self, FORMAT, Hint, Leaf, MAX_BYTES, Manifest};
+use super::format::{self, Hint, Leaf, MAX_BYTES, Manifest};
 use super::recover::{self, Candidate, OmitReason, RecoveredEntries};
 use super::tenant::{Inner, Tenant};
 use super::{Catalog, Cause, CutKey, ListedDeletion};
@@ -302,7 +302,7 @@ impl Inner {
             references.push(reference);
         }
         let manifest = Manifest {
-            format: FORMAT,
+            format: format::write_version(),
             tenant: tenant.to_string(),
             version,
             token: token.to_string(),

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use tokio::time::Instant;
+use varve_model::format;
 
 use crate::balance::{Hosts, moves};
 use crate::reconcile::{controllers, next_table, update_former_groups};
 use crate::reports::{Report, Reports};
-use crate::table::{FORMAT, NodeInfo, Replica};
+use crate::table::{NodeInfo, Replica};
 use crate::{Address, ReplicaReport, Table, Topology};
 
 pub(super) fn info(name: &str, roles: &[&str]) -> NodeInfo {
@@ -22,7 +23,7 @@ pub(super) fn info(name: &str, roles: &[&str]) -> NodeInfo {
         address,
         zone: String::new(),
         roles,
-        format: FORMAT,
+        format: format::NEWEST,
     }
 }
 
@@ -398,15 +399,37 @@ fn growing_tenant_is_spread_over_more_partitions() {
 }
 
 #[test]
-fn format_is_upgraded_when_all_nodes_support_it() {
-    let now = Instant::now();
-    let first = table(&["a", "b"], 2, 0);
-    let mut reports = all_report(&first, now);
-    let newer = |at: usize| NodeInfo { format: FORMAT + 1, ..first.nodes[at].info.clone() };
-    reports.record(build_report(newer(0), 1, 1, &[]), now);
-    assert_eq!(next_table(&first, &reports, now, 1).unwrap().format, FORMAT);
-    reports.record(build_report(newer(1), 2, 1, &[]), now);
-    assert_eq!(next_table(&first, &reports, now, 1).unwrap().format, FORMAT + 1);
+fn format_is_raised_only_when_every_node_has_saved_its_support() {
+    let (now, old, new) = (Instant::now(), format::NEWEST, format::NEWEST + 1);
+    let mut table = converge(table(&["a", "b", "c"], 2, 0), &[], now);
+    let format_after = |table: &Table, reports: &Reports| {
+        next_table(table, reports, now, 1).map_or(table.format, |next| next.format)
+    };
+    let with_report = |table: &Table, info: NodeInfo, node: u64, version: u64| {
+        let mut reports = all_report(table, now);
+        reports.record(build_report(info, node, version, &[]), now);
+        reports
+    };
+    let (old_node, version) = (table.nodes[2].info.clone(), table.version);
+    let new_node = NodeInfo { format: new, ..old_node.clone() };
+    table.nodes[..2].iter_mut().for_each(|node| node.info.format = new);
+    assert_eq!(format_after(&table, &all_report(&table, now)), old);
+    assert_eq!(format_after(&table, &with_report(&table, new_node.clone(), 3, version)), old);
+
+    table.nodes[2].info.format = new;
+    let joining = with_report(&table, info("q", &["querier"]), 0, version);
+    for (case, reports) in [
+        ("down", &report(&table, &[3], now)),
+        ("outdated", &with_report(&table, new_node, 3, version - 1)),
+        ("rolled back", &with_report(&table, old_node, 3, version)),
+        ("joining", &joining),
+    ] {
+        assert_eq!(format_after(&table, reports), old, "a node is {case}");
+    }
+    assert_eq!(format_after(&table, &all_report(&table, now)), new);
+
+    table.format = new;
+    assert_eq!(next_table(&table, &joining, now, 1), None, "an older build is not admitted");
 }
 
 proptest! {

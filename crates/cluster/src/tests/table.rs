@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use varve_model::format;
 
 use crate::delta::Deltas;
-use crate::table::{FIRST_REPLICA, FORMAT, NodeInfo};
+use crate::table::{FIRST_REPLICA, NodeInfo};
 use crate::{Address, ReplicaState, Table, TableError, Topology};
 
 fn info(name: &str, roles: &[&str]) -> NodeInfo {
@@ -17,7 +18,7 @@ fn info(name: &str, roles: &[&str]) -> NodeInfo {
         address,
         zone: "z".to_owned(),
         roles,
-        format: FORMAT,
+        format: format::NEWEST,
     }
 }
 
@@ -73,8 +74,8 @@ fn format_1_matches_golden_file() {
 #[test]
 fn newer_format_is_rejected_with_its_version() {
     let mut newer = table();
-    newer.format = FORMAT + 1;
-    assert_eq!(Table::decode(&newer.encode()), Err(TableError::TooNew(FORMAT + 1)));
+    newer.format = format::NEWEST + 1;
+    assert_eq!(Table::decode(&newer.encode()), Err(TableError::TooNew(format::NEWEST + 1)));
     let unread = br#"{"format":99,"all":"else is different"}"#;
     assert_eq!(Table::decode(unread), Err(TableError::TooNew(99)));
 }

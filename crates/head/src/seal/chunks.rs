@@ -10,8 +10,10 @@ use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 use varve_disk::{Disk, DiskFile};
+use varve_model::format;
 use varve_model::{TenantId, window_end};
 
+use super::magic::Magic;
 use crate::chunk::{Chunk, ChunkPayload, Data};
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::take_tenant;
@@ -22,7 +24,7 @@ use crate::sealed::{Row, Sections};
 use crate::windows::Windows;
 use crate::{HeadError, Result};
 
-pub(crate) const MAGIC: &[u8; 8] = b"VRVCHNK3";
+pub(crate) const MAGIC: Magic = Magic(b"VRVCHNK", format::Data::SealChunks);
 /// Size of the footer in bytes. The footer holds the index offset, the index length, three CRCs
 /// (for the chunks, the index and the preceding footer bytes) and the magic bytes.
 const FOOTER: usize = 8 + 8 + 4 + 4 + 4 + 8;
@@ -67,6 +69,7 @@ pub(crate) struct Writer<'a> {
     /// The slot that the file will have in the partition's file table.
     slot: u16,
     pending: Vec<u8>,
+    magic: [u8; Magic::LEN],
     written: u64,
     crc: u32,
     sections: Sections,
@@ -90,12 +93,14 @@ impl<'a> Writer<'a> {
         slot: u16,
         windows: Windows,
     ) -> Result<Self> {
+        let magic = MAGIC.encode();
         let file = disk.create(path).map_err(HeadError::io("create", path))?;
         Ok(Self {
             path,
             file,
             slot,
-            pending: MAGIC.to_vec(),
+            magic,
+            pending: magic.to_vec(),
             written: 0,
             crc: 0,
             sections: Sections::new(windows),
@@ -177,7 +182,7 @@ impl<'a> Writer<'a> {
         footer.extend_from_slice(&self.crc.to_le_bytes());
         footer.extend_from_slice(&index_crc.to_le_bytes());
         footer.extend_from_slice(&crc32c::crc32c(&footer).to_le_bytes());
-        footer.extend_from_slice(MAGIC);
+        footer.extend_from_slice(&self.magic);
         self.pending.extend_from_slice(&footer);
         self.flush()?;
         self.file.sync_data().map_err(HeadError::io("sync", self.path))?;
@@ -212,7 +217,7 @@ pub(crate) fn decode_index(
     mut each: impl FnMut(&TenantId, u64, &[IndexRow]),
 ) -> Result<(), DecodeError> {
     let mut r = Reader::new(bytes);
-    let mut offset = MAGIC.len() as u64;
+    let mut offset = Magic::LEN as u64;
     let mut rows = Vec::new();
     for _ in 0..r.count(2)? {
         let tenant = take_tenant(&mut r)?;
@@ -283,11 +288,12 @@ pub(crate) fn open(
         sections: Vec::new(),
         damage: OnceLock::new(),
     };
-    let Some(footer_at) = len.checked_sub(FOOTER as u64).filter(|at| *at >= MAGIC.len() as u64)
+    let Some(footer_at) = len.checked_sub(FOOTER as u64).filter(|at| *at >= Magic::LEN as u64)
     else {
         return fail(len, "file is too short to contain a footer");
     };
-    if file.read(0, MAGIC.len())? != MAGIC[..] {
+    let magic = file.read(0, Magic::LEN)?;
+    if !MAGIC.matches(&magic) {
         return fail(0, "invalid magic bytes or unsupported version");
     }
     let footer = file.read(footer_at, FOOTER)?;
@@ -296,10 +302,10 @@ pub(crate) fn open(
     let (at, index_len) = (r.fixed_u64().map_err(&bad)?, r.fixed_u64().map_err(&bad)?);
     let (samples_crc, index_crc) = (r.fixed_u32().map_err(&bad)?, r.fixed_u32().map_err(&bad)?);
     let footer_crc = r.fixed_u32().map_err(&bad)?;
-    if footer[FOOTER - 8..] != MAGIC[..] || crc32c::crc32c(&footer[..24]) != footer_crc {
+    if footer[FOOTER - 8..] != magic[..] || crc32c::crc32c(&footer[..24]) != footer_crc {
         return fail(footer_at, "footer checksum mismatch");
     }
-    if at < MAGIC.len() as u64 || at.checked_add(index_len) != Some(footer_at) {
+    if at < Magic::LEN as u64 || at.checked_add(index_len) != Some(footer_at) {
         return fail(footer_at, "footer has an invalid index offset or length");
     }
     let index = file.read(at, index_len as usize)?;
@@ -318,14 +324,14 @@ pub(crate) fn open(
                 return fail(row.offset, "chunk checksum mismatch");
             }
         }
-        return fail(MAGIC.len() as u64, "data section checksum mismatch");
+        return fail(Magic::LEN as u64, "data section checksum mismatch");
     }
     Ok(file)
 }
 
 /// Computes the CRC-32C of the data section.
 fn checksum(file: &SealFile, end: u64) -> Result<u32> {
-    let (mut at, mut crc) = (MAGIC.len() as u64, 0);
+    let (mut at, mut crc) = (Magic::LEN as u64, 0);
     while at < end {
         let len = CHECK_BYTES.min(end - at);
         crc = crc32c::crc32c_append(crc, &file.read(at, len as usize)?);

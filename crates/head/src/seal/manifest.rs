@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use varve_model::format::Data;
 use varve_model::{Metadata, MetricType, TenantId};
 
+use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::{put_versions, take_tenant, take_versions};
 use crate::ha_dedup::{Writer, WriterRuns};
 use crate::windows::{CutState, ShippedState, Windows};
 
-pub(crate) const MAGIC: &[u8; 8] = b"VRVHEAD1";
+pub(crate) const MAGIC: Magic = Magic(b"VRVHEAD", Data::SealManifest);
 
 /// The contents of a manifest file.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -10,6 +10,7 @@
 mod chunks;
 mod job;
 mod load;
+mod magic;
 mod manifest;
 mod names;
 mod placement;

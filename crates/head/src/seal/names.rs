@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use varve_disk::Disk;
 
+use super::magic::Magic;
 use crate::codec::DecodeError;
 use crate::{HeadError, Result};
 
@@ -40,13 +41,13 @@ pub(crate) fn wrap(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
 
 /// Reads and verifies a file written with [`wrap`] and returns its body. Returns `None` if the file
 /// does not exist.
-pub(crate) fn unwrap(disk: &dyn Disk, path: &Path, magic: &[u8; 8]) -> Result<Option<Vec<u8>>> {
+pub(crate) fn unwrap(disk: &dyn Disk, path: &Path, magic: Magic) -> Result<Option<Vec<u8>>> {
     let mut bytes = match varve_disk::read_file(disk, path, MAX_FILE) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(HeadError::io("read", path)(e)),
     };
-    let Some(body_end) = bytes.len().checked_sub(4).filter(|end| *end >= magic.len()) else {
+    let Some(body_end) = bytes.len().checked_sub(4).filter(|end| *end >= Magic::LEN) else {
         return Err(HeadError::corrupt(
             path,
             0,
@@ -59,11 +60,11 @@ pub(crate) fn unwrap(disk: &dyn Disk, path: &Path, magic: &[u8; 8]) -> Result<Op
         let detail = format!("checksum mismatch: got {actual:#010x}, expected {stored:#010x}");
         return Err(HeadError::corrupt(path, body_end as u64, detail));
     }
-    if bytes[..magic.len()] != magic[..] {
+    if !magic.matches(&bytes[..Magic::LEN]) {
         return Err(HeadError::corrupt(path, 0, "invalid magic bytes or unsupported version"));
     }
     bytes.truncate(body_end);
-    bytes.drain(..magic.len());
+    bytes.drain(..Magic::LEN);
     Ok(Some(bytes))
 }
 

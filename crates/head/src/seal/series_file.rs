@@ -11,15 +11,17 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 use varve_disk::{Disk, DiskFile};
+use varve_model::format::Data;
 use varve_model::{Labels, TenantId};
 
+use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
 use crate::dictionary::{Dictionary, PairId};
 use crate::entry::take_tenant;
 use crate::index::Index;
 use crate::{HeadError, Result};
 
-pub(crate) const MAGIC: &[u8; 8] = b"VRVSERS2";
+pub(crate) const MAGIC: Magic = Magic(b"VRVSERS", Data::SealSeries);
 /// Number of bytes buffered before a write.
 const WRITE_BYTES: usize = 1 << 20;
 /// Reference delta that marks the end of a tenant's series.
@@ -49,7 +51,7 @@ impl<'a> SeriesWriter<'a> {
             disk,
             path,
             file: None,
-            pending: MAGIC.to_vec(),
+            pending: MAGIC.encode().to_vec(),
             written: 0,
             crc: 0,
             count: 0,

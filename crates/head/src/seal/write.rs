@@ -177,7 +177,7 @@ impl Sealer {
         listed.retain(|id, _| slices.retained.contains(id));
         listed.extend(slices.file.iter().map(|(_, file)| (file.id, Arc::clone(file))));
         let content = self.manifest(job, &listed, &series).encode();
-        let content = names::wrap(manifest::MAGIC, &content);
+        let content = names::wrap(&manifest::MAGIC.encode(), &content);
         let manifest = varve_disk::prepare_file(&*self.disk, manifest_path, &content);
         let manifest = manifest.map_err(HeadError::io("write", manifest_path))?;
         let manifest_len = content.len() as u64;

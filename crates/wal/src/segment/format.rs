@@ -7,14 +7,14 @@
 
 use std::path::Path;
 
+use varve_model::format::Data;
+
 use crate::{Entry, EntryKind, LogError, Position, Vote};
 
 /// Magic bytes at the start of a segment file.
 const SEGMENT_MAGIC: [u8; 8] = *b"VARVELOG";
 /// Magic bytes at the start of a batch header.
 const BATCH_MAGIC: [u8; 4] = *b"VBAT";
-/// Version of the segment format.
-const VERSION: u32 = 1;
 
 /// Offset of the first batch. The segment header has its own disk block, so writing batches never
 /// rewrites it.
@@ -77,7 +77,7 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER] {
         let mut out = [0; SEGMENT_HEADER];
         out[..8].copy_from_slice(&SEGMENT_MAGIC);
-        out[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        out[8..12].copy_from_slice(&u32::from(Data::WalSegment.write_version()).to_le_bytes());
         out[16..24].copy_from_slice(&self.generation.to_le_bytes());
         out[24..32].copy_from_slice(&self.previous.to_le_bytes());
         out[32..40].copy_from_slice(&self.previous_end.to_le_bytes());
@@ -94,8 +94,9 @@ impl SegmentHeader {
             return Ok(None);
         }
         let version = u32_at(bytes, 8).unwrap_or(0);
-        if version != VERSION {
-            let detail = format!("unsupported segment version {version}, expected {VERSION}");
+        if !Data::WalSegment.can_read(version) {
+            let newest = Data::WalSegment.newest_version();
+            let detail = format!("unsupported segment version {version}, expected {newest}");
             return Err(LogError::Corrupt { path: path.to_owned(), offset: 8, detail });
         }
         let header = (|| {

@@ -7,16 +7,17 @@
 use std::sync::Arc;
 
 use varve_model::TenantId;
+use varve_model::format::Data;
 use varve_model::{Exemplar, Histogram, Labels, Metadata, MetricType};
 
 use super::{BatchError, BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, MAX_RAW_BYTES, MAX_SERIES};
-use super::{Samples, SeriesId, VERSION, WriteBatch, compression, histogram, shape, values};
+use super::{Samples, SeriesId, WriteBatch, compression, histogram, shape, values};
 use crate::reader::Reader;
 use varve_model::varint::VarintError;
 
 pub(super) fn decode(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
     let (&version, rest) = bytes.split_first().ok_or(BatchError::Empty)?;
-    if version != VERSION {
+    if !Data::Batch.can_read(version) {
         return Err(BatchError::Version(version));
     }
     let (&form, rest) = rest.split_first().ok_or(BatchError::Empty)?;

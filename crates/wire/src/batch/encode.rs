@@ -2,9 +2,10 @@
 //! one Zstandard frame if that makes it smaller.
 
 use bytes::Bytes;
+use varve_model::format::Data;
 use varve_model::{Exemplar, Metadata};
 
-use super::{BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, SeriesId, VERSION, WriteBatch, shape};
+use super::{BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, SeriesId, WriteBatch, shape};
 use super::{compression, histogram, values};
 use crate::reader::{put_bytes, put_f64};
 use varve_model::varint::{put_varint, put_zigzag};
@@ -143,13 +144,13 @@ fn envelope(body: &[u8]) -> Bytes {
         && frame.len() + 5 < body.len()
     {
         let mut out = Vec::with_capacity(frame.len() + 12);
-        out.extend_from_slice(&[VERSION, FORM_ZSTD]);
+        out.extend_from_slice(&[Data::Batch.write_version(), FORM_ZSTD]);
         put_varint(&mut out, body.len() as u64);
         out.extend_from_slice(&frame);
         return out.into();
     }
     let mut out = Vec::with_capacity(body.len() + 2);
-    out.extend_from_slice(&[VERSION, FORM_PLAIN]);
+    out.extend_from_slice(&[Data::Batch.write_version(), FORM_PLAIN]);
     out.extend_from_slice(body);
     out.into()
 }

@@ -17,12 +17,11 @@ mod values;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use varve_model::format::Data;
 use varve_model::{Exemplar, Histogram, Labels, Metadata, TenantId};
 
 pub use samples::{Sample, Samples};
 
-/// The format version, stored in the first byte of every batch.
-pub const VERSION: u8 = 1;
 /// The maximum number of series in a batch. The decoder rejects larger batches.
 pub const MAX_SERIES: usize = 1 << 20;
 /// The maximum uncompressed size of a batch in bytes. The decoder rejects larger batches.
@@ -72,7 +71,7 @@ pub enum BatchError {
     #[error("batch is empty")]
     Empty,
     /// The format version is not supported.
-    #[error("unsupported batch version {0}, this build reads version {VERSION}")]
+    #[error("unsupported batch version {0}, this build reads version {newest}", newest = Data::Batch.newest_version())]
     Version(u8),
     /// The second header byte, which specifies whether the body is compressed, has an unknown
     /// value.

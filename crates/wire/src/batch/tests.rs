@@ -126,7 +126,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_do_not_panic(form in 0u8..3, bytes in vec(any::<u8>(), 0..200)) {
         let _ = WriteBatch::decode(&bytes);
-        let _ = WriteBatch::decode(&[&[VERSION, form], bytes.as_slice()].concat());
+        let _ = WriteBatch::decode(&[&[Data::Batch.write_version(), form], bytes.as_slice()].concat());
     }
 
     /// Decoding a corrupted batch returns a batch or an error.
@@ -151,14 +151,14 @@ fn plain(batch: &WriteBatch) -> Vec<u8> {
     let mut header = crate::reader::Reader::new(&bytes[2..], 0);
     let len = header.varint().unwrap();
     let body = zstd::bulk::decompress(&bytes[2 + header.position()..], len as usize).unwrap();
-    [&[VERSION, FORM_PLAIN], body.as_slice()].concat()
+    [&[Data::Batch.write_version(), FORM_PLAIN], body.as_slice()].concat()
 }
 
 #[test]
 fn decompression_bomb_is_rejected() {
     let zeros = zstd::bulk::compress(&vec![0u8; 4 << 20], 1).unwrap();
     for claim in [16u64, (MAX_RAW_BYTES as u64) + 1, u64::MAX] {
-        let mut bytes = vec![VERSION, FORM_ZSTD];
+        let mut bytes = vec![Data::Batch.write_version(), FORM_ZSTD];
         varve_model::varint::put_varint(&mut bytes, claim);
         bytes.extend_from_slice(&zeros);
         assert!(WriteBatch::decode(&bytes).is_err(), "declared length {claim} was accepted");
@@ -169,7 +169,7 @@ fn decompression_bomb_is_rejected() {
 fn batches_with_invalid_headers_or_trailing_bytes_are_rejected() {
     assert_eq!(WriteBatch::decode(&[]), Err(BatchError::Empty));
     assert_eq!(WriteBatch::decode(&[9, 0]), Err(BatchError::Version(9)));
-    assert_eq!(WriteBatch::decode(&[VERSION, 2]), Err(BatchError::Form(2)));
+    assert_eq!(WriteBatch::decode(&[Data::Batch.write_version(), 2]), Err(BatchError::Form(2)));
     let mut bytes = plain(&WriteBatch::new(tenant()));
     bytes.push(0);
     assert!(matches!(WriteBatch::decode(&bytes), Err(BatchError::Malformed { .. })));

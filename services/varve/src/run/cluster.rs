@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use varve_bucket::{Bucket, paths};
 use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
 use varve_disk::RealDisk;
+use varve_model::format;
 use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
 use super::table_store::BucketTableStore;
@@ -90,6 +91,13 @@ pub(super) fn export_metrics(
         "varve_cluster_version",
         "Version of the cluster table that this process currently uses.",
     )?;
+    let active_format =
+        gauge("varve_cluster_format", "Cluster format in which this process writes data.")?;
+    let supported_format = gauge(
+        "varve_cluster_supported_format",
+        "Newest cluster format that this build supports, regardless of `cluster.max_format`.",
+    )?;
+    supported_format.set(format::supported().into());
     let problems = gauge(
         "varve_cluster_problems",
         "Number of problems that `varve cluster status` reports. Only the controller counts \
@@ -126,6 +134,7 @@ pub(super) fn export_metrics(
     tokio::spawn(async move {
         loop {
             version.set(topology.borrow_and_update().version() as f64);
+            active_format.set(format::active().into());
             if topology.changed().await.is_err() {
                 return;
             }

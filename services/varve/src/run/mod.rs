@@ -37,9 +37,7 @@ use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
 use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
-use varve_runtime::{
-    Clock, Shutdown, SystemClock, configure_failpoints_from_env, init_tracing, watch_files,
-};
+use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing, watch_files};
 use varve_service::{ServiceSlot, TenantRegistry, Tenants, UsageMeter};
 use varve_telemetry::{ExportSettings, ExportStatus, TraceExport};
 
@@ -65,7 +63,7 @@ pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
     init_tracing(&config.log.filter, config.log.format)?;
     warnings.iter().for_each(|warning| log_warning(warning));
     check::check_startup(&config)?;
-    configure_failpoints_from_env()?;
+    crate::failpoints::configure()?;
     crate::allocator::runtime()?.block_on(serve(config))
 }
 

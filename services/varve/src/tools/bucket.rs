@@ -8,7 +8,6 @@ use varve_runtime::{Clock, Files, SystemClock};
 
 use super::{context, writing_context};
 use crate::cli::{Failure, RunFlags, print, print_warning};
-use crate::config::Config;
 use crate::run::retention;
 
 /// Subcommands of `varve tools bucket`.
@@ -45,12 +44,16 @@ pub(crate) struct TenantFlags {
 }
 
 impl TenantFlags {
-    fn open(
-        self,
-        open: fn(&Config) -> Result<Context, Failure>,
-    ) -> Result<(Context, Vec<TenantId>), Failure> {
-        let tenants = self.tenants.iter().map(|name| TenantId::new(name));
-        Ok((open(&self.flags.config()?)?, tenants.collect::<Result<_, _>>()?))
+    fn open(self) -> Result<(Context, Vec<TenantId>), Failure> {
+        Ok((context(&self.flags.config()?)?, self.tenants()?))
+    }
+
+    async fn open_for_writing(self) -> Result<(Context, Vec<TenantId>), Failure> {
+        Ok((writing_context(&self.flags.config()?).await?, self.tenants()?))
+    }
+
+    fn tenants(&self) -> Result<Vec<TenantId>, Failure> {
+        Ok(self.tenants.iter().map(|name| TenantId::new(name)).collect::<Result<_, _>>()?)
     }
 }
 
@@ -58,19 +61,19 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
     match command {
         BucketCommand::Check(flags) => commands::check_bucket(context(&flags.config()?)?).await,
         BucketCommand::Ls(flags) => {
-            let (context, tenants) = flags.open(context)?;
+            let (context, tenants) = flags.open()?;
             commands::list_blocks(context, tenants).await
         }
         BucketCommand::Inspect { block, flags } => {
-            let (context, tenants) = flags.open(context)?;
+            let (context, tenants) = flags.open()?;
             commands::inspect_block(context, tenants, &block).await
         }
         BucketCommand::Verify(flags) => {
-            let (context, tenants) = flags.open(context)?;
+            let (context, tenants) = flags.open()?;
             commands::verify_blocks(context, tenants).await
         }
         BucketCommand::RebuildCatalog(flags) => {
-            let (context, tenants) = flags.open(writing_context)?;
+            let (context, tenants) = flags.open_for_writing().await?;
             commands::rebuild_catalogs(context, tenants).await
         }
         BucketCommand::RestoreExpired(flags) => restore(flags).await,
@@ -79,7 +82,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
 
 async fn restore(flags: TenantFlags) -> Result<(), Failure> {
     let overrides = flags.flags.config()?.overrides(&mut Files::default(), print_warning)?;
-    let (Context { catalog, .. }, tenants) = flags.open(writing_context)?;
+    let (Context { catalog, .. }, tenants) = flags.open_for_writing().await?;
     let mut errors = Vec::new();
     for tenant in commands::select_tenants(&catalog, tenants).await? {
         let configured = retention(overrides.tenant(&tenant));

@@ -9,7 +9,7 @@ use varve_cluster::{LocalNetwork, Pool};
 use varve_migrate::commands::{ImportSource, RemoteRead, TenantLimits, import};
 use varve_migrate::import::{ImportOptions, Ingesters};
 use varve_model::{METRIC_NAME, TenantId};
-use varve_runtime::{Files, configure_failpoints_from_env};
+use varve_runtime::Files;
 
 use super::{context, other_bucket, parse_external_labels, parse_selector, writing_context};
 use crate::cli::{Failure, RunFlags};
@@ -68,7 +68,6 @@ pub(crate) struct ImportFlags {
 }
 
 pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
-    configure_failpoints_from_env()?;
     let config = flags.flags.config()?;
     let overrides = config.overrides(&mut Files::default(), crate::cli::print_warning)?;
     let tenant = flags.tenant.as_deref().map(TenantId::new).transpose()?;
@@ -94,7 +93,8 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
             ha_replica_labels: limits.ha_replica_labels.clone(),
         }
     };
-    let mut context = if flags.dry_run { context(&config)? } else { writing_context(&config)? };
+    let mut context =
+        if flags.dry_run { context(&config)? } else { writing_context(&config).await? };
     if let Some(client) = client {
         context.bucket_client = client;
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use clap::Subcommand;
 use prometheus::Registry;
 use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
+use varve_cluster::activate_stored_format;
 use varve_migrate::commands::Context;
 use varve_model::{METRIC_NAME, Matcher};
 use varve_promql::parse::{Options, parse_metric_selector};
@@ -21,6 +22,7 @@ use varve_runtime::config::Settings;
 
 use crate::cli::{Failure, print, print_warning};
 use crate::config::Config;
+use crate::run::BucketTableStore;
 
 /// Subcommands of `varve tools`.
 #[derive(Debug, Subcommand)]
@@ -46,6 +48,7 @@ pub(crate) enum ToolsCommand {
 impl ToolsCommand {
     /// Runs the command to completion.
     pub(crate) fn execute(self) -> Result<(), Failure> {
+        crate::failpoints::configure()?;
         let runtime = tokio::runtime::Runtime::new()?;
         match self {
             Self::Import(flags) => runtime.block_on(import::run(flags)),
@@ -57,12 +60,15 @@ impl ToolsCommand {
     }
 }
 
-/// Opens the configured bucket and its catalog for a command that commits to the catalog.
-fn writing_context(config: &Config) -> Result<Context, Failure> {
+/// Opens the configured bucket and its catalog for a command that commits to the catalog. The
+/// command then writes the cluster's format.
+async fn writing_context(config: &Config) -> Result<Context, Failure> {
     if config.bucket.client.single_writer {
         return Err("this command writes to the bucket, but bucket.client.single_writer allows only the server to do so".into());
     }
-    context(config)
+    let context = context(config)?;
+    activate_stored_format(&BucketTableStore(context.catalog.bucket().clone())).await?;
+    Ok(context)
 }
 
 /// Opens the configured bucket and its catalog.

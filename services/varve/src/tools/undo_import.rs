@@ -27,6 +27,6 @@ pub(crate) struct UndoImportFlags {
 pub(super) async fn run(flags: UndoImportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
     let tenants = flags.tenants.iter().map(|name| TenantId::new(name)).collect::<Result<_, _>>()?;
-    let context = if flags.dry_run { context(&config)? } else { writing_context(&config)? };
+    let context = if flags.dry_run { context(&config)? } else { writing_context(&config).await? };
     undo_import(context, &flags.ids, tenants, flags.dry_run).await
 }

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_block::BlockEntry;
+use varve_model::format::Data;
 use xxhash_rust::xxh3::xxh3_128;
 
 pub use self::deletion::ListedDeletion;
@@ -21,11 +22,6 @@ use super::error::{CatalogError, Result};
 use super::{Cause, CutKey};
 use crate::paths::{self, ObjectPath};
 
-/// The catalog format version that this build writes, which is also the newest that it can read.
-///
-/// Block entries in format 2 have no data version (`born`) and no quarantine reason. Format 1 also
-/// lacks zstd compression and fresh entries.
-pub(crate) const FORMAT: u32 = 3;
 /// Maximum size of a manifest, leaf, floor object or hint, both before and after decompression.
 pub(crate) const MAX_BYTES: u64 = 256 << 20;
 
@@ -122,7 +118,7 @@ pub(crate) struct Hint {
 
 impl Leaf {
     pub(crate) fn empty(window_end: i64) -> Self {
-        Self { format: FORMAT, window_end, blocks: Vec::new(), cuts: Vec::new() }
+        Self { format: write_version(), window_end, blocks: Vec::new(), cuts: Vec::new() }
     }
 
     /// Adds the entries and cuts of `other` that this leaf does not have.
@@ -146,7 +142,10 @@ impl Leaf {
 
     /// Encodes the leaf for commit attempt `id`. Returns its reference and its bytes.
     pub(crate) fn encode(&self, id: Ulid, now_ms: i64) -> Result<(LeafRef, Bytes)> {
-        let bytes = pack(self)?;
+        let bytes = match write_version() {
+            format if format > self.format => pack(&Self { format, ..self.clone() })?,
+            _ => pack(self)?,
+        };
         let start = self.blocks.iter().map(|b| b.range.start).min().unwrap_or(self.window_end);
         let reference = LeafRef {
             window_end: self.window_end,
@@ -167,8 +166,8 @@ impl Leaf {
             return Err(corrupt(path, "the content does not match the hash in the file name"));
         }
         let mut leaf: Self = decode(path, bytes)?;
-        // Leaves derived from this one are written in the current format.
-        leaf.format = FORMAT;
+        // A leaf derived from this one must not go back to an older format.
+        leaf.format = leaf.format.max(write_version());
         if leaf.window_end != reference.window_end || leaf.blocks.len() as u64 != reference.blocks {
             return Err(corrupt(path, "the leaf does not match its description in the manifest"));
         }
@@ -178,7 +177,11 @@ impl Leaf {
 
 impl Manifest {
     pub(crate) fn encode(&self) -> Result<Bytes> {
-        pack(self)
+        // The manifest may derive from a version that was cached before the format was raised.
+        match write_version() {
+            format if format > self.format => pack(&Self { format, ..self.clone() }),
+            _ => pack(self),
+        }
     }
 
     pub(crate) fn decode(
@@ -188,7 +191,7 @@ impl Manifest {
         bytes: &[u8],
     ) -> Result<Self> {
         let mut manifest: Self = decode(path, bytes)?;
-        manifest.format = FORMAT;
+        manifest.format = manifest.format.max(write_version());
         if manifest.tenant != tenant || manifest.version != version {
             let (t, v) = (&manifest.tenant, manifest.version);
             return Err(corrupt(
@@ -222,6 +225,14 @@ impl Manifest {
         let at = self.fresh.binary_search_by_key(&window, |l| l.window_end).ok()?;
         self.fresh.get(at)
     }
+}
+
+/// Returns the catalog format of new objects.
+///
+/// Block entries in format 2 have no data version (`born`) and no quarantine reason. Format 1 also
+/// lacks zstd compression and fresh entries.
+pub(crate) fn write_version() -> u32 {
+    Data::Catalog.write_version().into()
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes> {
@@ -267,9 +278,10 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &ObjectPath, bytes: &[u8]) -> Re
     }
     let json = unpack(path, bytes)?;
     let Format { format } = serde_json::from_slice(&json).map_err(|e| corrupt(path, e))?;
-    if format > FORMAT {
+    let supported = u32::from(Data::Catalog.newest_version());
+    if format > supported {
         let path = path.to_string();
-        return Err(CatalogError::Format { path, found: format, supported: FORMAT });
+        return Err(CatalogError::Format { path, found: format, supported });
     }
     serde_json::from_slice(&json).map_err(|e| corrupt(path, e))
 }

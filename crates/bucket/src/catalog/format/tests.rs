@@ -20,7 +20,7 @@ fn manifest(windows: &[i64]) -> Manifest {
         changed_ms: 6,
     };
     Manifest {
-        format: FORMAT,
+        format: write_version(),
         tenant: TenantId::ANONYMOUS.to_owned(),
         version: 7,
         token: "t".to_owned(),
@@ -92,7 +92,7 @@ fn large_manifest_compresses_tenfold() {
 
 #[test]
 fn newer_format_is_rejected_with_its_version() {
-    let found = Manifest { format: FORMAT + 1, ..manifest(&[]) };
+    let found = Manifest { format: write_version() + 1, ..manifest(&[]) };
     for bytes in [encode(&found).unwrap(), found.encode().unwrap()] {
         let error = Manifest::decode(&path(), "anonymous", 7, &bytes).unwrap_err();
         assert!(matches!(error, CatalogError::Format { found: 4, supported: 3, .. }), "{error}");
@@ -149,7 +149,7 @@ fn inconsistent_objects_are_rejected() {
     check(&manifest(&[3, 3]), "anonymous", 7, "not in order");
     let twice = Manifest { fresh: vec![Leaf::empty(3), Leaf::empty(3)], ..manifest(&[]) };
     check(&twice, "anonymous", 7, "fresh entries are not in order");
-    let newer = Manifest { format: FORMAT + 1, ..manifest(&[]) };
+    let newer = Manifest { format: write_version() + 1, ..manifest(&[]) };
     check(&newer, "anonymous", 7, "format 4");
     let (reference, bytes) = Leaf::empty(5).encode(Ulid::nil(), 0).unwrap();
     assert!(Leaf::decode(&path(), &reference, &bytes).is_ok());

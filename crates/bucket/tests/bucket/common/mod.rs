@@ -12,8 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use object_store::ObjectStore;
 use ulid::Ulid;
-use varve_block::{BLOCK_JSON, BLOCK_VERSION, BlockCounts, BlockEntry, BlockMeta, FileMeta};
+use varve_block::{BLOCK_JSON, BlockCounts, BlockEntry, BlockMeta, FileMeta};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, Metrics, paths};
+use varve_model::format::Data;
 use varve_model::{TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ManualClock};
@@ -60,7 +61,7 @@ pub fn new_id(now_ms: i64) -> Ulid {
 pub fn meta(id: Ulid, cut: CutKey) -> BlockMeta {
     let file = |size| FileMeta { size, crc32c: 0, footer_len: 4, footer_crc32c: 0 };
     BlockMeta {
-        version: BLOCK_VERSION,
+        version: Data::Block.write_version().into(),
         id,
         tenant: tenant().to_string(),
         range: TimeRange::window(cut.window_end),

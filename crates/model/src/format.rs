@@ -1,0 +1,130 @@
+//! The cluster format: one number that selects the version of all stored and shared data.
+//!
+//! Encoders call [`Data::write_version`], which follows the format in the cluster table. Decoders
+//! accept every version that the build supports, because another node may adopt a raised format
+//! first. A process belongs to one cluster, so its format is global. `docs/formats/cluster.md`
+//! describes how to add a format.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// The oldest cluster format that this build can write. A build that lacks this format cannot be in
+/// one cluster with this build.
+pub const OLDEST: u32 = 4;
+/// The newest cluster format of this release.
+pub const NEWEST: u32 = 4;
+/// A format for upgrade tests, which raises the version of all data and changes no layout.
+pub const TEST: u32 = NEWEST + 1;
+
+static SUPPORTED: AtomicU32 = AtomicU32::new(NEWEST);
+static ACTIVE: AtomicU32 = AtomicU32::new(OLDEST);
+
+/// Returns the newest cluster format that this process can read and write.
+#[inline]
+pub fn supported() -> u32 {
+    SUPPORTED.load(Ordering::Relaxed)
+}
+
+/// Returns the cluster format that this process writes. It is [`OLDEST`] until [`activate`] is
+/// called.
+#[inline]
+pub fn active() -> u32 {
+    ACTIVE.load(Ordering::Relaxed)
+}
+
+/// Makes all encoders of this process write `format`, which must come from the cluster table. The
+/// active format never decreases, and never exceeds [`supported`].
+pub fn activate(format: u32) {
+    ACTIVE.fetch_max(format.min(supported()), Ordering::Relaxed);
+}
+
+/// Makes this process act as a later release that supports [`TEST`]. Only a failpoint calls this
+/// function, so a release build cannot enable the format.
+pub fn support_test_format() {
+    SUPPORTED.store(TEST, Ordering::Relaxed);
+}
+
+/// A kind of data that has its own version number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Data {
+    /// A write batch.
+    Batch,
+    /// The payload of a log entry, and the effect of applying it.
+    LogEntry,
+    /// A column of a chunk.
+    Chunk,
+    /// A block.
+    Block,
+    /// An object of a catalog.
+    Catalog,
+    /// A group of metrics from the Pushgateway API.
+    PushedGroup,
+    /// A record of a tenant's deletion.
+    TenantDeletion,
+    /// A segment file of the WAL.
+    WalSegment,
+    /// The manifest of a seal.
+    SealManifest,
+    /// A series file of a seal.
+    SealSeries,
+    /// A chunk file of a seal.
+    SealChunks,
+}
+
+impl Data {
+    /// All kinds of data.
+    pub const ALL: [Self; 11] = [
+        Self::Batch,
+        Self::LogEntry,
+        Self::Chunk,
+        Self::Block,
+        Self::Catalog,
+        Self::PushedGroup,
+        Self::TenantDeletion,
+        Self::WalSegment,
+        Self::SealManifest,
+        Self::SealSeries,
+        Self::SealChunks,
+    ];
+
+    /// Returns the version of this data in a cluster format from [`OLDEST`] to [`TEST`].
+    #[inline]
+    pub fn version_in(self, format: u32) -> u8 {
+        let released = match self {
+            Self::Block => 4,
+            Self::Catalog | Self::SealChunks => 3,
+            Self::SealSeries => 2,
+            Self::Batch
+            | Self::LogEntry
+            | Self::Chunk
+            | Self::PushedGroup
+            | Self::TenantDeletion
+            | Self::WalSegment
+            | Self::SealManifest => 1,
+        };
+        released + u8::from(format == TEST)
+    }
+
+    /// Returns the version to write, which all nodes of the cluster can read. The result can rise
+    /// at any time, so call this method once for each object.
+    #[inline]
+    pub fn write_version(self) -> u8 {
+        self.version_in(active())
+    }
+
+    /// Returns the newest version that this process can read.
+    #[inline]
+    pub fn newest_version(self) -> u8 {
+        self.version_in(supported())
+    }
+
+    /// Returns whether this process can read `version`.
+    #[inline]
+    pub fn can_read(self, version: impl Into<u32>) -> bool {
+        let oldest = match self {
+            Self::SealChunks => 3,
+            Self::SealSeries => 2,
+            _ => 1,
+        };
+        (oldest..=u32::from(self.newest_version())).contains(&version.into())
+    }
+}
