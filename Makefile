@@ -56,6 +56,10 @@ thanos-acceptance: ## Run Thanos' StoreAPI acceptance tests against Varve
 upgrade: ## Upgrade a cluster under load from an earlier build (FROM=commit)
 	bash tests/upgrade.sh
 
+.PHONY: fixture
+fixture: ## Save a bucket and data directory of this version, which all later builds must read
+	VARVE_SAVE_FIXTURE=1 cargo test --release -p varve --test system new_fixture_is_readable -- --ignored
+
 chaos: ## Run the chaos test with new seeds for an hour (needs root)
 	bash tests/chaos.sh
 

@@ -84,12 +84,17 @@ impl Varve {
 
     /// Writes the configuration file, which takes effect at the next start.
     pub fn config(mut self, yaml: &str) -> Self {
+        self.set_config(yaml);
+        self
+    }
+
+    /// Like [`Self::config`], for a borrowed process.
+    pub fn set_config(&mut self, yaml: &str) {
         let path = self.dir.join(format!("{}.yaml", self.name));
         std::fs::write(&path, yaml).expect("write configuration");
         if !self.args.iter().any(|arg| arg == "--config-file") {
             self.args.extend(["--config-file".to_owned(), path.to_string_lossy().into_owned()]);
         }
-        self
     }
 
     /// Adds the arguments of a command in the documentation: the first `sh` block in `page` that

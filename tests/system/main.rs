@@ -81,6 +81,7 @@ mod tenant_management;
 mod tenants;
 mod thanos;
 mod unhealthy_nodes;
+mod upgrades;
 mod usage;
 mod weeks;
 mod workload;
