@@ -57,6 +57,18 @@ pub enum MigrateError {
         /// The human-readable cause.
         cause: String,
     },
+    /// An export cannot read all samples that the ingesters have acknowledged.
+    #[error(
+        "failed to read unshipped samples: {0}; run the export where the ingesters are reachable, \
+         or pass --bucket-only to export only shipped samples"
+    )]
+    Unshipped(String),
+    /// Rows could not be assembled for a Parquet file.
+    #[error("failed to build Parquet rows: {0}")]
+    Arrow(#[from] arrow_schema::ArrowError),
+    /// A Parquet file could not be written.
+    #[error("failed to write Parquet file: {0}")]
+    Parquet(#[from] parquet::errors::ParquetError),
     /// A selector for stored series could not be built.
     #[error("failed to select stored series: {0}")]
     Matcher(#[from] varve_model::MatcherError),

@@ -2,19 +2,23 @@
 //!
 //! [`import`] converts Prometheus, Thanos, Mimir and Cortex blocks to Varve blocks, and [`export`]
 //! does the reverse. The two formats order series differently, so both use an external sort on the
-//! local disk (`sorter.rs`). [`commands`] implements `varve tools` on top of them, and adds query
-//! comparison and catalog rebuilds.
+//! local disk (`sorter.rs`). [`parquet_export`] writes plain Parquet files for analytics tools.
+//! [`commands`] implements `varve tools` on top of these modules, and adds query comparison
+//! and catalog rebuilds.
 
 pub mod commands;
 pub mod export;
 pub mod import;
+pub mod parquet_export;
 
 mod compare;
 mod error;
+mod ingesters;
 mod location;
 mod scratch;
 mod sorter;
 
 pub use error::MigrateError;
+pub use ingesters::Ingesters;
 pub use location::Location;
 pub use scratch::Scratch;

@@ -1,4 +1,4 @@
-//! The location of Prometheus TSDB blocks: a local directory or a bucket.
+//! The source of an import or the destination of an export: a local directory or a bucket.
 //!
 //! Local directories are accessed directly. Opening one as a bucket would leave files in it that
 //! Prometheus does not recognize.
@@ -24,7 +24,7 @@ const TOMBSTONES: &str = "tombstones";
 /// Maximum size of a `meta.json`.
 const MAX_META_BYTES: u64 = 64 << 20;
 
-/// A directory or bucket that contains TSDB blocks. Paths within it are separated by `/`.
+/// A directory or bucket that contains TSDB blocks or Parquet files. Paths are separated by `/`.
 #[derive(Clone, Debug)]
 pub enum Location {
     /// A local directory.
@@ -48,6 +48,46 @@ impl Location {
             return Err(MigrateError::Location { location: location.to_owned(), detail });
         }
         Ok(Self::Dir(path.into()))
+    }
+
+    /// Opens a location like [`Location::open`], but first creates a missing directory.
+    pub(crate) fn create(location: &str, config: &BucketConfig) -> Result<Self> {
+        let path = location.strip_prefix("file://").unwrap_or(location);
+        if !path.contains("://") {
+            std::fs::create_dir_all(path).map_err(MigrateError::io("create", Path::new(path)))?;
+        }
+        Self::open(location, config)
+    }
+
+    /// Creates or replaces `path` with the local `file`, atomically and durably. For a directory,
+    /// `file` is moved and must be on the same file system. Blocks the calling thread.
+    pub(crate) async fn publish(&self, file: &Path, path: &str) -> Result<()> {
+        match self {
+            Self::Bucket(bucket) => Ok(bucket.put_file(&object(path), file).await.map(drop)?),
+            Self::Dir(root) => {
+                let path = root.join(path);
+                let dir = path.parent().unwrap_or(root);
+                sync(file)?;
+                std::fs::create_dir_all(dir).map_err(MigrateError::io("create", dir))?;
+                std::fs::rename(file, &path).map_err(MigrateError::io("create", &path))?;
+                sync(dir)?;
+                sync(root)
+            }
+        }
+    }
+
+    /// Returns the size of a file in bytes, or `None` if it does not exist.
+    pub(crate) async fn size(&self, path: &str) -> Result<Option<u64>> {
+        let size = match self {
+            Self::Bucket(bucket) => {
+                bucket.head(&object(path)).await.map(|info| info.size).map_err(to_io_error)
+            }
+            Self::Dir(root) => std::fs::metadata(root.join(path)).map(|info| info.len()),
+        };
+        match size {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            size => size.map(Some).map_err(MigrateError::io("read", Path::new(path))),
+        }
     }
 
     /// Returns the sorted names of the subdirectories of `path`.

@@ -194,6 +194,11 @@ impl Sorted {
         Ok((!fragments.is_empty()).then_some(fragments))
     }
 
+    /// Returns the labels of the next fragment without consuming it.
+    pub(crate) fn next_labels(&self) -> Option<&Labels> {
+        self.next.peek().map(|next| &next.0.fragment.labels)
+    }
+
     /// Skips the series before `labels` and returns the fragments of that series. All fragments
     /// must have the same part.
     pub(crate) fn seek(&mut self, labels: &Labels) -> Result<Vec<Fragment>> {

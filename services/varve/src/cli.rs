@@ -5,11 +5,13 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
 use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
+use crate::demo::DemoFlags;
 use crate::tenants::TenantsCommand;
 use crate::{run, tools};
 
@@ -30,6 +32,8 @@ pub(crate) struct Cli {
 enum Command {
     /// Run the server (the default command).
     Run(RunFlags),
+    /// Run a temporary server with simulated clusters, a month of history and a firing alert.
+    Demo(DemoFlags),
     /// Inspect the configuration.
     Config {
         #[command(subcommand)]
@@ -49,6 +53,11 @@ enum Command {
     Tools {
         #[command(subcommand)]
         command: Box<tools::ToolsCommand>,
+    },
+    /// Print a shell completion script.
+    Completions {
+        /// Shell to generate the script for.
+        shell: Shell,
     },
 }
 
@@ -119,6 +128,7 @@ impl Cli {
         match self.command {
             None => run::run(&self.run),
             Some(Command::Run(flags)) => run::run(&flags),
+            Some(Command::Demo(flags)) => flags.execute(),
             Some(Command::Config { command: ConfigCommand::Check(flags) }) => {
                 let config = flags.config()?;
                 run::check_config(&config)?;
@@ -127,6 +137,12 @@ impl Cli {
             Some(Command::Cluster { command }) => command.execute(),
             Some(Command::Tenants { command }) => command.execute(),
             Some(Command::Tools { command }) => command.execute(),
+            Some(Command::Completions { shell }) => {
+                // Use a buffer, because the generator panics if its output is a closed pipe.
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Self::command(), "varve", &mut script);
+                print(&String::from_utf8(script)?)
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ mod allocator;
 mod cli;
 mod cluster;
 mod config;
+mod demo;
 mod failpoints;
 mod files;
 mod run;

@@ -10,8 +10,8 @@ use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, SystemClock};
 
 use super::{CommandError, Context, PrintFn, RemoteRead};
-use crate::import::{Import, ImportOptions, Ingesters, Job, Outcome, Plan, SkippedBlock};
-use crate::{Location, Scratch};
+use crate::import::{Import, ImportOptions, Job, Outcome, Plan, SkippedBlock};
+use crate::{Ingesters, Location, Scratch};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -6,6 +6,7 @@
 mod bucket;
 mod export;
 mod import;
+mod parquet_export;
 mod rebuild;
 mod remote_read;
 mod undo_import;
@@ -17,6 +18,7 @@ use varve_bucket::{BucketConfig, Catalog};
 pub use self::bucket::{check_bucket, inspect_block, list_blocks, select_tenants, verify_blocks};
 pub use self::export::export;
 pub use self::import::{ImportSource, TenantLimits, import};
+pub use self::parquet_export::export_parquet;
 pub use self::rebuild::rebuild_catalogs;
 pub use self::remote_read::RemoteRead;
 pub use self::undo_import::undo_import;

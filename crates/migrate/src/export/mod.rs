@@ -24,6 +24,16 @@ use crate::{Location, Scratch};
 /// Size of the page cache for the blocks that are read.
 const CACHE_BYTES: usize = 128 << 20;
 
+/// Opens an in-memory cache for the block files that an export reads.
+pub(crate) async fn file_cache(catalog: &Catalog) -> Result<FileCache> {
+    let config = CacheConfig {
+        memory_size: ByteSize(CACHE_BYTES as u64),
+        disk_dir: None,
+        ..CacheConfig::default()
+    };
+    Ok(FileCache::open(catalog.bucket().clone(), config).await?)
+}
+
 /// Options for an [`Export`].
 #[derive(Clone, Debug)]
 pub struct ExportOptions {
@@ -74,12 +84,7 @@ impl Export {
         self: Arc<Self>,
         mut on_block: impl FnMut(&BlockMeta),
     ) -> Result<Vec<BlockEntry>> {
-        let config = CacheConfig {
-            memory_size: ByteSize(CACHE_BYTES as u64),
-            disk_dir: None,
-            ..CacheConfig::default()
-        };
-        let files = FileCache::open(self.catalog.bucket().clone(), config).await?;
+        let files = file_cache(&self.catalog).await?;
         let latest = self.catalog.refresh(&self.options.tenant).await?;
         let mut blocks = latest.all_blocks().await?;
         blocks.retain(|block| block.resolution == 0 && block.samples > 0);

@@ -16,7 +16,6 @@
 mod downsampled;
 mod find;
 mod gaps;
-mod ingesters;
 mod label_sample;
 mod plan;
 mod read;
@@ -38,12 +37,11 @@ use varve_model::TenantId;
 use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
 pub use self::find::SourceBlock;
-pub use self::ingesters::Ingesters;
 use self::plan::Destination;
 pub use self::plan::{Job, Plan, SkippedBlock};
 use self::relabel::Relabeling;
 use crate::error::Result;
-use crate::{Location, MigrateError, Scratch};
+use crate::{Ingesters, Location, MigrateError, Scratch};
 
 /// Options for an [`Import`].
 #[derive(Clone, Debug, Default)]

@@ -8,6 +8,7 @@ use futures::TryStreamExt;
 use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
 use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
+use varve_wire::convert;
 
 use super::read::SeriesSet;
 use super::{Import, Job};
@@ -44,7 +45,8 @@ impl Import {
             let mut has_samples = false;
             ingester.series(scope, &any_name, 1, |_| has_samples = true).await?;
             for names in series.names.chunks(NAMES_PER_SELECT).filter(|_| has_samples) {
-                ingester.select(scope, &name_matcher(names)?, &mut add).await?;
+                let scope = convert::scope(&job.tenant, range);
+                ingester.select(scope, &[name_matcher(names)?], &mut add).await?;
             }
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;

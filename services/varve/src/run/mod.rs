@@ -27,12 +27,13 @@ mod tasks;
 mod tenants;
 mod warm_up;
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use prometheus::{PullingGauge, Registry};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
 use varve_disk::{Disk, RealDisk};
@@ -64,7 +65,7 @@ pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
     warnings.iter().for_each(|warning| log_warning(warning));
     check::check_startup(&config)?;
     crate::failpoints::configure()?;
-    crate::allocator::runtime()?.block_on(serve(config))
+    crate::allocator::runtime()?.block_on(serve(config, None))
 }
 
 fn log_warning(warning: &str) {
@@ -88,7 +89,19 @@ struct SharedDeps {
     tenants: Arc<TenantRegistry>,
 }
 
-async fn serve(config: Config) -> Result<(), Failure> {
+/// A server that accepts requests.
+pub(crate) struct ReadyServer {
+    /// The address of the first HTTP listener.
+    pub(crate) http_address: SocketAddr,
+    /// The handle that stops the server.
+    pub(crate) shutdown: Shutdown,
+}
+
+/// Runs the server until it has shut down. Notifies `on_ready` when the server becomes ready.
+pub(crate) async fn serve(
+    config: Config,
+    on_ready: Option<oneshot::Sender<ReadyServer>>,
+) -> Result<(), Failure> {
     let files = crate::files::raise_limit();
     let (http_connections, grpc_connections) = crate::files::connections(files);
     // Bind first, so that a port conflict is detected immediately.
@@ -274,6 +287,9 @@ async fn serve(config: Config) -> Result<(), Failure> {
         }
         admin.ready.store(true, Ordering::Release);
         tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");
+        if let Some(on_ready) = on_ready {
+            let _ = on_ready.send(ReadyServer { http_address, shutdown: shared.shutdown.clone() });
+        }
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -322,7 +338,7 @@ fn host_name() -> String {
 }
 
 /// Installs signal handlers and returns a future that resolves on SIGTERM or SIGINT.
-fn stop_signal() -> Result<impl Future<Output = &'static str>, Failure> {
+pub(crate) fn stop_signal() -> Result<impl Future<Output = &'static str>, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -2,26 +2,39 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
-use varve_migrate::commands::export;
+use clap::{Args, ValueEnum};
+use varve_migrate::commands::{export, export_parquet};
 use varve_migrate::export::ExportOptions;
-use varve_model::TenantId;
+use varve_migrate::parquet_export::ParquetOptions;
+use varve_model::rollup::Resolution;
+use varve_model::{DAY_MS, TenantId};
 use varve_runtime::config::HumanDuration;
+use varve_runtime::configure_failpoints_from_env;
 use varve_tsdb::StartTimestamps;
 
-use super::{context, other_bucket, parse_external_labels, parse_selector};
+use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector};
 use crate::cli::{Failure, RunFlags};
+
+/// The file format of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Tsdb,
+    Parquet,
+}
 
 /// Flags of `varve tools export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportFlags {
-    /// Directory or bucket URL to write the blocks to, such as a Prometheus data
+    /// Directory or bucket URL to write to, such as a Prometheus data
     /// directory or a Thanos bucket.
     #[arg(required_unless_present = "destination_objstore_config_file")]
     destination: Option<String>,
     /// Path of a Thanos objstore.yml that describes the destination and its credentials.
     #[arg(long, conflicts_with = "destination")]
     destination_objstore_config_file: Option<PathBuf>,
+    /// File format: Prometheus TSDB blocks, or one plain Parquet file per day.
+    #[arg(long, value_enum, default_value_t = Format::Tsdb)]
+    format: Format,
     /// Tenant to export.
     #[arg(long, default_value = TenantId::ANONYMOUS)]
     tenant: String,
@@ -35,9 +48,18 @@ pub(crate) struct ExportFlags {
     /// Selector of the series to export, such as '{namespace="shop"}' [default: all series].
     #[arg(long = "match")]
     selector: Option<String>,
-    /// Time range of each block. For Prometheus, use at most a tenth of its retention.
-    #[arg(long, default_value = "1d")]
-    block_duration: HumanDuration,
+    /// Resolution of a Parquet export: raw for one row per sample, or 5m or 1h for one row per
+    /// window. As in PromQL, windows exclude --start and include --end [default: raw].
+    #[arg(long, value_parser = parse_resolution)]
+    resolution: Option<Resolution>,
+    /// Omit the samples that ingesters have not shipped. Use this flag for a Parquet export if
+    /// Varve is stopped or unreachable. A TSDB export always omits these samples.
+    #[arg(long)]
+    bucket_only: bool,
+    /// Time range of each TSDB block. For Prometheus, use at most a tenth of its retention
+    /// [default: 1d].
+    #[arg(long)]
+    block_duration: Option<HumanDuration>,
     /// External label of the blocks, such as cluster=eu1. Thanos requires at least one.
     #[arg(long, value_name = "NAME=VALUE")]
     external_label: Vec<String>,
@@ -51,19 +73,51 @@ pub(crate) struct ExportFlags {
 
 pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
+    configure_failpoints_from_env()?;
+    check_format_flags(&flags)?;
     let options = options(&flags)?;
     let (mut context, mut destination) = (context(&config)?, flags.destination.unwrap_or_default());
     if let Some(path) = &flags.destination_objstore_config_file {
         (destination, context.bucket_client) = other_bucket(path, &config)?;
     }
-    export(context, &destination, options).await
+    if flags.format == Format::Tsdb {
+        return export(context, &destination, options).await;
+    }
+    let ExportOptions { tenant, start, end, matchers, .. } = options;
+    let resolution = flags.resolution.unwrap_or_default();
+    let options = ParquetOptions { tenant, start, end, matchers, resolution };
+    let ingesters = match flags.bucket_only {
+        true => None,
+        false => Some(ingesters(&config, context.catalog.bucket()).await?),
+    };
+    export_parquet(context, destination, ingesters, options).await
+}
+
+/// Rejects the flags that have no effect on the selected format.
+fn check_format_flags(flags: &ExportFlags) -> Result<(), Failure> {
+    let tsdb_flags = [
+        ("--block-duration", flags.block_duration.is_some()),
+        ("--external-label", !flags.external_label.is_empty()),
+        ("--start-timestamps", flags.start_timestamps),
+    ];
+    match (flags.format, tsdb_flags.iter().find(|(_, is_set)| *is_set)) {
+        (Format::Parquet, Some((flag, _))) => Err(format!("{flag} requires --format tsdb").into()),
+        (Format::Tsdb, _) if flags.resolution.is_some() => {
+            Err("--resolution requires --format parquet".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn parse_resolution(text: &str) -> Result<Resolution, &'static str> {
+    Resolution::ALL.into_iter().find(|r| r.to_string() == text).ok_or("expected raw, 5m or 1h")
 }
 
 fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
     let time = |text: &Option<String>| text.as_deref().map(varve_api::parse_time).transpose();
     let matchers = flags.selector.as_deref().map(parse_selector).transpose()?.unwrap_or_default();
     let external_labels = parse_external_labels(&flags.external_label)?;
-    let block_ms = flags.block_duration.as_ms();
+    let block_ms = flags.block_duration.map_or(DAY_MS, |duration| duration.as_ms());
     if block_ms <= 0 {
         return Err("--block-duration must be greater than 0".into());
     }
@@ -72,6 +126,9 @@ fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
         false => StartTimestamps::Dropped,
     };
     let (start, end) = (time(&flags.start)?, time(&flags.end)?);
+    if start.zip(end).is_some_and(|(start, end)| start >= end) {
+        return Err("--start must be before --end".into());
+    }
     let tenant = TenantId::new(&flags.tenant)?;
     Ok(ExportOptions { tenant, start, end, matchers, block_ms, external_labels, starts })
 }

@@ -1,20 +1,17 @@
 //! Flags of `varve tools import`.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::Args;
-use varve_bucket::Bucket;
-use varve_cluster::{LocalNetwork, Pool};
 use varve_migrate::commands::{ImportSource, RemoteRead, TenantLimits, import};
-use varve_migrate::import::{ImportOptions, Ingesters};
+use varve_migrate::import::ImportOptions;
 use varve_model::{METRIC_NAME, TenantId};
 use varve_runtime::Files;
 
-use super::{context, other_bucket, parse_external_labels, parse_selector, writing_context};
+use super::{
+    context, ingesters, other_bucket, parse_external_labels, parse_selector, writing_context,
+};
 use crate::cli::{Failure, RunFlags};
-use crate::config::Config;
-use crate::run::BucketTableStore;
 
 /// Flags of `varve tools import`.
 #[derive(Debug, Args)]
@@ -100,15 +97,6 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     }
     let ingesters = ingesters(&config, context.catalog.bucket()).await?;
     import(context, source, ingesters, options, &limits).await
-}
-
-/// Connects to the ingesters of the cluster that uses `bucket`.
-async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failure> {
-    let tls = &config.rpc.tls;
-    let connector = tls.is_enabled().then(|| tls.connector()).transpose();
-    let pool = Pool::new(config.rpc.clone(), Arc::new(LocalNetwork::new()));
-    let pool = pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?);
-    Ok(Ingesters::connect(&pool, &BucketTableStore(bucket.clone())).await)
 }
 
 fn source(source: String, flags: &ImportFlags) -> Result<ImportSource, Failure> {

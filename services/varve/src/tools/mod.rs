@@ -13,7 +13,8 @@ use std::sync::Arc;
 use clap::Subcommand;
 use prometheus::Registry;
 use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
-use varve_cluster::activate_stored_format;
+use varve_cluster::{LocalNetwork, Pool, activate_stored_format};
+use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
 use varve_model::{METRIC_NAME, Matcher};
 use varve_promql::parse::{Options, parse_metric_selector};
@@ -34,7 +35,8 @@ pub(crate) enum ToolsCommand {
     /// Remove the samples that an import has added, unless compaction has merged them with
     /// other data.
     UndoImport(undo_import::UndoImportFlags),
-    /// Export data as TSDB blocks that Prometheus and Thanos can read.
+    /// Export data as TSDB blocks for Prometheus and Thanos, or as plain Parquet files for
+    /// analytics tools. An interrupted Parquet export resumes when it is run again.
     Export(export::ExportFlags),
     /// Run the queries of Grafana dashboards on two servers and list the differences.
     Compare(compare::CompareFlags),
@@ -88,6 +90,15 @@ fn context(config: &Config) -> Result<Context, Failure> {
         data_dir: config.data_dir.clone(),
         print,
     })
+}
+
+/// Connects to the ingesters of the cluster that uses `bucket`.
+async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failure> {
+    let tls = &config.rpc.tls;
+    let connector = tls.is_enabled().then(|| tls.connector()).transpose();
+    let pool = Pool::new(config.rpc.clone(), Arc::new(LocalNetwork::new()));
+    let pool = pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?);
+    Ok(Ingesters::connect(&pool, &BucketTableStore(bucket.clone())).await)
 }
 
 /// Reads the objstore file of an import source or an export destination. Returns its URL and its

@@ -1,15 +1,16 @@
 //! Reads the samples that ingesters have not shipped yet.
 //!
-//! The import is not a member of the cluster. It finds the ingesters in the cluster table and reads
-//! all of their replicas. The union of these replicas has every acknowledged sample, so the import
-//! does not need to find the leaders.
+//! A tool is not a member of the cluster, and finds the ingesters in the cluster table. An import
+//! reads all reachable replicas. An export must be complete, so it reads the leaders (`leaders.rs`).
+
+mod leaders;
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use tonic::{Status, Streaming};
 use varve_block::EncodedSeries;
-use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore};
+use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore, Topology};
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
 use varve_store_rpc::frames::read_frame;
 use varve_wire::v1::store_client::StoreClient;
@@ -23,23 +24,24 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for each response or frame of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The ingesters of the cluster that uses the destination bucket.
+/// The ingesters of the cluster that uses Varve's bucket.
 #[derive(Default)]
 pub struct Ingesters {
-    pub(super) reachable: Vec<Ingester>,
+    pub(crate) reachable: Vec<Ingester>,
     /// A message for each ingester that is not reachable, or for an unreadable cluster table.
-    pub(super) failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
+    topology: Option<Topology>,
 }
 
 /// A client for one ingester.
-pub(super) struct Ingester {
+pub(crate) struct Ingester {
     address: Address,
     client: StoreClient<Channel>,
 }
 
 impl Ingesters {
     /// Connects to the ingesters in the newest cluster table. Varve does not have to be running, so
-    /// failures only become warnings of the import.
+    /// failures are only recorded.
     pub async fn connect(pool: &Pool, tables: &(dyn TableStore + 'static)) -> Self {
         let mut ingesters = Self::default();
         let topology = pool.attach(tables).await.unwrap_or_else(|error| {
@@ -53,7 +55,7 @@ impl Ingesters {
                 Err(error) => ingesters.failures.push(error.to_string()),
             }
         }
-        ingesters
+        Self { topology, ..ingesters }
     }
 }
 
@@ -68,7 +70,7 @@ impl Ingester {
 
     /// Passes the label sets of the matching series with samples in `range` to `visit`. A `limit`
     /// of 0 is unlimited.
-    pub(super) async fn series(
+    pub(crate) async fn series(
         &self,
         (tenant, range): (&TenantId, TimeRange),
         matcher: &Matcher,
@@ -89,15 +91,14 @@ impl Ingester {
         Ok(())
     }
 
-    /// Passes the matching series and their chunks that overlap `range` to `visit`.
-    pub(super) async fn select(
+    /// Passes the matching series and their chunks within `scope` to `visit`.
+    pub(crate) async fn select(
         &self,
-        (tenant, range): (&TenantId, TimeRange),
-        matcher: &Matcher,
+        scope: v1::Scope,
+        matchers: &[Matcher],
         mut visit: impl FnMut(EncodedSeries) -> Result<()>,
     ) -> Result<()> {
-        let (scope, matchers) =
-            (Some(convert::scope(tenant, range)), vec![convert::matcher(matcher)]);
+        let (scope, matchers) = (Some(scope), matchers.iter().map(convert::matcher).collect());
         let request = v1::SelectRequest { scope, matchers, ..Default::default() };
         let mut client = self.client.clone();
         let mut frames =

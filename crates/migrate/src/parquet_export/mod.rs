@@ -1,0 +1,169 @@
+//! Exports samples as plain Parquet files, one per UTC day.
+//!
+//! `days.rs` lists the days. For each day, `read.rs` collects the series from ingesters and blocks,
+//! `rows.rs` converts each series to rows, and `file.rs` encodes the rows. `destination.rs`
+//! publishes the file with a record that lets a later run skip the day.
+
+mod days;
+mod destination;
+mod file;
+mod histogram;
+mod read;
+mod rows;
+
+use std::path::Path;
+
+use varve_block::{BlockEntry, block_order};
+use varve_bucket::{Catalog, FileCache};
+use varve_model::rollup::Resolution;
+use varve_model::{Matcher, TenantId};
+
+use self::days::Day;
+use self::destination::{DayRecord, Destination};
+use self::file::FileWriter;
+use crate::error::Result;
+use crate::export::file_cache;
+use crate::sorter::Sorter;
+use crate::{Ingesters, Location, Scratch};
+
+/// The data that a Parquet export selects.
+///
+/// The time range is `[start, end)` for raw samples. For windows, it is `(start, end]`, like the
+/// windows of rollups and the ranges of PromQL.
+#[derive(Clone, Debug)]
+pub struct ParquetOptions {
+    /// The tenant to export.
+    pub tenant: TenantId,
+    /// Start of the time range, in milliseconds since the epoch. `None` is unbounded.
+    pub start: Option<i64>,
+    /// End of the time range, in milliseconds since the epoch. `None` is unbounded.
+    pub end: Option<i64>,
+    /// Matchers that all exported series must satisfy.
+    pub matchers: Vec<Matcher>,
+    /// The window that a row summarizes. `start` and `end` must be multiples of its length.
+    pub resolution: Resolution,
+}
+
+impl ParquetOptions {
+    /// Checks that the time range consists of whole windows.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let resolution = self.resolution;
+        for (flag, time) in [("--start", self.start), ("--end", self.end)] {
+            if time.is_some_and(|time| time % resolution.ms().max(1) != 0) {
+                return Err(format!(
+                    "{flag} must be a multiple of --resolution {resolution} in UTC"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The result of exporting one day.
+pub(crate) enum DayOutcome {
+    /// The day was exported.
+    Written(DayRecord),
+    /// An earlier run exported the day, and no samples have arrived since.
+    Unchanged(DayRecord),
+    /// Nothing was written, because the day exists only at the `available` resolution.
+    Expired { available: Resolution },
+}
+
+/// A Parquet export. Its methods block the calling thread.
+pub(crate) struct ParquetExport {
+    catalog: Catalog,
+    files: FileCache,
+    /// `None` if only the bucket is read.
+    ingesters: Option<Ingesters>,
+    scratch: Scratch,
+    destination: Destination,
+    options: ParquetOptions,
+}
+
+impl ParquetExport {
+    /// Creates an export to `location`, which keeps its temporary files in `scratch_dir`.
+    pub(crate) async fn open(
+        catalog: Catalog,
+        ingesters: Option<Ingesters>,
+        scratch_dir: &Path,
+        location: Location,
+        options: ParquetOptions,
+    ) -> Result<Self> {
+        let (files, scratch) = (file_cache(&catalog).await?, Scratch::create(scratch_dir)?);
+        let destination = Destination::open(location, scratch_dir)?;
+        Ok(Self { catalog, files, ingesters, scratch, destination, options })
+    }
+
+    /// Records the arguments in the destination. Fails if it holds a different export.
+    pub(crate) async fn claim_destination(&self) -> Result<()> {
+        let ParquetOptions { tenant, start, end, matchers, resolution } = &self.options;
+        let mut matchers: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
+        matchers.sort();
+        let url = self.catalog.bucket().url().trim_end_matches('/');
+        let local = std::fs::canonicalize(url.strip_prefix("file://").unwrap_or(url));
+        let arguments = serde_json::json!({
+            "schema-version": file::SCHEMA_VERSION,
+            "bucket-url": local.map_or_else(|_| url.to_owned(), |path| path.display().to_string()),
+            "bucket-only": self.ingesters.is_none(),
+            "tenant": tenant.as_str(),
+            "match": matchers,
+            "start": start,
+            "end": end,
+            "resolution": resolution.to_string(),
+        });
+        self.destination.claim(&arguments).await
+    }
+
+    /// Exports one day unless its file is up to date. The file is durable on return. `on_rows`
+    /// periodically receives the number of rows written so far.
+    pub(crate) async fn export_day(&self, day: Day, on_rows: &dyn Fn(u64)) -> Result<DayOutcome> {
+        let (range, dir) = (self.options.range_of(day, day), self.scratch.create_dir()?);
+        let mut sorter = Sorter::new(dir.path(), block_order);
+        // Read the ingesters first. A sample that they release in the meantime is in the catalog.
+        let unshipped_samples = self.read_unshipped(range, &mut sorter).await?;
+        let snapshot = self.catalog.refresh(&self.options.tenant).await?;
+        let mut blocks = snapshot.blocks(range).await?;
+        blocks.retain(|block| block.may_match(&self.options.matchers, &range));
+
+        // A new rollup can hold new samples only if the raw samples have expired.
+        let (resolution, has_expired) =
+            (self.options.resolution, range.start < snapshot.raw_horizon());
+        let is_source =
+            |b: &&BlockEntry| b.resolution == 0 || (has_expired && b.resolution == resolution.ms());
+        let data_version =
+            blocks.iter().filter(is_source).map(|b| b.data_version).max().unwrap_or(0);
+        let record = self.destination.record(day).await?;
+        if let Some(record) =
+            record.filter(|record| record.includes(data_version, unshipped_samples))
+        {
+            return Ok(DayOutcome::Unchanged(record));
+        }
+        let blocks = match self.choose_blocks(blocks, range, snapshot.raw_horizon()) {
+            Ok(blocks) => blocks,
+            Err(available) => return Ok(DayOutcome::Expired { available }),
+        };
+        let (quarantined, readable): (Vec<BlockEntry>, _) =
+            blocks.into_iter().partition(|block| block.quarantine_reason.is_some());
+        let mut series = self.read_blocks(&snapshot, readable, range, sorter).await?;
+
+        let mut file = FileWriter::create(&self.destination.staged_file(), resolution)?;
+        while let Some((raw, rollups)) = series.next().await? {
+            for row in rows::rows(&raw, &rollups, resolution) {
+                // A rollup returns whole windows, which can extend beyond a range of raw samples.
+                if range.contains(row.timestamp) {
+                    file.push(&raw.labels, row)?;
+                }
+            }
+            on_rows(file.rows());
+        }
+        let record = DayRecord {
+            rows: file.rows(),
+            bytes: file.finish()?,
+            catalog_version: snapshot.version(),
+            unshipped_samples,
+            quarantined_blocks: quarantined.iter().map(|block| block.id.to_string()).collect(),
+        };
+        self.destination.publish(day, &record).await?;
+        Ok(DayOutcome::Written(record))
+    }
+}

@@ -1,0 +1,159 @@
+//! Reads the series of one day from ingesters, raw blocks and rollups.
+//!
+//! Raw chunks pass through the external sort, because a day can have thousands of overlapping
+//! sources. A day has few rollup blocks, so these are merged while they are read.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::stream::{BoxStream, Fuse};
+use futures::{StreamExt, TryStreamExt};
+use varve_block::merge::Merger;
+use varve_block::{BlockEntry, BlockReader, EncodedRollup, EncodedSeries, block_order};
+use varve_bucket::Snapshot;
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
+use varve_model::{Series, TimeRange};
+use varve_wire::{convert, v1};
+
+use super::ParquetExport;
+use crate::error::Result;
+use crate::ingesters::Ingester;
+use crate::sorter::{Fragment, Sorted, Sorter};
+
+impl ParquetExport {
+    /// Returns the replicas to read, each with its ingester.
+    pub(super) async fn leaders(&self) -> Result<Vec<(&Ingester, u64)>> {
+        match &self.ingesters {
+            Some(ingesters) => ingesters.leaders(&self.options.tenant).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Adds the unshipped chunks that overlap `range` to `sorter`. Returns their sample count.
+    pub(super) async fn read_unshipped(
+        &self,
+        range: TimeRange,
+        sorter: &mut Sorter,
+    ) -> Result<u64> {
+        let (tenant, mut samples) = (&self.options.tenant, 0);
+        let catalog_version = self.catalog.refresh(tenant).await?.version();
+        for (ingester, replica) in self.leaders().await? {
+            let replicas = vec![replica];
+            let scope = v1::Scope { catalog_version, replicas, ..convert::scope(tenant, range) };
+            let add = |series: EncodedSeries| {
+                samples += series.chunks.iter().map(|chunk| u64::from(chunk.count)).sum::<u64>();
+                sorter.push(fragment(series))
+            };
+            ingester.select(scope, &self.options.matchers, add).await?;
+        }
+        Ok(samples)
+    }
+
+    /// Keeps the raw blocks, and the rollups that replace the raw samples up to `raw_horizon`. If
+    /// some samples exist only at another resolution, that resolution is returned as the error.
+    pub(super) fn choose_blocks(
+        &self,
+        mut blocks: Vec<BlockEntry>,
+        range: TimeRange,
+        raw_horizon: i64,
+    ) -> Result<Vec<BlockEntry>, Resolution> {
+        let expired = expired_part(range, raw_horizon);
+        blocks.retain(|b| b.resolution == 0 || (!expired.is_empty() && b.overlaps(&expired)));
+        let source = match self.options.resolution {
+            // The oldest raw day starts with an expired sample at midnight. That sample is the last
+            // of its window, so the rollup has kept it.
+            Resolution::Raw if range.start.saturating_add(1) == raw_horizon => Resolution::Hour,
+            resolution => resolution,
+        };
+        let (chosen, others): (Vec<_>, Vec<_>) =
+            blocks.into_iter().partition(|b| b.resolution == 0 || b.resolution == source.ms());
+        let has_equivalent = |other: &BlockEntry| {
+            let mut rollups = chosen.iter().filter(|block| block.resolution != 0);
+            rollups.any(|block| block.matches_hashes(other.min_hash, other.max_hash))
+        };
+        match others.iter().filter(|b| !has_equivalent(b)).map(|b| b.resolution).max() {
+            Some(ms) => Err(Resolution::from_ms(ms).unwrap_or(Resolution::Hour)),
+            None => Ok(chosen),
+        }
+    }
+
+    /// Combines the undeleted samples of `blocks` with the chunks that are already in `sorter`.
+    pub(super) async fn read_blocks(
+        &self,
+        snapshot: &Snapshot,
+        blocks: Vec<BlockEntry>,
+        range: TimeRange,
+        mut sorter: Sorter,
+    ) -> Result<DaySeries> {
+        let (expired, mut rollups) = (expired_part(range, snapshot.raw_horizon()), Vec::new());
+        let needs =
+            RollupNeeds { samples: true, min: true, max: true, sum: true, ..Default::default() };
+        for block in blocks {
+            let files = Arc::new(self.files.files(snapshot.tenant(), &block));
+            let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
+            let reader = BlockReader::new(block, files).with_deletions(deletions);
+            let matchers = self.options.matchers.clone();
+            if reader.entry().resolution == 0 {
+                let mut batches = reader.select(matchers, range);
+                while let Some(batch) = batches.try_next().await? {
+                    batch.into_iter().try_for_each(|series| sorter.push(fragment(series)))?;
+                }
+            } else {
+                let batches = reader.select_rollups(matchers, expired, needs).fuse();
+                rollups.push(RollupCursor { batches, batch: VecDeque::new() });
+            }
+        }
+        Ok(DaySeries { raw: sorter.sorted()?, rollups, range, expired, merger: Merger::default() })
+    }
+}
+
+fn expired_part(range: TimeRange, raw_horizon: i64) -> TimeRange {
+    TimeRange::new(range.start, raw_horizon.clamp(range.start, range.end))
+}
+
+fn fragment(EncodedSeries { labels, chunks }: EncodedSeries) -> Fragment {
+    Fragment { part: 0, labels, replica: 0, chunks }
+}
+
+/// The unread series of a rollup block.
+struct RollupCursor {
+    batches: Fuse<BoxStream<'static, varve_block::Result<Vec<EncodedRollup>>>>,
+    batch: VecDeque<EncodedRollup>,
+}
+
+/// The series of one day, in block order.
+pub(super) struct DaySeries {
+    raw: Sorted,
+    rollups: Vec<RollupCursor>,
+    range: TimeRange,
+    /// The part of `range` in which rollups are read.
+    expired: TimeRange,
+    merger: Merger,
+}
+
+impl DaySeries {
+    /// Returns the deduplicated raw samples and the rollups of the next series.
+    pub(super) async fn next(&mut self) -> Result<Option<(Series, Vec<Rollup>)>> {
+        for cursor in &mut self.rollups {
+            while cursor.batch.is_empty()
+                && let Some(batch) = cursor.batches.try_next().await?
+            {
+                cursor.batch = batch.into();
+            }
+        }
+        let candidates = self.rollups.iter().filter_map(|c| Some(&c.batch.front()?.labels));
+        let first = candidates.chain(self.raw.next_labels()).min_by(|a, b| block_order(a, b));
+        let Some(labels) = first.cloned() else { return Ok(None) };
+
+        let fragments = self.raw.seek(&labels)?;
+        let chunks = fragments.iter().flat_map(|fragment| &fragment.chunks);
+        let (floats, histograms) = self.merger.merge(chunks, self.range)?;
+        let mut rollups = Vec::new();
+        for cursor in &mut self.rollups {
+            if let Some(rollup) = cursor.batch.pop_front_if(|rollup| rollup.labels == labels) {
+                rollups.push(rollup.decode_with(&mut self.merger, self.expired)?);
+            }
+        }
+        Ok(Some((Series { labels, floats, histograms }, rollups)))
+    }
+}

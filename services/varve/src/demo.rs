@@ -1,0 +1,130 @@
+//! `varve demo`: runs a server in a temporary directory, with the clusters of `varve-demo`.
+//!
+//! The configuration is built here, without the flags, variables and files of `varve run`. The demo
+//! therefore cannot reach existing data.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+
+use clap::Args;
+use prometheus::Registry;
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use varve_bucket::{Bucket, Catalog};
+use varve_demo::{EXAMPLE_QUERIES, Fleet, RULES, Simulation};
+use varve_runtime::config::{ListenAddress, parse};
+use varve_runtime::{Clock, LogFormat, SystemClock, init_tracing};
+
+use crate::cli::{Failure, print};
+use crate::config::Config;
+use crate::run::{ReadyServer, serve, stop_signal};
+
+const DIR_PREFIX: &str = "varve-demo-";
+
+/// Flags of `varve demo`.
+#[derive(Debug, Args)]
+pub(crate) struct DemoFlags {
+    /// Listen address of the web UI and the HTTP API. Port 0 selects a free port.
+    #[arg(long, env = "VARVE_HTTP_LISTEN", default_value = "127.0.0.1:9009")]
+    http_listen: ListenAddress,
+    /// Log filter, such as info or warn,varve_head=debug.
+    #[arg(long, env = "VARVE_LOG", default_value = "warn")]
+    log: String,
+}
+
+impl DemoFlags {
+    /// Runs the demo until a signal stops it, and then removes its data.
+    pub(crate) fn execute(self) -> Result<(), Failure> {
+        init_tracing(&self.log, LogFormat::Text)?;
+        // Report a port conflict before the history is generated.
+        let address = &self.http_listen;
+        let is_free = address.resolve().and_then(TcpListener::bind).map(drop);
+        is_free.map_err(|e| format!("failed to listen on {address} (--http-listen): {e}"))?;
+
+        // A container may have no writable `/tmp`.
+        let dir = TempDir::with_prefix(DIR_PREFIX)
+            .or_else(|error| TempDir::with_prefix_in(DIR_PREFIX, ".").map_err(|_| error))
+            .map_err(|e| format!("failed to create a temporary directory (TMPDIR): {e}"))?;
+        let config = configure(dir.path(), address)?;
+        // The runtime is dropped first, so that no task writes to the removed directory.
+        crate::allocator::runtime()?.block_on(Box::pin(run(config)))?;
+        dir.close().map_err(|e| format!("failed to remove the demo's data: {e}").into())
+    }
+}
+
+/// Writes the rule file to `dir` and returns the server's configuration.
+fn configure(dir: &Path, http_listen: &ListenAddress) -> Result<Config, Failure> {
+    let rules = dir.join("rules.yml");
+    std::fs::write(&rules, RULES)
+        .map_err(|e| format!("failed to write {}: {e}", rules.display()))?;
+    let settings = json!({
+        "server": {"http_listen": http_listen, "grpc_listen": "127.0.0.1:0"},
+        "cluster": {"node_name": "demo"},
+        "tenants": {"poll_interval": "5s"},
+        "store_gateway": {"cache": {"disk_size": "256MiB"}},
+        "ruler": {"rule_files": [rules.to_string_lossy()]},
+    });
+    let config = Config { data_dir: dir.join("data"), ..parse(&settings.to_string())? };
+    config.validate()?;
+    Ok(config)
+}
+
+async fn run(config: Config) -> Result<(), Failure> {
+    // A closed terminal sends SIGHUP, which must also remove the data.
+    let (interrupt, mut hangup) = (stop_signal()?, signal(SignalKind::hangup())?);
+    let mut stop = pin!(async move {
+        tokio::select! {
+            _ = interrupt => {}
+            _ = hangup.recv() => {}
+        }
+    });
+    print(&format!("Generating a month of history in {} ...", config.data_dir.display()))?;
+    let fleet = Fleet::new(SystemClock.now_ms());
+    tokio::select! {
+        result = write_history(&fleet, &config) => {
+            result.map_err(|e| format!("failed to write the history: {e}"))?;
+        }
+        () = &mut stop => return Ok(()),
+    }
+    let (on_ready, ready) = oneshot::channel();
+    let clients = async {
+        let Ok(ReadyServer { http_address, shutdown }) = ready.await else { return Ok(()) };
+        let result = tokio::select! {
+            result = simulate(fleet, http_address) => result,
+            () = stop => Ok(()),
+            () = shutdown.requested() => Ok(()),
+        };
+        shutdown.request();
+        result
+    };
+    tokio::try_join!(Box::pin(serve(config, Some(on_ready))), clients).map(drop)
+}
+
+async fn write_history(fleet: &Fleet, config: &Config) -> Result<(), Failure> {
+    std::fs::create_dir(&config.data_dir)?;
+    let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &Registry::new())?;
+    let catalog = Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?;
+    fleet.write_history(&catalog, &config.data_dir.join("history")).await
+}
+
+async fn simulate(fleet: Fleet, mut address: SocketAddr) -> Result<(), Failure> {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    let url = format!("http://{address}");
+    let simulation = Simulation::start(fleet, &url).await?;
+    print(&format!(
+        "\nThe demo is ready at {url}\n\nTry these queries:\n\n    {}\n\n\
+         Press Ctrl+C to stop the demo and remove its data.",
+        EXAMPLE_QUERIES.join("\n    ")
+    ))?;
+    simulation.run().await;
+    Ok(())
+}

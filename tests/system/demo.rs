@@ -1,0 +1,91 @@
+//! Tests `varve demo`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use varve_tests::http::get;
+use varve_tests::process::{Process, wait_for};
+
+use crate::BINARY;
+
+const TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Starts a demo whose working directory, temporary directory and configured storage are all in
+/// `dir/home`, and waits until it prints `message`.
+fn start(dir: &Path, message: &str) -> Process {
+    let (home, mut command) = (dir.join("home"), Command::new(BINARY));
+    std::fs::create_dir(&home).expect("create a directory");
+    command.args(["demo", "--http-listen", "127.0.0.1:0"]).current_dir(&home).env("TMPDIR", &home);
+    for name in ["DATA_DIR", "BUCKET_URL", "CONFIG_FILE", "OBJSTORE_CONFIG_FILE"] {
+        command.env(format!("VARVE_{name}"), home.join(name));
+    }
+    let mut demo = Process::start("demo", dir, command.env("HTTP_PROXY", "http://127.0.0.1:1"));
+    wait_for(message, TIMEOUT, || {
+        demo.assert_running();
+        demo.output().contains(message).then_some(())
+    });
+    demo
+}
+
+fn assert_stops_without_leaving_files(mut demo: Process, dir: &Path, signal: &str) {
+    demo.signal(signal);
+    assert!(wait_for("the demo exits", TIMEOUT, || demo.status()).success(), "{}", demo.output());
+    let files: Vec<_> = std::fs::read_dir(dir.join("home")).expect("list").collect();
+    assert!(files.is_empty(), "{files:?}");
+}
+
+#[test]
+fn demo_has_data_for_every_page() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let demo = start(dir.path(), "Ctrl+C");
+    let output = demo.output();
+    let url = output.lines().find_map(|l| l.strip_prefix("The demo is ready at ")).expect("URL");
+    let call = |route: &str, params: &[(&str, &str)]| {
+        let response = get(&format!("{url}/api/v1/{route}"), params);
+        assert_eq!(response.status, 200, "{route}: {}", response.body);
+        response.json()["data"].take()
+    };
+    let query = |text: &str| call("query", &[("query", text)])["result"].take();
+    let newest = || query("min(timestamp(up))")[0]["value"][1].take();
+    let first_scrape = newest();
+
+    let examples: Vec<_> = output.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    assert!(!examples.is_empty(), "{output}");
+    let checks = [
+        "count(sum by (cluster) (rate(http_requests_total[5m] offset 30d)) > 0) == 3",
+        "sum(resets(http_requests_total[2d])) + sum(resets(http_request_duration_seconds[2d])) == 0",
+    ];
+    for text in examples.into_iter().chain(checks) {
+        assert_ne!(query(text)[0], Value::Null, "{text}");
+    }
+    for (route, expected) in [
+        ("alerts", "firing"),
+        ("rules", "HighErrorRate"),
+        ("senders", "eu-west"),
+        ("metadata", "Completed HTTP requests"),
+        ("status/usage", "http_requests_total"),
+        ("status/tsdb/blocks", "ulid"),
+        ("admin/queries", "shop-overview"),
+        ("admin/tenants", "staging"),
+    ] {
+        let data = call(route, &[]).to_string();
+        assert!(data.contains(expected), "{route}: {data}");
+    }
+    wait_for("live samples arrive", TIMEOUT, || (newest() != first_scrape).then_some(()));
+    wait_for("the cluster has no problems", TIMEOUT, || {
+        call("admin/cluster", &[])["problems"]
+            .as_array()
+            .expect("problems")
+            .is_empty()
+            .then_some(())
+    });
+    assert_stops_without_leaving_files(demo, dir.path(), "HUP");
+}
+
+#[test]
+fn demo_removes_its_data_if_interrupted_during_startup() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    assert_stops_without_leaving_files(start(dir.path(), "Generating"), dir.path(), "INT");
+}

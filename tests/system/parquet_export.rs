@@ -1,0 +1,235 @@
+//! Tests `varve tools export --format parquet`. `tests/parquet_export.py` reads each export with
+//! DuckDB and pyarrow, and compares it with PromQL.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tempfile::TempDir;
+use varve_model::{Counts, DAY_MS, Histogram, Labels, ResetHint, Series, Span, WEEK_MS, stale_nan};
+use varve_runtime::{Clock, SystemClock};
+use varve_testkit::{dependency, servers};
+use varve_tests::http::post;
+use varve_tests::process::{Process, wait_for};
+use varve_tests::remote_write::send;
+use varve_tests::varve::Varve;
+use varve_wire::prompb;
+
+use crate::BINARY;
+
+const INTERVAL_MS: i64 = 60_000;
+const HOUR_MS: i64 = 3_600_000;
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Fixture {
+    varve: Varve,
+    python: PathBuf,
+    /// Environment variables of the export and of its readers.
+    env: Vec<(&'static str, String)>,
+    /// A recent midnight in the middle of a completed week. The samples are within three hours of
+    /// this time and of the next midnight.
+    midnight: i64,
+    dir: TempDir,
+}
+
+impl Fixture {
+    fn start() -> Option<Self> {
+        let python = dependency::require_python("pyarrow, duckdb")?;
+        let dir = TempDir::new().expect("create a directory");
+        let config = serde_json::json!({
+            "server": {"admin_api": true},
+            "catalog": {"max_staleness": 0},
+            "limits": {"file": write_limits(&dir, "")},
+        });
+        let varve = Varve::new(BINARY, "varve", dir.path()).config(&config.to_string()).started();
+        let midnight = (SystemClock.now_ms() / WEEK_MS - 3) * WEEK_MS + 2 * DAY_MS;
+        let fixture = Self { varve, python, env: Vec::new(), midnight, dir };
+        fixture.write(midnight);
+        fixture.write(midnight + DAY_MS);
+        Some(fixture)
+    }
+
+    /// Writes floats, NaNs, stale markers and histograms for the six hours around `center`.
+    fn write(&self, center: i64) {
+        let mut all = ["gauge", "nan", "stale", "histogram"].map(|id| Series {
+            labels: Labels::from_pairs([("__name__", "load"), ("id", id)]).expect("valid labels"),
+            ..Series::default()
+        });
+        for i in 1..360 {
+            let time = center - 3 * HOUR_MS + i * INTERVAL_MS;
+            let value = (i * 37 % 101) as f64 / 4.0 - 7.0;
+            all[0].floats.push(time, value, 0);
+            all[1].floats.push(time, if i % 50 == 0 { f64::NAN } else { value }, 0);
+            all[2].floats.push(time, if i % 7 == 0 { stale_nan() } else { value }, 0);
+            all[3].histograms.push(time, Arc::new(histogram(i as u64)), 0);
+        }
+        let body = prompb::compress(&prompb::request_v1(&all));
+        let response = send(&self.varve.write_url(), "anonymous", body);
+        assert_eq!(response.status, 204, "{}", response.body);
+    }
+
+    fn command(&self, args: &str) -> Command {
+        let mut command = Command::new(BINARY);
+        command.args(["tools", "export", "--format", "parquet"]).args(args.split(' '));
+        command.arg("--data-dir").arg(self.varve.data_dir());
+        command.current_dir(&self.dir).envs(self.env.clone());
+        command
+    }
+
+    /// Runs an export and returns its output, as an error if the export fails.
+    fn export(&self, args: &str) -> Result<String, String> {
+        let output = self.command(args).output().expect("run the export");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    fn assert_fails(&self, args: &str, message: &str) {
+        let error = self.export(args).expect_err(args);
+        assert!(error.contains(message), "{args}: {error}");
+    }
+
+    /// Asserts that an export has exactly the samples of `selector` in `(start, end]`. Returns the
+    /// number of days that an earlier run had exported.
+    fn assert_exports(&self, args: &str, selector: &str, start: i64, end: i64) -> usize {
+        let printed = self.export(args).expect(args);
+        let mut command = Command::new(&self.python);
+        command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/parquet_export.py"));
+        command.args(args.split(' ').take(1)).arg(self.varve.url("")).arg(selector);
+        command.args([start, end].map(|time| time.to_string()));
+        let output = command.current_dir(&self.dir).envs(self.env.clone()).output().expect("run");
+        assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
+        printed.matches("already exported").count()
+    }
+
+    fn assert_exports_all(&self, args: &str) -> usize {
+        self.assert_exports(args, "load", self.midnight - DAY_MS, self.midnight + 2 * DAY_MS)
+    }
+
+    fn delete_an_hour(&self) {
+        let [start, end] = [1, 2].map(|hours| (self.midnight / 1000 + hours * 3600).to_string());
+        let params = [("match[]", "{id='gauge'}"), ("start", &start), ("end", &end)];
+        assert_eq!(post(&self.varve.url("/api/v1/admin/tsdb/delete_series"), &params).status, 204);
+    }
+}
+
+/// Writes the limits file, which the server reloads, and returns its path.
+fn write_limits(dir: &TempDir, defaults: &str) -> PathBuf {
+    let path = dir.path().join("limits.yaml");
+    let limits = format!("defaults: {{out_of_order_window: 1w, {defaults}}}");
+    std::fs::write(&path, limits).expect("write the limits");
+    path
+}
+
+fn histogram(n: u64) -> Histogram {
+    Histogram {
+        schema: 2,
+        zero_threshold: 0.9,
+        sum: n as f64 * 1.5,
+        reset_hint: ResetHint::Unknown,
+        positive_spans: vec![Span { offset: 0, length: 2 }],
+        negative_spans: vec![Span { offset: 3, length: 2 }],
+        custom_bounds: Vec::new(),
+        counts: Counts::Int {
+            count: 3 * n + 6,
+            zero: 1,
+            positive: vec![n, 2 * n],
+            negative: vec![2, 3],
+        },
+    }
+}
+
+#[test]
+fn export_equals_promql_across_heads_and_overlapping_blocks() {
+    let Some(f) = Fixture::start() else { return };
+    f.varve.ship();
+    f.varve.compact(&[]);
+    // These writes repeat shipped samples and add late samples.
+    f.write(f.midnight + HOUR_MS);
+    f.varve.ship();
+    f.delete_an_hour();
+    f.write(f.midnight + DAY_MS + HOUR_MS);
+    f.assert_exports_all("all");
+
+    let (start, end, selector) = (f.midnight - HOUR_MS, f.midnight + DAY_MS, "load{id!='nan'}");
+    let subset = format!("--match {selector} --start {} --end {}", start / 1000, end / 1000);
+    f.assert_exports(&format!("raw {subset}"), selector, start - 1, end - 1);
+    f.assert_exports(&format!("windows {subset} --resolution 5m"), selector, start, end);
+}
+
+#[test]
+fn export_reads_rollups_or_reports_expired_days() {
+    let Some(f) = Fixture::start() else { return };
+    f.varve.ship();
+    f.export("early").expect("export raw samples");
+    // Raw samples are removed one day after their retention. Only the first day expires.
+    let hours = (SystemClock.now_ms() - f.midnight) / HOUR_MS - 36;
+    write_limits(&f.dir, &format!("raw_retention: {hours}h"));
+    let error = wait_for("raw samples expire", TIMEOUT, || {
+        f.varve.compact(&[]);
+        let _ = std::fs::remove_dir_all(f.dir.path().join("raw"));
+        f.export("raw").err()
+    });
+    assert!(error.contains("use --resolution 1h") && error.contains("on 1 of 3 days"), "{error}");
+    assert_eq!(f.assert_exports_all("early"), 3);
+    // The remaining days are complete, including the expired sample at midnight.
+    let early = f.export("early").expect("list the days").replace(", already exported", "");
+    assert!(early.lines().skip(1).take(2).all(|day| error.contains(day)), "{early}{error}");
+    f.assert_exports_all("hours --resolution 1h");
+    f.assert_exports_all("minutes --resolution 5m");
+}
+
+#[test]
+fn killed_export_resumes_and_rejects_other_arguments() {
+    let Some(mut f) = Fixture::start() else { return };
+    f.varve.ship();
+    let mut command = f.command("out");
+    command.env("VARVE_FAILPOINTS", "export.before-publish=1*off->pause");
+    let mut export = Process::start("export", f.dir.path(), &mut command);
+    let count_files = |pattern: &str| {
+        let mut find = Command::new("find");
+        let output = find.arg(f.dir.path().join("out")).args(["-name", pattern]).output();
+        String::from_utf8_lossy(&output.expect("run find").stdout).lines().count()
+    };
+    wait_for("the second day is staged", TIMEOUT, || {
+        export.assert_running();
+        (export.output().contains("[1/3]") && count_files("*.tmp") == 1).then_some(())
+    });
+    export.kill();
+    assert_eq!(count_files("*.parquet"), 1);
+    f.assert_fails("out --resolution 1h", r#"resolution is "raw" instead of "1h""#);
+    f.assert_fails("out --match load", "an export whose match");
+    assert_eq!(f.assert_exports_all("out"), 1);
+    assert_eq!((count_files("*.parquet"), count_files("*.tmp")), (3, 0));
+
+    f.write(f.midnight + DAY_MS + 6 * HOUR_MS);
+    assert_eq!(f.assert_exports_all("out"), 2);
+
+    f.assert_fails("other --resolution 1h --start 60", "--start must be a multiple");
+    f.assert_fails("other --block-duration 2h", "requires --format tsdb");
+    f.assert_fails("other --tenant unknown", "check --tenant");
+    f.varve.ship();
+    f.varve.kill();
+    f.assert_fails("offline", "--bucket-only");
+    let offline = f.export("offline --bucket-only").expect("export without a server");
+    assert!(offline.contains(&format!("\n{} rows exported", 3 * (4 * 359 - 359 / 7))), "{offline}");
+}
+
+#[test]
+fn export_to_s3_resumes_and_equals_promql() {
+    let Some((s3, mut f)) = servers::moto("lake").zip(Fixture::start()) else { return };
+    let s3 = s3.expect("start moto");
+    f.env = vec![
+        ("AWS_ENDPOINT_URL", s3.url()),
+        ("AWS_ALLOW_HTTP", "true".to_owned()),
+        ("AWS_REGION", "us-east-1".to_owned()),
+        ("AWS_ACCESS_KEY_ID", "test".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "test".to_owned()),
+    ];
+    f.varve.ship();
+    let mut command = f.command("s3://lake/metrics");
+    command.env("VARVE_FAILPOINTS", "export.before-publish=2*off->panic");
+    assert!(!command.output().expect("run the export").status.success());
+    assert_eq!(f.assert_exports_all("s3://lake/metrics"), 2);
+    f.assert_fails("s3://lake/metrics --resolution 5m", "an export whose resolution");
+}
