@@ -2,7 +2,7 @@
 # Installs the external programs that the tests use:
 #   apt   Prometheus, node_exporter, Alertmanager and Chromium
 #   pip   moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
-#   npm   Azurite, the OpenTelemetry SDK and Playwright, which controls Chromium
+#   npm   Azurite, the OpenTelemetry SDK, the Prometheus plugin of Perses, and Playwright
 #   conda SeaweedFS, Kubernetes, etcd and Helm, if micromamba is installed
 #   Go    Prometheus 3, Thanos and the OpenTelemetry Collector, which have no packages
 #
@@ -81,6 +81,20 @@ if [ ! -d "$tools/node_modules/@opentelemetry/exporter-metrics-otlp-proto" ]; th
         @opentelemetry/api@1.9.1 @opentelemetry/resources@2.12.2 @opentelemetry/sdk-metrics@2.12.2 \
         @opentelemetry/exporter-metrics-otlp-http@0.223.3 \
         @opentelemetry/exporter-metrics-otlp-proto@0.223.3
+fi
+
+# --- Perses ----------------------------------------------------------------
+perses_plugin=0.53.4
+if [ "$(cat "$tools/perses/version" 2>/dev/null)" != "$perses_plugin" ]; then
+    # The plugin imports style sheets and thousands of modules. A bundle loads quickly in Node.js.
+    packages=$(mktemp -d)
+    npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$packages" \
+        "@perses-dev/prometheus-plugin@$perses_plugin" react@18.3.1 react-dom@18.3.1 esbuild@0.28.2
+    "$packages/node_modules/.bin/esbuild" --bundle --platform=node --main-fields=module,main \
+        --loader:.css=empty --log-level=error --outfile="$tools/perses/plugin.cjs" \
+        "$packages/node_modules/@perses-dev/prometheus-plugin/lib/plugins/index.js"
+    echo "$perses_plugin" >"$tools/perses/version"
+    rm -rf "$packages"
 fi
 
 # --- conda-forge -----------------------------------------------------------

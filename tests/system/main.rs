@@ -49,6 +49,7 @@ mod otlp_deltas;
 mod pages;
 mod parquet_export;
 mod partition_moves;
+mod perses;
 mod promqltest;
 mod pushgateway;
 mod query_cost;
