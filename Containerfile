@@ -3,18 +3,21 @@
 #
 #   docker buildx build -f Containerfile --platform linux/amd64,linux/arm64 -t varve:0.1.0 .
 #
-# `make kubernetes` runs its pods with the contents of the last stage
-# (tests/helm/cluster/images.py).
+# The last stage is the only definition of the image. `make dist` combines it with cross-compiled
+# binaries (release/archive/build-stage), and `make kubernetes` runs its pods with the contents of
+# that stage (tests/helm/cluster/images.py).
 FROM rust:1.95-trixie AS build
 WORKDIR /varve
 COPY . .
 # Pass the flag only to the binary, because procedural macros cannot be linked statically.
 RUN cargo rustc --release --locked -p varve --bin varve -- -C target-feature=+crt-static \
- && mkdir /empty
+ && mkdir /empty /licenses \
+ && cp LICENSE /licenses
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /varve/target/release/varve /usr/local/bin/varve
+COPY --from=build /licenses /licenses
 COPY --from=build --chown=10001:10001 /empty /data
 ENV PATH=/usr/local/bin
 USER 10001:10001

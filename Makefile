@@ -69,5 +69,19 @@ explore: ## Run the randomized tests with new seeds until one fails
 bench: ## Run the microbenchmarks (the chunk benchmark needs VARVE_SCRAPE_DATA)
 	cargo bench -p varve-benches
 
+.PHONY: dist dist-deps dist-check dist-lint
+dist: ## Build the release archives, image, chart, SBOMs and checksums (needs root or sudo)
+	bash release/compile.sh
+	bash release/package.sh
+
+dist-deps: ## Install the release tools (Debian or Ubuntu on amd64, with micromamba)
+	bash release/install-deps.sh
+
+dist-check: ## Verify the artifacts in target/dist and run the image (needs root or sudo)
+	bash release/check.sh
+
+dist-lint: ## Check dependency licenses, duplicate crates, workflows and release scripts
+	bash release/lint.sh
+
 clean-data: ## Delete the data that `make run` stored
 	rm -rf varve-data

@@ -59,6 +59,7 @@ def _apply_containerfile(image):
         "/varve/target/release/varve": os.environ["VARVE"],
         "/etc/ssl/certs/ca-certificates.crt": CA_CERT,
         "/empty": None,
+        "/licenses": None,
     }
     _, stage = (REPOSITORY / "Containerfile").read_text().split("\nFROM scratch\n")
     for line in stage.splitlines():
