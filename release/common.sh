@@ -22,6 +22,9 @@ fail() {
 # Prints the Rust target of an architecture.
 rust_target() { echo "${cpu[$1]}-unknown-linux-gnu"; }
 
+# Prints the path of an architecture's static binary.
+binary() { echo "$target_dir/static/$1/varve"; }
+
 # Prints the name of an architecture's archive, without the extension.
 archive_name() { echo "varve-$version-linux-$1"; }
 

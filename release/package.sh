@@ -10,8 +10,6 @@ work=$(mktemp -d)
 trap 'as_root rm -rf "$work"' EXIT
 commit_time=$(git log -1 --format=%ct)
 
-binary() { echo "$target_dir/$(rust_target "$1")/release/varve"; }
-
 # Runs Buildah with temporary storage, which needs no overlay file system. Root is required to give
 # the data directory another owner.
 builder() { as_root buildah --root "$work/images" --runroot "$work/run" --storage-driver vfs "$@"; }
