@@ -38,7 +38,7 @@ fn get(varve: &Varve, user: &str, path: &str, params: &[(&str, &str)]) -> Respon
     http::send(http::client().get(varve.url(path)).bearer_auth(token(user)).query(params))
 }
 
-fn instant_query(varve: &Varve, user: &str, query: &str) -> Vec<Value> {
+pub(crate) fn instant_query(varve: &Varve, user: &str, query: &str) -> Vec<Value> {
     let response = get(varve, user, "/api/v1/query", &[("query", query)]);
     assert_eq!(response.status, 200, "{query}: {}", response.body);
     response.json()["data"]["result"].as_array().cloned().unwrap_or_default()

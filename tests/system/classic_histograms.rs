@@ -5,11 +5,13 @@ use varve_model::Series;
 use varve_promql::parse::{SequenceValue, parse_series_desc};
 use varve_tests::differ::query::Query;
 use varve_tests::differ::servers::{Server, client};
+use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::varve::Varve;
 use varve_wire::prompb::{RequestV2, compress};
 
 use crate::BINARY;
+use crate::access::{auth_config, instant_query, token};
 
 const START: i64 = 1_700_006_460_000;
 const MINUTE: i64 = 60_000;
@@ -34,8 +36,8 @@ const QUERIES: [&str; 14] = [
     "histogram_quantile(0.5, sum by (le) (idelta($_bucket[3m])))",
 ];
 
-/// Writes series with one sample per minute.
-fn write(server: &Server, descriptions: &[String]) {
+/// Returns a remote write 2.0 body for series with one sample per minute.
+fn write_body(descriptions: &[String]) -> Vec<u8> {
     let mut request = RequestV2::new();
     for description in descriptions {
         let (labels, values) = parse_series_desc(description).expect("a valid description");
@@ -45,13 +47,17 @@ fn write(server: &Server, descriptions: &[String]) {
                 SequenceValue::Omitted => {}
                 SequenceValue::Float(v) => series.floats.push(time, v, 0),
                 SequenceValue::Histogram { histogram, .. } => {
-                    series.histograms.push(time, histogram.into(), 0)
+                    series.histograms.push(time, histogram.into(), 0);
                 }
             }
         }
         request.push(&series, &[], None);
     }
-    server.write(&[compress(&request.finish())]).unwrap_or_else(|e| panic!("{e}"));
+    compress(&request.finish())
+}
+
+fn write(server: &Server, descriptions: &[String]) {
+    server.write(&[write_body(descriptions)]).unwrap_or_else(|e| panic!("{e}"));
 }
 
 /// Returns the error and the sorted result series of a query, including duplicates.
@@ -117,4 +123,34 @@ fn converted_histograms_match_prometheus() {
 #[test]
 fn converted_histograms_match_prometheus_with_shards() {
     check_migration("{forced_shards: 8, split_interval: 20m}");
+}
+
+#[test]
+fn access_matchers_for_the_name_apply_to_stored_and_converted_series() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let users = [
+        ("root", "tenants: [a], allow: [write]"),
+        ("prefix", r#"tenants: [a], allow: [read], matchers: '{__name__=~"h.*"}'"#),
+        ("except", r#"tenants: [a], allow: [read], matchers: '{__name__!="h",job="j"}'"#),
+        ("exact", r#"tenants: [a], allow: [read], matchers: '{__name__="h_count"}'"#),
+    ];
+    let config = auth_config(dir.path(), &users)
+        + "querier: {features: [promql-native-histograms-as-classic]}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let stored =
+        [&format!("h{{job='j'}} {HISTOGRAM}"), "h_count{job='j',a='b'} 1", "up{job='j'} 1"];
+    let request = http::client()
+        .post(varve.write_url())
+        .bearer_auth(token("root"))
+        .header("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request")
+        .body(write_body(&stored.map(str::to_owned)));
+    assert_eq!(http::send(request).status, 204);
+
+    let selectors = ["up", "h", "h_count", "{__name__='h_count'}", "h_bucket[1m]"];
+    for (user, series) in
+        [("prefix", [0, 1, 2, 2, 3]), ("except", [1, 0, 1, 1, 0]), ("exact", [0, 0, 1, 1, 0])]
+    {
+        let count = |s| instant_query(&varve, user, &format!("{s} @ {}", START / 1000)).len();
+        assert_eq!(selectors.map(count), series, "{user}");
+    }
 }

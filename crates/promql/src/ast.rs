@@ -5,7 +5,7 @@
 //! which knows the start, end and step of the query.
 
 use serde::{Deserialize, Serialize};
-use varve_model::Matcher;
+use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
 use crate::names::Names;
 
@@ -86,6 +86,29 @@ pub struct VectorSelector {
     pub allows_empty_matchers: bool,
     /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
+}
+
+impl VectorSelector {
+    /// Restricts the selector to the series that `matcher` accepts.
+    fn add_matcher(&mut self, matcher: &Matcher) {
+        if matcher.name() == METRIC_NAME {
+            // A second name matcher disables the conversion of native histograms to classic series.
+            // Omit the matcher if it accepts both the selected name and the histogram's name.
+            let is_accepted = |m: &Matcher| {
+                let is_name = m.name() == METRIC_NAME && m.op() == MatchOp::Equal;
+                let histogram = m.value().rsplit_once('_').map(|(base, _)| base);
+                is_name
+                    && matcher.matches(m.value())
+                    && histogram.is_some_and(|h| matcher.matches(h))
+            };
+            if self.matchers.iter().any(is_accepted) {
+                return;
+            }
+            // PromQL allows several name matchers only inside the braces.
+            self.name.clear();
+        }
+        self.matchers.push(matcher.clone());
+    }
 }
 
 /// A modifier that defines the values at the boundaries of a range.
@@ -527,8 +550,8 @@ impl Expr {
     pub fn add_matcher(&mut self, matcher: &Matcher) {
         match &mut self.kind {
             ExprKind::Number { .. } | ExprKind::String(_) => {}
-            ExprKind::Selector(s) => s.matchers.push(matcher.clone()),
-            ExprKind::Range(r) => r.selector.matchers.push(matcher.clone()),
+            ExprKind::Selector(s) => s.add_matcher(matcher),
+            ExprKind::Range(r) => r.selector.add_matcher(matcher),
             ExprKind::Subquery(s) => s.expr.add_matcher(matcher),
             ExprKind::Call(c) => c.args.iter_mut().for_each(|arg| arg.add_matcher(matcher)),
             ExprKind::Aggregate(a) => {
