@@ -174,7 +174,7 @@ fn export_reads_rollups_or_reports_expired_days() {
     assert_eq!(f.assert_exports_all("early"), 3);
     // The remaining days are complete, including the expired sample at midnight.
     let early = f.export("early").expect("list the days").replace(", already exported", "");
-    assert!(early.lines().skip(1).take(2).all(|day| error.contains(day)), "{early}{error}");
+    assert!(early.lines().skip(2).take(2).all(|day| error.contains(day)), "{early}{error}");
     f.assert_exports_all("hours --resolution 1h");
     f.assert_exports_all("minutes --resolution 5m");
 }
@@ -207,12 +207,22 @@ fn killed_export_resumes_and_rejects_other_arguments() {
 
     f.assert_fails("other --resolution 1h --start 60", "--start must be a multiple");
     f.assert_fails("other --block-duration 2h", "requires --format tsdb");
+    f.assert_fails("other --end 2026-01-31", "invalid --end");
+    f.assert_fails("s3:/lake", "two slashes");
+    f.assert_fails("memory://lake", "would be discarded");
+    f.assert_fails(
+        &format!("{}/bucket/lake", f.varve.data_dir().display()),
+        "inside Varve's bucket",
+    );
     f.assert_fails("other --tenant unknown", "check --tenant");
     f.varve.ship();
     f.varve.kill();
     f.assert_fails("offline", "--bucket-only");
     let offline = f.export("offline --bucket-only").expect("export without a server");
-    assert!(offline.contains(&format!("\n{} rows exported", 3 * (4 * 359 - 359 / 7))), "{offline}");
+    assert!(
+        offline.contains(&format!("rows in the export: {}\n", 3 * (4 * 359 - 359 / 7))),
+        "{offline}"
+    );
 }
 
 #[test]

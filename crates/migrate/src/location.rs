@@ -50,10 +50,24 @@ impl Location {
         Ok(Self::Dir(path.into()))
     }
 
-    /// Opens a location like [`Location::open`], but first creates a missing directory.
-    pub(crate) fn create(location: &str, config: &BucketConfig) -> Result<Self> {
+    /// Opens the destination of an export from `source`, and creates a missing directory.
+    ///
+    /// Fails if the destination is a mistyped URL, is not persistent, or is inside `source`.
+    pub(crate) fn create(location: &str, config: &BucketConfig, source: &Bucket) -> Result<Self> {
+        let invalid = |detail: &str| {
+            Err(MigrateError::Location { location: location.to_owned(), detail: detail.to_owned() })
+        };
         let path = location.strip_prefix("file://").unwrap_or(location);
+        if path.starts_with("memory:") {
+            return invalid("a bucket in memory would be discarded when the export ends");
+        }
+        if resolve(location).starts_with(resolve(source.url())) {
+            return invalid("the destination is inside Varve's bucket; use another path or bucket");
+        }
         if !path.contains("://") {
+            if path.split('/').next().is_some_and(|first| first.ends_with(':')) {
+                return invalid("a bucket URL needs two slashes, as in s3://bucket/prefix");
+            }
             std::fs::create_dir_all(path).map_err(MigrateError::io("create", Path::new(path)))?;
         }
         Self::open(location, config)
@@ -200,6 +214,21 @@ fn files(block: &Path) -> Result<Vec<String>> {
     }
     names.sort_by_key(|name| (name == META_JSON, name.clone()));
     Ok(names)
+}
+
+/// Returns a bucket URL unchanged, or the absolute form of a local path without symbolic links. The
+/// path does not have to exist.
+pub(crate) fn resolve(location: &str) -> PathBuf {
+    let path = location.strip_prefix("file://").unwrap_or(location);
+    if path.contains("://") {
+        return path.trim_end_matches('/').into();
+    }
+    let path = Path::new(".").join(path);
+    let resolved = path.ancestors().find_map(|existing| {
+        let rest = path.strip_prefix(existing).ok()?;
+        Some(existing.canonicalize().ok()?.iter().chain(rest).collect())
+    });
+    resolved.unwrap_or(path)
 }
 
 fn sync(path: &Path) -> Result<()> {

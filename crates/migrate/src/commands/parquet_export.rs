@@ -27,10 +27,13 @@ pub async fn export_parquet(
 ) -> Result<(), CommandError> {
     options.validate()?;
     let Context { catalog, bucket_client, data_dir, print, .. } = context;
-    let (location, runtime) = (Location::create(&destination, &bucket_client)?, Handle::current());
+    let location = Location::create(&destination, &bucket_client, catalog.bucket())?;
+    let (tenant, source) = (&options.tenant, catalog.bucket().url());
+    print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
     if ingesters.is_none() {
         print("samples that ingesters have not shipped are omitted (--bucket-only)")?;
     }
+    let runtime = Handle::current();
     let run = move || {
         let scratch = data_dir.join("export");
         let open = ParquetExport::open(catalog, ingesters, &scratch, location, options);
@@ -80,7 +83,7 @@ async fn export_days(export: &ParquetExport, print: PrintFn) -> Result<(), Comma
         bar.suspend(|| print(&line))?;
     }
     bar.finish_and_clear();
-    print(&format!("{rows} rows exported"))?;
+    print(&format!("rows in the export: {rows}"))?;
     match incomplete_days {
         0 => Ok(()),
         n => Err(format!("the export lacks samples on {n} of {} days", days.len()).into()),

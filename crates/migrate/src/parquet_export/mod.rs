@@ -23,6 +23,7 @@ use self::destination::{DayRecord, Destination};
 use self::file::FileWriter;
 use crate::error::Result;
 use crate::export::file_cache;
+use crate::location::resolve;
 use crate::sorter::Sorter;
 use crate::{Ingesters, Location, Scratch};
 
@@ -99,11 +100,9 @@ impl ParquetExport {
         let ParquetOptions { tenant, start, end, matchers, resolution } = &self.options;
         let mut matchers: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
         matchers.sort();
-        let url = self.catalog.bucket().url().trim_end_matches('/');
-        let local = std::fs::canonicalize(url.strip_prefix("file://").unwrap_or(url));
         let arguments = serde_json::json!({
             "schema-version": file::SCHEMA_VERSION,
-            "bucket-url": local.map_or_else(|_| url.to_owned(), |path| path.display().to_string()),
+            "bucket-url": resolve(self.catalog.bucket().url()).to_string_lossy(),
             "bucket-only": self.ingesters.is_none(),
             "tenant": tenant.as_str(),
             "match": matchers,

@@ -9,7 +9,6 @@ use varve_migrate::parquet_export::ParquetOptions;
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TenantId};
 use varve_runtime::config::HumanDuration;
-use varve_runtime::configure_failpoints_from_env;
 use varve_tsdb::StartTimestamps;
 
 use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector};
@@ -73,7 +72,6 @@ pub(crate) struct ExportFlags {
 
 pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
-    configure_failpoints_from_env()?;
     check_format_flags(&flags)?;
     let options = options(&flags)?;
     let (mut context, mut destination) = (context(&config)?, flags.destination.unwrap_or_default());
@@ -114,7 +112,11 @@ fn parse_resolution(text: &str) -> Result<Resolution, &'static str> {
 }
 
 fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
-    let time = |text: &Option<String>| text.as_deref().map(varve_api::parse_time).transpose();
+    let time = |flag: &str, text: &Option<String>| {
+        text.as_deref().map(varve_api::parse_time).transpose().map_err(|error| {
+            format!("invalid {flag}: {error}; use 2026-01-31T00:00:00Z or seconds since the epoch")
+        })
+    };
     let matchers = flags.selector.as_deref().map(parse_selector).transpose()?.unwrap_or_default();
     let external_labels = parse_external_labels(&flags.external_label)?;
     let block_ms = flags.block_duration.map_or(DAY_MS, |duration| duration.as_ms());
@@ -125,7 +127,7 @@ fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
         true => StartTimestamps::Kept,
         false => StartTimestamps::Dropped,
     };
-    let (start, end) = (time(&flags.start)?, time(&flags.end)?);
+    let (start, end) = (time("--start", &flags.start)?, time("--end", &flags.end)?);
     if start.zip(end).is_some_and(|(start, end)| start >= end) {
         return Err("--start must be before --end".into());
     }
