@@ -59,6 +59,7 @@ fn active_since(nodes: &[Varve]) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn alerts_notify_once_despite_ruler_crashes_and_sender_outage() {
     let _guard = exclusive_machine();
     let dir = tempfile::tempdir().expect("create a temporary directory");

@@ -62,11 +62,13 @@ fn check_scripts(sharding: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn promql_scripts_pass_with_one_shard() {
     check_scripts(SHARDING[0]);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn promql_scripts_pass_with_two_shards() {
     check_scripts(SHARDING[1]);
 }

@@ -22,11 +22,12 @@ fn open(url: &str, options: &[(&str, String)]) -> Bucket {
     common::stores::open(url, options.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect())
 }
 
-/// Checks every bucket behavior that the rest of Varve relies on.
-async fn contract(bucket: &Bucket) {
+/// Checks every bucket behavior that the rest of Varve relies on. `racers` tasks compete to create
+/// each object.
+async fn contract(bucket: &Bucket, racers: u32) {
     objects(bucket).await;
     ranges(bucket).await;
-    creation(bucket).await;
+    creation(bucket, racers).await;
     listing(bucket).await;
     listing_order(bucket).await;
     files(bucket).await;
@@ -67,7 +68,7 @@ async fn ranges(bucket: &Bucket) {
     }
 }
 
-async fn creation(bucket: &Bucket) {
+async fn creation(bucket: &Bucket, racers: u32) {
     let p = path(&["creation", "c"]);
     assert_eq!(bucket.put_if_absent(&p, "one".into()).await.unwrap(), PutOutcome::Created);
     for again in ["two", "one"] {
@@ -79,7 +80,7 @@ async fn creation(bucket: &Bucket) {
     assert_eq!(bucket.put_if_absent(&p, "two".into()).await.unwrap(), PutOutcome::Created);
     for round in 0..10 {
         let p = path(&["creation", "race", &round.to_string()]);
-        let racers = (0..16).map(|n| {
+        let racers = (0..racers).map(|n| {
             let (bucket, p) = (bucket.clone(), p.clone());
             tokio::spawn(async move {
                 let bytes = Bytes::from(format!("racer {n}"));
@@ -142,11 +143,11 @@ async fn files(bucket: &Bucket) {
     assert_eq!(none.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
-/// Tests concurrent commits from 24 catalog handles, which simulate 24 processes. Each handle
+/// Tests concurrent commits from one catalog handle per simulated process. Each handle
 /// commits two changes and repeats each commit. Every change must be applied exactly once.
-async fn contention(bucket: &Bucket) {
+async fn contention(bucket: &Bucket, processes: u32) {
     let manual = clock();
-    let writers = (0..24u32).map(|n| {
+    let writers = (0..processes).map(|n| {
         let (bucket, manual) = (bucket.clone(), manual.clone());
         tokio::spawn(async move {
             let own = catalog(&bucket, &manual);
@@ -170,7 +171,11 @@ async fn contention(bucket: &Bucket) {
     ids.sort();
     assert_eq!(listed(bucket, &manual).await, ids);
     let versions: BTreeSet<u64> = done.iter().map(|(v, _)| *v).collect();
-    assert_eq!(versions, (1..=48).collect(), "each commit creates its own version");
+    assert_eq!(
+        versions,
+        (1..=2 * u64::from(processes)).collect(),
+        "each commit creates its own version"
+    );
     // Each version contains the changes committed up to it, and no later ones.
     let reader = catalog(bucket, &manual);
     for (version, id) in done {
@@ -184,8 +189,8 @@ async fn contention(bucket: &Bucket) {
 }
 
 async fn all(bucket: Bucket) {
-    contract(&bucket).await;
-    contention(&bucket).await;
+    contract(&bucket, 16).await;
+    contention(&bucket, 24).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -216,6 +221,16 @@ async fn s3_backend_satisfies_contract() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seaweedfs_satisfies_contract() {
+    let Some(store) = Shared::seaweedfs() else { return };
+    // SeaweedFS polls a lock for each conditional write, so a race of 16 writers can take 30 s.
+    let bucket = store.open();
+    contract(&bucket, 3).await;
+    contention(&bucket, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
+async fn seaweedfs_satisfies_contract_with_many_writers() {
     let Some(store) = Shared::seaweedfs() else { return };
     all(store.open()).await;
 }
