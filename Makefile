@@ -2,7 +2,7 @@
 .PHONY: run help check fix test test-long test-deps oracle reference book ui chart kubernetes \
 	thanos-acceptance upgrade chaos explore bench clean-data
 
-# Lets Go download the toolchain that the go.mod files under tests/ require.
+# With this value, Go downloads the toolchain that the go.mod files under tests/ require.
 export GOTOOLCHAIN = auto
 
 run: ## Run all roles in one process, with data in ./varve-data
