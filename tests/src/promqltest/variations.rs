@@ -24,7 +24,8 @@ const TIME_DEPENDENT_FUNCTIONS: &[&str] = &[
     "timestamp",
 ];
 
-/// Returns the original query and its variations, each with its evaluation time.
+/// Returns the original query and its variations, each with its evaluation time. The quick tier
+/// uses only the first variation.
 pub(crate) fn variations(expr: &str, time: i64) -> Vec<(String, i64)> {
     let mut out = vec![(expr.to_owned(), time)];
     let Ok(mut tree) = parse_expr(expr, &Options::all()) else { return out };
@@ -38,7 +39,8 @@ pub(crate) fn variations(expr: &str, time: i64) -> Vec<(String, i64)> {
         0 => vec![-1000, 0, 1000],
         t => vec![-10 * t, 0, t / 5, t, 10 * t],
     };
-    out.extend(times.into_iter().map(|t| (pinned.clone(), t)));
+    let count = varve_testkit::by_tier(1, times.len());
+    out.extend(times.into_iter().take(count).map(|t| (pinned.clone(), t)));
     out
 }
 
