@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Compares the memory usage and the tail latency of history queries of two builds of Varve.
 
-Usage: benches/bucket.py BASELINE_BINARY NEW_BINARY
+Usage: benches/bucket.py BASELINE_BINARY|- NEW_BINARY
 
-The new build writes one day of 20,000 series, whose pods are replaced at noon. The history consists
-of 90 copies of that day's block. Each build queries it on SeaweedFS, so `weed` must be in PATH. The
+The first build writes one day of 20,000 series, whose pods are replaced at noon. The history is 90
+copies of that day's block. Each build queries it on SeaweedFS, so `weed` must be in PATH. The
 output is a Markdown table.
 """
 
@@ -22,6 +22,7 @@ import time
 import urllib.parse
 import urllib.request
 
+from comparison import builds, print_comparison
 from consensus import Node, free_port, now_ms, scrape, spawn
 
 DAYS, SERIES = 90, 20_000
@@ -95,12 +96,11 @@ def node_on_s3(binary, root, name, port):
     node = Node(binary, root, name, 0)
     options = {"aws_endpoint": f"http://127.0.0.1:{port}", "allow_http": "true"}
     options |= {"aws_region": "us-east-1", "aws_access_key_id": "a", "aws_secret_access_key": "b"}
-    # Both builds accept these older setting names. The reader cache has its default size for a
-    # machine with 8 GiB of memory.
+    # The reader cache has its default size for a machine with 8 GiB of memory.
     config = {
         "bucket": {"client": {"options": options}},
-        "querier": {"answer_cache": 0},
-        "store_gateway": {"reader_memory": 256 << 20},
+        "querier": {"results_cache_size": 0},
+        "store_gateway": {"reader_cache_size": 256 << 20},
     }
     with open(f"{root}/{name}.yaml", "w") as file:
         json.dump(config, file)
@@ -192,7 +192,7 @@ def cold_queries(node, proxy, hanging, count):
     return sorted(latencies), requests / count
 
 
-def tail(node, proxy, count):
+def tail(node, proxy, count=100):
     healthy, healthy_requests = cold_queries(node, proxy, 0, 3)
     latencies, requests = cold_queries(node, proxy, 0.01, count)
     return {
@@ -205,18 +205,15 @@ def tail(node, proxy, count):
 
 
 def main(baseline, new):
+    binaries = builds(baseline, new)
     with tempfile.TemporaryDirectory() as root, seaweedfs(root) as port:
-        files, proxy, results = write_history(new, root), Proxy(port), []
-        # Most queries of the baseline take 30 s or more, so it runs fewer of them.
-        for name, binary, count in ("baseline", baseline, 5), ("new", new, 100):
+        files, proxy, results = write_history(binaries[0], root), Proxy(port), []
+        for n, binary in enumerate(binaries):
             for path in files:
-                put(port, f"{name}/{path.relative_to(f'{root}/history')}", path.read_bytes())
-            node = node_on_s3(binary, root, name, proxy.port)
-            results.append(memory(node) | tail(node, proxy, count))
-    print("| Measurement | Baseline | New | Ratio |\n|---|---|---|---|")
-    for name in results[0]:
-        before, after = (result[name] for result in results)
-        print(f"| {name} | {before:.4g} | {after:.4g} | {after / before:.2f} |")
+                put(port, f"build-{n}/{path.relative_to(f'{root}/history')}", path.read_bytes())
+            node = node_on_s3(binary, root, f"build-{n}", proxy.port)
+            results.append(memory(node) | tail(node, proxy))
+    print_comparison(results)
 
 
 if __name__ == "__main__":

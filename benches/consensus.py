@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the replication cost and failover time of two builds of Varve.
 
-Usage: benches/consensus.py BASELINE_BINARY NEW_BINARY [PART...]
+Usage: benches/consensus.py BASELINE_BINARY|- NEW_BINARY [PART...]
 
 The parts are idle, throughput, latency, kill and stall. The builds alternate within each part.
 `stall` freezes a loop-mounted file system, so it needs root. The output is a Markdown table.
@@ -19,6 +19,8 @@ import sys
 import tempfile
 import threading
 import time
+
+from comparison import builds, print_comparison
 
 CONFIG = "limits: {inline: {tenants: {wide: {partitions: 255}}}}\n"
 # A placeholder that encodes to as many bytes as a current timestamp, and to no label.
@@ -108,8 +110,7 @@ class Node:
         advertised = delay_proxy(grpc, delay) if delay else grpc
         self.dir, config = f"{root}/{name}", f"{root}/{name}.yaml"
         with open(config, "w") as file:
-            # Both builds accept this older name of `server.advertise_address`.
-            file.write(CONFIG + f"server: {{advertise: '127.0.0.1:{advertised}'}}\n")
+            file.write(CONFIG + f"server: {{advertise_address: '127.0.0.1:{advertised}'}}\n")
         self.command = [binary, "run", "--config-file", config, "--data-dir", f"{self.dir}/data"]
         self.command += ["--bucket-url", f"file://{root}/bucket"]
         self.command += ["--http-listen", f"127.0.0.1:{self.port}"]
@@ -281,14 +282,16 @@ def stall(binary):
 
 def main(baseline, new, *names):
     parts = {idle: 1, throughput: 3, latency: 1, kill: 1, stall: 1}
-    print("| Measurement | Baseline | New | Ratio |\n|---|---|---|---|")
+    binaries = builds(baseline, new)
+    results = [{} for _ in binaries]
     for part, rounds in parts.items():
         if names and part.__name__ not in names:
             continue
-        runs = [(part(baseline), part(new)) for _ in range(rounds)]
-        for name in runs[0][0]:
-            before, after = (statistics.median(run[at][name] for run in runs) for at in (0, 1))
-            print(f"| {name} | {before:.3g} | {after:.3g} | {after / before:.2f} |", flush=True)
+        runs = [[part(binary) for binary in binaries] for _ in range(rounds)]
+        for result, own_runs in zip(results, zip(*runs)):
+            for name in own_runs[0]:
+                result[name] = statistics.median(run[name] for run in own_runs)
+    print_comparison(results)
 
 
 if __name__ == "__main__":

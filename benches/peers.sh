@@ -18,7 +18,7 @@ build() ( # MODULE VERSION PACKAGE [BUILD TAGS]
   go mod init peer
   go get "$1@$2"
   # Go applies only the main module's replace directives, so copy the peer's.
-  sed -n '/^replace (/,/^)/p' "$(go list -m -f '{{.Dir}}' "$1")/go.mod" >>go.mod
+  sed -n '/^replace (/,/^)/p; /^replace [^(]/p' "$(go list -m -f '{{.Dir}}' "$1")/go.mod" >>go.mod
   go build -mod=mod -tags "${4:-}" -o "$peers/" "$1/$3"
 )
 

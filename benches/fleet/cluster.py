@@ -11,6 +11,7 @@ import urllib.request
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 
 import consensus
+from comparison import builds, print_comparison  # noqa: F401 (for the benchmarks)
 from consensus import field, now_ms, scrape, spawn, varint  # noqa: F401 (for the benchmarks)
 
 
@@ -78,11 +79,3 @@ def cpu_during(nodes, work):
     work()
     used = [node.cpu_seconds() - cpu for node, cpu in zip(nodes, before)]
     return used, time.monotonic() - start
-
-
-def print_comparison(baseline, new):
-    """Prints a Markdown table of two dictionaries that map measurement names to values."""
-    print("| Measurement | Baseline | New | Ratio |\n|---|---|---|---|")
-    for name, before in baseline.items():
-        ratio = f"{new[name] / before:.2f}" if before else ""
-        print(f"| {name} | {before:.3g} | {new[name]:.3g} | {ratio} |")

@@ -3,10 +3,9 @@
 
 Usage: benches/fleet/compaction.py BASELINE_BINARY|- NEW_BINARY [SERIES]
 
-The day models a tenant with ten million series: each build ships SERIES series (default 200,000) in
-as many partitions as it uses for that tenant, and `compactor.max_block_size` is a seventh of the
-day. The new build also compacts the baseline's blocks, as it does after an upgrade. The output is a
-Markdown table. With `-` as the baseline, only the new build runs.
+The day models a tenant with ten million series: the first build ships SERIES series (default
+200,000) in as many partitions as that tenant has, and `compactor.max_block_size` is a seventh of
+the day. Both builds compact the same blocks. The output is a Markdown table.
 
 Each process has a fixed cost, such as page faults for its buffers and idle polling. The ratios are
 meaningful only if one compactor needs at least ten CPU seconds.
@@ -20,9 +19,9 @@ import sys
 import tempfile
 import time
 
-from cluster import cluster, field, now_ms, varint
+from cluster import builds, cluster, field, now_ms, print_comparison, varint
 
-BASELINE_PARTITIONS, NEW_PARTITIONS = 50, 16
+PARTITIONS = 16
 TENANT, DAY_MS, WINDOW_MS, STEP_MS = "fleet", 86_400_000, 7_200_000, 60_000
 SERIES_PER_REQUEST, DISTINCT_COUNTERS = 500, 997
 JOBS, WRITTEN = "varve_compactor_compactions_total", "varve_compactor_written_bytes_total"
@@ -43,11 +42,10 @@ def labels(n):
     return b"".join(field(1, field(1, k.encode()) + field(2, v.encode())) for k, v in pairs)
 
 
-def ship_day(binary, root, partitions, series):
+def ship_day(binary, root, series):
     """Ships one day, and returns the tenant's directory in the bucket."""
     random.seed(1)
-    root.mkdir()
-    config = {"limits": {"inline": {"defaults": {"partitions": partitions}}}}
+    config = {"limits": {"inline": {"defaults": {"partitions": PARTITIONS}}}}
     # The day is yesterday, because an older day may also be merged into its week.
     names, day_ms = [labels(n) for n in range(series)], (now_ms() // DAY_MS - 1) * DAY_MS
     with cluster(binary, 1, config, "distributor,ingester", root) as (node,):
@@ -116,16 +114,10 @@ def measure(binary, day):
 
 
 def main(baseline, new, series="200000"):
+    binaries = builds(baseline, new)
     with tempfile.TemporaryDirectory() as root:
-        new_day = ship_day(new, pathlib.Path(root, "new"), NEW_PARTITIONS, int(series))
-        columns = {"New": measure(new, new_day)}
-        if baseline != "-":
-            old_day = ship_day(baseline, pathlib.Path(root, "old"), BASELINE_PARTITIONS, int(series))
-            columns = {"Baseline": measure(baseline, old_day), **columns}
-            columns["New, on the baseline's blocks"] = measure(new, old_day)
-    print(f"| Measurement | {' | '.join(columns)} |\n|---|{'---|' * len(columns)}")
-    for name in columns["New"]:
-        print(f"| {name} | {' | '.join(f'{column[name]:.3g}' for column in columns.values())} |")
+        day = ship_day(binaries[0], pathlib.Path(root), int(series))
+        print_comparison([measure(binary, day) for binary in binaries])
 
 
 if __name__ == "__main__":

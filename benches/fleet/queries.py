@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Compares how two builds of Varve distribute the CPU time and bound the memory of large queries.
 
-Usage: benches/fleet/queries.py BASELINE_BINARY NEW_BINARY [--part fleet|week] [options]
+Usage: benches/fleet/queries.py BASELINE_BINARY|- NEW_BINARY [--part fleet|week] [options]
 
 `fleet` runs a two-hour aggregation on one process and on four processes. `week` measures the memory
-of a week-long aggregation on one process. The baseline writes the week, and both builds read the
+of a week-long aggregation on one process. The first build writes the week, and both builds read the
 same blocks. The output is a Markdown table.
 """
 
@@ -21,7 +21,7 @@ import time
 import urllib.parse
 import urllib.request
 
-from cluster import cluster, cpu_during, field, now_ms, print_comparison, spawn, varint
+from cluster import builds, cluster, cpu_during, field, now_ms, print_comparison, spawn, varint
 
 QUERY = "sum by (cluster) (rate(container_cpu_usage_seconds_total[5m]))"
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
@@ -129,7 +129,7 @@ def week(binary, root, start_ms, end_ms):
         # Measure the CPU time in a second run, because polling the metrics also costs CPU time.
         [cpu], seconds = cpu_during([node], query)
         return {
-            "week: peak query memory, MiB (target ratio 0.15)": peak[0] / 2**20,
+            "week: peak query memory, MiB": peak[0] / 2**20,
             "week: peak RSS, MiB": node.peak_rss() / 2**20,
             "week: CPU seconds": cpu,
             "week: elapsed seconds": seconds,
@@ -147,11 +147,12 @@ def main():
     parser.add_argument("--week-series", type=int, default=20_000)
     parser.add_argument("--days", type=int, default=7)
     args = parser.parse_args()
-    results = [{}, {}]
+    binaries = builds(*args.binaries)
+    results = [{} for _ in binaries]
 
     def record(measure):
         checksums = []
-        for binary, result in zip(args.binaries, results):
+        for binary, result in zip(binaries, results):
             measurements, more = measure(binary)
             result |= measurements
             checksums += more
@@ -163,12 +164,12 @@ def main():
         end_ms = (now_ms() // DAY_MS - 1) * DAY_MS
         start_ms = end_ms - args.days * DAY_MS
         with tempfile.TemporaryDirectory() as root:
-            with cluster(args.binaries[0], 1, QUIET, root=root) as [node]:
+            with cluster(binaries[0], 1, QUIET, root=root) as [node]:
                 write_counters(node, args.week_series, start_ms, end_ms, 60_000)
                 node.post("/api/v1/admin/ship")
                 node.post("/api/v1/admin/compact", timeout=3600)
             record(lambda binary: week(binary, root, start_ms, end_ms))
-    print_comparison(*results)
+    print_comparison(results)
 
 
 if __name__ == "__main__":

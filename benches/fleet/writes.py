@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Compares how the write cost of two builds of Varve grows with a tenant's number of partitions.
 
-Usage: benches/fleet/writes.py BASELINE_BINARY NEW_BINARY [SENDERS [SECONDS]]
+Usage: benches/fleet/writes.py BASELINE_BINARY|- NEW_BINARY [SENDERS [SECONDS]]
 
-Five processes keep three replicas. One tenant has as many partitions as the build uses for one
+Five processes keep three replicas. One tenant has as many partitions as Varve uses for one
 million series, and another as many as it uses for 50 million. Both receive the same requests of
 2,000 samples from SENDERS concurrent senders (default 16), for SECONDS each (default 16). The
 output is a Markdown table.
@@ -13,10 +13,10 @@ import concurrent.futures
 import sys
 import time
 
-from cluster import cluster, cpu_during, now_ms, print_comparison, scrape
+from cluster import builds, cluster, cpu_during, now_ms, print_comparison, scrape
 
 # The partitions of a tenant with 1 and with 50 million series.
-BASELINE_PARTITIONS, NEW_PARTITIONS = (5, 250), (4, 32)
+PARTITIONS = {"1 M": 4, "50 M": 32}
 NODES, SERIES = 5, 2000
 
 
@@ -56,10 +56,10 @@ class Tenant:
         return sum(cpu) / requests, (entries() - first_entries) / requests
 
 
-def measure(binary, partitions, senders, seconds):
+def measure(binary, senders, seconds):
     """Measures both tenants. Each has its own cluster, so it pays only for its own partitions."""
     results, costs = {}, []
-    for size, count in zip(("1 M", "50 M"), partitions):
+    for size, count in PARTITIONS.items():
         config = {"limits": {"inline": {"defaults": {"partitions": count}}}}
         tenant, pool = Tenant("fleet", senders), concurrent.futures.ThreadPoolExecutor(senders)
         with cluster(binary, NODES, config) as nodes, pool:
@@ -74,9 +74,7 @@ def measure(binary, partitions, senders, seconds):
 
 def main(baseline, new, senders=16, seconds=16):
     load = int(senders), float(seconds)
-    print_comparison(
-        measure(baseline, BASELINE_PARTITIONS, *load), measure(new, NEW_PARTITIONS, *load)
-    )
+    print_comparison([measure(binary, *load) for binary in builds(baseline, new)])
 
 
 if __name__ == "__main__":
