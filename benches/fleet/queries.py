@@ -129,7 +129,7 @@ def week(binary, root, start_ms, end_ms):
         # Measure the CPU time in a second run, because polling the metrics also costs CPU time.
         [cpu], seconds = cpu_during([node], query)
         return {
-            "week: peak query memory, MiB": peak[0] / 2**20,
+            "week: peak query memory, MiB (target ratio 0.15 to commit 01a1db7)": peak[0] / 2**20,
             "week: peak RSS, MiB": node.peak_rss() / 2**20,
             "week: CPU seconds": cpu,
             "week: elapsed seconds": seconds,
