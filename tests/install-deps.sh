@@ -99,7 +99,7 @@ fi
 
 # --- conda-forge -----------------------------------------------------------
 if ! have weed && [ ! -x "$tools/bin/weed" ] && have micromamba; then
-    micromamba create --quiet --yes --prefix "$tools/seaweedfs" --channel conda-forge 'seaweedfs>=4.18'
+    micromamba create --quiet --yes --prefix "$tools/seaweedfs" --channel conda-forge seaweedfs=4.18
     mkdir -p "$tools/bin"
     ln -sf "$tools/seaweedfs/bin/weed" "$tools/bin/weed"
 fi

@@ -3,8 +3,9 @@
 //! Each server listens on a free local port and is killed when dropped. `tests/install-deps.sh`
 //! installs them. If one is missing, its tests are reported as skipped, or fail if `CI` is set.
 
+use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,8 +15,13 @@ use tempfile::TempDir;
 use crate::dependency::{require, require_python};
 use crate::free_port;
 
-/// Timeout for a server to start accepting connections.
+/// Timeout for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of times that a server is started. Another process may take a free port first,
+/// and SeaweedFS 4.18 occasionally crashes during startup.
+const START_ATTEMPTS: usize = 3;
+/// The file in a server's directory that receives its standard error.
+const LOG_FILE: &str = "stderr.log";
 
 /// The name of Azurite's well-known development account. See
 /// <https://learn.microsoft.com/azure/storage/common/storage-use-azurite>.
@@ -24,13 +30,14 @@ pub const AZURITE_ACCOUNT: &str = "devstoreaccount1";
 pub const AZURITE_KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// A server in a child process, killed when dropped.
+/// A server in a child process, killed when dropped. A failing test prints the end of its log.
 pub struct Server {
     child: Child,
     port: u16,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
+#[expect(clippy::print_stderr, reason = "the test harness shows this output if a test fails")]
 impl Server {
     /// Returns the port that the server listens on at 127.0.0.1.
     pub fn port(&self) -> u16 {
@@ -42,16 +49,15 @@ impl Server {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Starts `program` and waits until it accepts connections. `arguments` builds its command line
-    /// from a free port and an empty directory.
+    /// Starts `program` and waits until it is ready. `arguments` builds the command line from a free
+    /// port and an empty directory. Once the port is open, `prepare` is repeated until it succeeds.
+    /// If the server exits or times out before that, a new server replaces it.
     fn start(
         program: &Path,
         arguments: impl Fn(u16, &Path) -> Vec<String>,
+        prepare: impl Fn(u16) -> std::io::Result<()>,
     ) -> std::io::Result<Self> {
-        // Another process may take the free port first. The server then exits, and the next attempt
-        // uses another port.
-        let mut last = std::io::Error::other("server was not started");
-        for _ in 0..5 {
+        for _ in 0..START_ATTEMPTS {
             let dir = TempDir::new()?;
             let port = free_port();
             let child = Command::new(program)
@@ -59,35 +65,48 @@ impl Server {
                 .current_dir(dir.path())
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
-                .stderr(Stdio::null())
+                .stderr(File::create(dir.path().join(LOG_FILE))?)
                 .spawn()?;
-            let mut server = Self { child, port, _dir: dir };
-            match server.wait() {
-                Ok(()) => return Ok(server),
-                Err(error) => last = error,
-            }
+            let mut server = Self { child, port, dir };
+            let Err(error) = server.wait_until_ready(&prepare) else { return Ok(server) };
+            eprintln!("failed to start {}: {error}", program.display());
+            server.print_log();
         }
-        Err(last)
+        let text = format!("failed to start {} in {START_ATTEMPTS} attempts", program.display());
+        Err(std::io::Error::other(text))
     }
 
-    fn wait(&mut self) -> std::io::Result<()> {
-        let address = SocketAddr::from(([127, 0, 0, 1], self.port));
+    fn wait_until_ready(
+        &mut self,
+        prepare: impl Fn(u16) -> std::io::Result<()>,
+    ) -> std::io::Result<()> {
         let until = Instant::now() + START_TIMEOUT;
-        while Instant::now() < until {
+        loop {
+            let connected = TcpStream::connect(("127.0.0.1", self.port)).map(drop);
+            let result = connected.and_then(|()| prepare(self.port));
             if let Some(status) = self.child.try_wait()? {
                 return Err(std::io::Error::other(format!("server exited with {status}")));
             }
-            if TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok() {
-                return Ok(());
+            if result.is_ok() || Instant::now() > until {
+                return result;
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        Err(std::io::Error::other("timed out waiting for the server to accept connections"))
+    }
+
+    fn print_log(&self) {
+        let log = std::fs::read_to_string(self.dir.path().join(LOG_FILE)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        let tail = lines[lines.len().saturating_sub(30)..].join("\n");
+        eprintln!("--- last log lines of the object store at {}\n{tail}", self.url());
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.print_log();
+        }
         // Kill only this child: other tests run servers with the same name.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -110,77 +129,62 @@ S3Response.put_object = put_object
 main()
 "#;
     let python = require_python("moto.server")?;
-    Some((|| {
-        let arguments = |port: u16, _: &Path| {
-            let port = port.to_string();
-            ["-c", SCRIPT, "-H", "127.0.0.1", "-p", &port].map(str::to_owned).to_vec()
-        };
-        let server = Server::start(&python, arguments)?;
-        let response = request(server.port, "PUT", &format!("/{bucket}"), &[])?;
-        expect_ok(&response)?;
-        Ok(server)
-    })())
+    let arguments = |port: u16, _: &Path| {
+        let port = port.to_string();
+        ["-c", SCRIPT, "-H", "127.0.0.1", "-p", &port].map(str::to_owned).to_vec()
+    };
+    Some(Server::start(&python, arguments, |port| create_s3_bucket(port, bucket)))
 }
 
 /// Starts SeaweedFS, a real S3 server, and creates a bucket. It accepts any credentials. Returns
 /// `None` if SeaweedFS is not installed.
 pub fn seaweedfs(bucket: &str) -> Option<std::io::Result<Server>> {
     let program = require("weed")?;
-    Some((|| {
-        let arguments = |port: u16, dir: &Path| {
-            let ports = ["master", "volume", "filer"].into_iter().flat_map(|service| {
-                ["port", "port.grpc"].map(|flag| format!("-{service}.{flag}={}", free_port()))
-            });
-            let fixed = [
-                "server",
-                "-s3",
-                "-s3.iam=false",
-                "-ip=127.0.0.1",
-                "-s3.port.iceberg=0",
-                "-master.telemetry=false",
-                "-master.volumeSizeLimitMB=64",
-                "-volume.max=32",
-            ];
-            let own = [
-                format!("-s3.port={port}"),
-                format!("-s3.port.grpc={}", free_port()),
-                format!("-dir={}", dir.display()),
-            ];
-            fixed.map(str::to_owned).into_iter().chain(own).chain(ports).collect()
-        };
-        let server = Server::start(&program, arguments)?;
-        let put = |path: &str, body| expect_ok(&request(server.port, "PUT", path, body)?);
-        put(&format!("/{bucket}"), &[])?;
-        // Writes fail until the volume server has registered with the master.
-        let (object, until) = (format!("/{bucket}/ready"), Instant::now() + START_TIMEOUT);
-        while let Err(error) = put(&object, b"ready") {
-            if Instant::now() > until {
-                return Err(error);
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        request(server.port, "DELETE", &object, &[])?;
-        Ok(server)
-    })())
+    let arguments = |port: u16, dir: &Path| {
+        let ports = ["master", "volume", "filer"].into_iter().flat_map(|service| {
+            ["port", "port.grpc"].map(|flag| format!("-{service}.{flag}={}", free_port()))
+        });
+        let fixed = [
+            "server",
+            "-s3",
+            "-s3.iam=false",
+            "-ip=127.0.0.1",
+            "-s3.port.iceberg=0",
+            "-master.telemetry=false",
+            "-master.volumeSizeLimitMB=64",
+            "-volume.max=32",
+        ];
+        let own = [
+            format!("-s3.port={port}"),
+            format!("-s3.port.grpc={}", free_port()),
+            format!("-dir={}", dir.display()),
+        ];
+        fixed.map(str::to_owned).into_iter().chain(own).chain(ports).collect()
+    };
+    let prepare = |port| {
+        create_s3_bucket(port, bucket)?;
+        // A new server accepts one write, and then delays all writes for 15 to 20 s.
+        let object = format!("/{bucket}/ready");
+        request(port, "PUT", &object, b"first")?;
+        request(port, "PUT", &object, b"second")?;
+        request(port, "DELETE", &object, &[])
+    };
+    Some(Server::start(&program, arguments, prepare))
 }
 
 /// Starts Azurite and creates a container. Returns `None` if Azurite or Node.js is not installed.
 pub fn azurite(container: &str) -> Option<std::io::Result<Server>> {
     let program = require("azurite-blob")?;
     let node = require("node")?;
-    Some((|| {
-        let arguments = |port: u16, dir: &Path| {
-            let location = dir.display().to_string();
-            let port = port.to_string();
-            let fixed = ["--silent", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"];
-            let mut all: Vec<String> = fixed.map(str::to_owned).to_vec();
-            all.extend(["--blobPort".to_owned(), port, "-l".to_owned(), location]);
-            all
-        };
-        let server = Server::start(&program, arguments)?;
-        make_container(&node, server.port, container)?;
-        Ok(server)
-    })())
+    let arguments = |port: u16, dir: &Path| {
+        let location = dir.display().to_string();
+        let port = port.to_string();
+        let fixed = ["--silent", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"];
+        let mut all: Vec<String> = fixed.map(str::to_owned).to_vec();
+        all.extend(["--blobPort".to_owned(), port, "-l".to_owned(), location]);
+        all
+    };
+    Some(Server::start(&program, arguments, |port| make_container(&node, port, container)))
 }
 
 /// Creates a container. The request needs an HMAC-SHA256 signature, so it is sent with Node.js,
@@ -209,8 +213,15 @@ require('http').request({ host: '127.0.0.1', port, method: 'PUT',
     Err(std::io::Error::other(format!("failed to create container {container:?}: {status}")))
 }
 
-/// Sends one HTTP/1.1 request to 127.0.0.1 and returns the entire response.
-fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<String> {
+/// Creates an S3 bucket unless it exists.
+fn create_s3_bucket(port: u16, bucket: &str) -> std::io::Result<()> {
+    let path = format!("/{bucket}");
+    request(port, "PUT", &path, &[])
+        .or_else(|error| request(port, "HEAD", &path, &[]).or(Err(error)))
+}
+
+/// Sends one HTTP/1.1 request to 127.0.0.1. Fails unless the response has a 2xx status.
+fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let length = body.len();
@@ -222,13 +233,40 @@ fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<
     stream.write_all(body)?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
-    Ok(response)
-}
-
-fn expect_ok(response: &str) -> std::io::Result<()> {
-    if response.split(' ').nth(1) == Some("200") {
+    if response.split(' ').nth(1).is_some_and(|status| status.starts_with('2')) {
         return Ok(());
     }
     let first = response.lines().next().unwrap_or_default();
-    Err(std::io::Error::other(format!("unexpected response {first:?}")))
+    Err(std::io::Error::other(format!("unexpected response to {method} {path}: {first:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_that_exits_after_opening_its_port_is_replaced() {
+        // The first process exits when it receives a request. Later processes respond.
+        const SCRIPT: &str = r#"
+import http.server, os, socketserver, sys
+port, marker = sys.argv[1:]
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_PUT(self):
+        if not os.path.exists(marker):
+            os.mkdir(marker)
+            os._exit(1)
+        self.send_response(200)
+        self.end_headers()
+socketserver.TCPServer(("127.0.0.1", int(port)), Handler).serve_forever()
+"#;
+        let Some(python) = require("python3") else { return };
+        let dir = TempDir::new().unwrap();
+        let marker = dir.path().join("exited");
+        let arguments = |port: u16, _: &Path| {
+            ["-c", SCRIPT, &port.to_string(), marker.to_str().unwrap()].map(str::to_owned).to_vec()
+        };
+        let server = Server::start(&python, arguments, |port| create_s3_bucket(port, "a")).unwrap();
+        assert!(marker.exists());
+        create_s3_bucket(server.port(), "b").unwrap();
+    }
 }
