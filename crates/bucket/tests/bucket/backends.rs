@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use varve_bucket::{Bucket, BucketError, CommitOutcome, ObjectPath, PutOutcome, paths};
 use varve_model::ErrorKind;
 use varve_runtime::SystemClock;
@@ -78,21 +79,26 @@ async fn creation(bucket: &Bucket, racers: u32) {
     assert_eq!(bucket.get(&p, 100).await.unwrap(), "one");
     bucket.delete(&p).await.unwrap();
     assert_eq!(bucket.put_if_absent(&p, "two".into()).await.unwrap(), PutOutcome::Created);
-    for round in 0..10 {
-        let p = path(&["creation", "race", &round.to_string()]);
-        let racers = (0..racers).map(|n| {
-            let (bucket, p) = (bucket.clone(), p.clone());
-            tokio::spawn(async move {
-                let bytes = Bytes::from(format!("racer {n}"));
-                let outcome = bucket.put_if_absent(&p, bytes.clone()).await.unwrap();
-                (outcome == PutOutcome::Created).then_some(bytes)
-            })
-        });
-        let all = futures::future::join_all(racers).await;
-        let winners: Vec<Bytes> = all.into_iter().filter_map(Result::unwrap).collect();
-        assert_eq!(winners.len(), 1, "round {round}");
-        assert_eq!(bucket.get(&p, 100).await.unwrap(), winners[0]);
-    }
+    // Overlap small races, because each race takes seconds on SeaweedFS.
+    let concurrency = 30 / racers as usize;
+    stream::iter(0..10).for_each_concurrent(concurrency, |round| race(bucket, round, racers)).await;
+}
+
+/// Asserts that exactly one of several concurrent creates of an object succeeds.
+async fn race(bucket: &Bucket, round: u32, racers: u32) {
+    let p = path(&["creation", "race", &round.to_string()]);
+    let racers = (0..racers).map(|n| {
+        let (bucket, p) = (bucket.clone(), p.clone());
+        tokio::spawn(async move {
+            let bytes = Bytes::from(format!("racer {n}"));
+            let outcome = bucket.put_if_absent(&p, bytes.clone()).await.unwrap();
+            (outcome == PutOutcome::Created).then_some(bytes)
+        })
+    });
+    let all = futures::future::join_all(racers).await;
+    let winners: Vec<Bytes> = all.into_iter().filter_map(Result::unwrap).collect();
+    assert_eq!(winners.len(), 1, "round {round}");
+    assert_eq!(bucket.get(&p, 100).await.unwrap(), winners[0]);
 }
 
 async fn listing(bucket: &Bucket) {
@@ -224,8 +230,7 @@ async fn seaweedfs_satisfies_contract() {
     let Some(store) = Shared::seaweedfs() else { return };
     // SeaweedFS polls a lock for each conditional write, so a race of 16 writers can take 30 s.
     let bucket = store.open();
-    contract(&bucket, 3).await;
-    contention(&bucket, 3).await;
+    tokio::join!(contract(&bucket, 3), contention(&bucket, 3));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
