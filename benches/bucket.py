@@ -22,6 +22,7 @@ import time
 import urllib.parse
 import urllib.request
 
+from blocks import copy_block, rebuild_catalog
 from comparison import builds, print_comparison
 from consensus import Node, free_port, now_ms, scrape, spawn
 
@@ -124,22 +125,15 @@ def write_day(binary, root):
         node.kill()
     for path in pathlib.Path(root, "bucket/t/blocks").glob("*/block.json"):
         meta = json.loads(path.read_text())
-        if meta["level"] > 0 and meta["resolution"] == 0:
+        if meta["range"]["end"] - meta["range"]["start"] == DAY_MS and meta["resolution"] == 0:
             return path.parent
 
 
 def write_history(binary, root):
     """Copies one daily block to each day, and returns the files of the blocks and their catalog."""
     block, history = write_day(binary, root), pathlib.Path(root, "history")
-    for day in range(DAYS):
-        meta = json.loads((block / "block.json").read_text())
-        meta |= {"id": f"{meta['id'][:-3]}{day:03}", "sources": []}
-        for times, keys in (meta, ("min_time", "max_time")), (meta["range"], ("start", "end")):
-            times.update({key: times[key] - day * DAY_MS for key in keys})
-        copy = shutil.copytree(block, history / "t/blocks" / meta["id"])
-        (copy / "block.json").write_text(json.dumps(meta))
-    rebuild = [binary, "tools", "bucket", "rebuild-catalog", "--bucket-url", f"file://{history}"]
-    subprocess.run(rebuild, check=True, stdout=sys.stderr)
+    copy_block(block, history / "t", DAYS)
+    rebuild_catalog(binary, history)
     return [path for path in (history / "t").rglob("*") if path.is_file()]
 
 

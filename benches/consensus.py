@@ -288,6 +288,7 @@ def main(baseline, new, *names):
         if names and part.__name__ not in names:
             continue
         runs = [[part(binary) for binary in binaries] for _ in range(rounds)]
+        print(f"{part.__name__}: {runs}", file=sys.stderr)
         for result, own_runs in zip(results, zip(*runs)):
             for name in own_runs[0]:
                 result[name] = statistics.median(run[name] for run in own_runs)
