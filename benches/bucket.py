@@ -101,6 +101,8 @@ def node_on_s3(binary, root, name, port):
     config = {
         "bucket": {"client": {"options": options}},
         "querier": {"results_cache_size": 0},
+        # The warm-up would load these small blocks completely before the first query.
+        "server": {"warm_up_timeout": 0},
         "store_gateway": {"reader_cache_size": 256 << 20},
     }
     with open(f"{root}/{name}.yaml", "w") as file:
@@ -181,6 +183,7 @@ def cold_queries(node, proxy, hanging, count):
         with cold(node):
             proxy.latency, proxy.hanging, proxy.requests = BUCKET_LATENCY, hanging, 0
             latencies.append(query(node, ONE_POD, 30)[0])
+            assert proxy.requests, "the query did not read from the bucket, so it was not cold"
             requests += proxy.requests
             proxy.latency, proxy.hanging = 0, 0
     return sorted(latencies), requests / count
