@@ -16,7 +16,8 @@ all=(
   recent recent-shipped recent-million queries history history-builds rules clusters bucket
   restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-series-victoria
-  chunk rollup head labels pauses
+  tenants large-bucket dashboard containers
+  chunk rollup head labels pauses large-cluster
 )
 
 run() { # BENCHMARK
@@ -47,11 +48,15 @@ run() { # BENCHMARK
     fleet-compaction) record benches/fleet/compaction.py "${builds[@]}" 150000 ;;
     fleet-series) record benches/fleet/series.py varve "$varve" target/release/varve-load ;;
     fleet-series-victoria) record benches/fleet/series.py victoria "$peers/victoria-metrics" target/release/varve-load ;;
+    tenants | large-bucket | dashboard | containers)
+      record benches/fleet/single_node.py "$1" "$varve" target/release/varve-load
+      ;;
     # Cargo builds these benchmarks from the working tree, so they do not use VARVE_BINARY.
     chunk | rollup) record cargo bench -q --workspace --bench "$1" ;;
     head) record cargo bench -q --workspace --bench head -- --series 1000000 ;;
     labels) measured label_scale ;;
     pauses) measured pauses ;;
+    large-cluster) record large_cluster ;;
   esac
 }
 
@@ -62,6 +67,11 @@ cost() { # ARGUMENT...
 
 measured() { # TEST MODULE
   record cargo test -q --release --workspace --test measured -- "$1::" --ignored --show-output
+}
+
+large_cluster() {
+  VARVE_CASES=1000 cargo test -q --release --workspace --lib -- large_cluster --show-output |
+    sed -n '/^---- /,/^successes:$/p'
 }
 
 # Saves the output of a command as a report, if the command succeeds.

@@ -11,6 +11,7 @@ import urllib.request
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 
 import consensus
+from blocks import copy_block, rebuild_catalog  # noqa: F401 (for the benchmarks)
 from comparison import builds, print_comparison  # noqa: F401 (for the benchmarks)
 from consensus import field, now_ms, scrape, spawn, varint  # noqa: F401 (for the benchmarks)
 
