@@ -5,7 +5,8 @@
 
 use prost::Message;
 use varve_model::TenantId;
-use varve_wire::batch::{FORM_PLAIN, VERSION, WriteBatch};
+use varve_model::format::Data;
+use varve_wire::batch::{FORM_PLAIN, WriteBatch};
 use varve_wire::prompb;
 use varve_wire::remote_read::ReadRequest;
 use varve_wire::remote_write::TenantFingerprints;
@@ -17,7 +18,7 @@ const BUDGET: usize = 16 << 20;
 /// Checks that any accepted write batch round-trips. The input is decoded both unchanged and with
 /// the header of an uncompressed batch prepended.
 pub fn batch(bytes: &[u8]) {
-    let plain = [&[VERSION, FORM_PLAIN], bytes].concat();
+    let plain = [&[Data::Batch.write_version(), FORM_PLAIN], bytes].concat();
     for bytes in [bytes, &plain] {
         if let Ok(batch) = WriteBatch::decode(bytes) {
             let decoded = WriteBatch::decode(&batch.encode()).expect("the encoded batch decodes");
