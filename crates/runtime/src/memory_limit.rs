@@ -2,20 +2,31 @@
 //! memory.
 
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use crate::config::ByteSize;
 
-/// Maximum memory assumed to be available without a container limit. A larger machine probably runs
-/// other workloads too.
+/// Maximum memory that default sizes assume without a container limit. A larger machine probably
+/// runs other workloads too.
 const MAX_WITHOUT_LIMIT: u64 = 8 << 30;
 /// Memory that an idle process with a few series uses.
 const BASELINE: u64 = 192 << 20;
 
-/// Returns the memory that this process may use, in bytes.
+/// The memory of this process, in bytes.
+#[derive(Clone, Copy)]
+struct Memory {
+    /// The amount that the process cannot exceed.
+    limit: u64,
+    /// The amount from which default sizes are derived.
+    budget: u64,
+}
+
+static MEMORY: LazyLock<Memory> =
+    LazyLock::new(|| detect(|path| std::fs::read_to_string(path).ok()));
+
+/// Returns the container's memory limit, or else the machine's memory, in bytes.
 pub fn memory_limit() -> u64 {
-    static LIMIT: OnceLock<u64> = OnceLock::new();
-    *LIMIT.get_or_init(|| limit(|path| std::fs::read_to_string(path).ok()))
+    MEMORY.limit
 }
 
 impl ByteSize {
@@ -23,14 +34,14 @@ impl ByteSize {
     /// memory of an idle process, but at least a quarter of the limit.
     ///
     /// Default sizes use this function so that they scale with the container. With a memory limit
-    /// of 8 GiB, one part is 64 MiB.
+    /// of 8 GiB, one part is 64 MiB. Without a container limit, at most 8 GiB are assumed.
     pub fn memory_share(parts: u64) -> Self {
-        let limit = memory_limit();
-        Self(limit.saturating_sub(BASELINE).max(limit / 4) / 125 * parts)
+        let budget = MEMORY.budget;
+        Self(budget.saturating_sub(BASELINE).max(budget / 4) / 125 * parts)
     }
 }
 
-fn limit(read: impl Fn(&str) -> Option<String>) -> u64 {
+fn detect(read: impl Fn(&str) -> Option<String>) -> Memory {
     let total = read("/proc/meminfo").and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.trim().trim_end_matches(" kB").parse::<u64>().ok().map(|kib| kib * 1024)
@@ -56,12 +67,21 @@ fn limit(read: impl Fn(&str) -> Option<String>) -> u64 {
         })
     });
     let allowed = allowed.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min();
-    allowed.filter(|allowed| *allowed < total).unwrap_or(total.min(MAX_WITHOUT_LIMIT))
+    match allowed {
+        Some(limit) if limit < total => Memory { limit, budget: limit },
+        _ => Memory { limit: total, budget: total.min(MAX_WITHOUT_LIMIT) },
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limit_of_a_large_machine_is_not_capped() {
+        let meminfo = || "MemTotal: 67108864 kB\n".to_owned();
+        assert_eq!(detect(|path| (path == "/proc/meminfo").then(meminfo)).limit, 64 << 30);
+    }
 
     #[test]
     fn smallest_cgroup_limit_applies() {
@@ -70,7 +90,7 @@ mod tests {
             let read = |path: &str| {
                 files.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned())
             };
-            assert_eq!(limit(read), want, "{files:?}");
+            assert_eq!(detect(read).budget, want, "{files:?}");
         };
         let small = ("/proc/meminfo", "MemTotal:        4194304 kB\nMemFree: 7 kB\n");
         let large = ("/proc/meminfo", "MemTotal:       67108864 kB\n");
