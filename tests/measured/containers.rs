@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use varve_tests::background_writer::BackgroundWriter;
 use varve_tests::client::Client;
@@ -82,4 +82,42 @@ fn overload_in_small_container_causes_no_oom_kill() {
         refused.into_inner()
     ));
     assert_eq!(container.oom_kills(), 0);
+}
+
+/// Each query allocates and frees tens of MiB. The allocator retains freed memory, and no query
+/// limit covers that memory.
+#[test]
+#[ignore = "long tier"]
+fn freed_query_memory_does_not_fill_the_container() {
+    let _guard = exclusive_machine();
+    let Some(container) = Container::new("freed", MEMORY_LIMIT_MIB).map(Arc::new) else { return };
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    // A container without a CPU limit gets one worker thread for each core of its host.
+    let varve = Varve::new(BINARY, "varve", dir.path()).env("TOKIO_WORKER_THREADS", "8");
+    let mut varve = varve.in_container(&container).started();
+    // 35 requests create 70,000 series, for which the sizing guide recommends this limit.
+    let request = |n: usize| pod_request("load", n * 100, 100, (T0, 1.0));
+    let timeout = Duration::from_secs(60);
+    let writes = send_concurrently((&varve.write_url(), "a"), 1, timeout, 35, &request);
+    assert_eq!(writes.acknowledged.len(), 35);
+
+    let (url, time) = (varve.url("/api/v1/query"), (T0 / 1000).to_string());
+    let (end, succeeded) = (Instant::now() + Duration::from_secs(25), AtomicUsize::new(0));
+    let repeat = |query: &str| {
+        let client = Client::new("a", timeout);
+        while Instant::now() < end {
+            let response = client.get(&url, &[("query", query), ("time", &time)]);
+            assert!([200, 422, 503].contains(&response.status), "{}", response.body);
+            succeeded.fetch_add(usize::from(response.status == 200), Ordering::Relaxed);
+        }
+    };
+    std::thread::scope(|scope| {
+        for query in ["load", "count by (pod) (load)", r#"sum(load{app="app-1"})"#].repeat(4) {
+            scope.spawn(move || repeat(query));
+        }
+    });
+    let (peak, succeeded) = (varve.process().peak_memory() >> 20, succeeded.into_inner());
+    report(format!("{MEMORY_LIMIT_MIB} MiB: peak {peak} MiB, {succeeded} queries succeeded"));
+    assert!(succeeded > 0);
+    assert!(peak < MEMORY_LIMIT_MIB * 4 / 5, "the peak RSS is {peak} MiB");
 }

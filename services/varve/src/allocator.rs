@@ -9,12 +9,18 @@
 //!
 //! Idle blocking threads exit, which releases their memory. Periodic tasks keep one or two of them
 //! alive, so these threads run a forced collection every few seconds.
+//!
+//! A busy process frees hundreds of MiB per second, which can fill a small container before the
+//! memory is released. Near the memory limit, a dedicated thread therefore forces collections.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
+use varve_runtime::memory_limit;
+
+use crate::process_memory::resident_bytes;
 
 /// The global allocator. The write path allocates many small, short-lived buffers. With the system
 /// allocator, they take a third of the write time and fragment the heap.
@@ -30,6 +36,10 @@ const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Number of collection intervals between collections on a blocking thread. The period exceeds
 /// [`BLOCKING_THREAD_KEEP_ALIVE`], so that collections keep no thread alive.
 const BLOCKING_COLLECT_EPOCHS: u64 = 3;
+/// Interval between checks of the resident memory against the memory limit.
+const PRESSURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Percentage of the memory limit above which each check releases all free memory.
+const PRESSURE_PERCENT: u64 = 60;
 
 /// The number of collection intervals that have elapsed.
 static EPOCH: AtomicU64 = AtomicU64::new(0);
@@ -47,6 +57,21 @@ thread_local! {
 pub(crate) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_thp_disable(true);
+}
+
+/// Starts the thread that releases free memory while the process is near its memory limit. A task
+/// would not run on time when the runtime is overloaded.
+pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
+    let threshold = memory_limit() / 100 * PRESSURE_PERCENT;
+    let monitor = move || {
+        loop {
+            std::thread::sleep(PRESSURE_CHECK_INTERVAL);
+            if resident_bytes() > threshold {
+                collect(true);
+            }
+        }
+    };
+    std::thread::Builder::new().name("memory-pressure".into()).spawn(monitor).map(drop)
 }
 
 /// Builds a runtime whose worker threads collect free memory before they park. The caller must also

@@ -11,6 +11,7 @@ mod config;
 mod demo;
 mod failpoints;
 mod files;
+mod process_memory;
 mod run;
 mod tenants;
 mod tools;

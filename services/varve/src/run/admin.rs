@@ -23,10 +23,10 @@ use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
 
 use super::delete::{Ingesters, delete_series};
-use super::process_memory::free_bytes;
 use super::ruler::RulerServices;
 use super::{diagnostics, memory, tasks};
 use crate::config::{Config, Role};
+use crate::process_memory::free_bytes;
 
 /// Maximum number of deletion receipts returned.
 const MAX_RECEIPTS: usize = 1000;

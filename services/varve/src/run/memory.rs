@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use varve_runtime::memory_limit;
 use varve_service::{MemoryComponent, MemoryUsage};
 
-use super::process_memory::resident_bytes;
 use crate::config::Config;
+use crate::process_memory::resident_bytes;
 
 /// A component's name and gauge, and the key and value of the setting that limits the component.
 type Component = (&'static str, &'static str, Option<(&'static str, u64)>);

@@ -17,7 +17,6 @@ mod diagnostics;
 mod limits;
 mod listen;
 mod memory;
-mod process_memory;
 mod roles;
 mod ruler;
 mod store;
@@ -108,6 +107,7 @@ pub(crate) async fn serve(
     let listeners = Listeners::bind(&config).await?;
 
     tokio::spawn(crate::allocator::collect_periodically());
+    crate::allocator::spawn_pressure_monitor()?;
     let registry = Registry::new();
     registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;

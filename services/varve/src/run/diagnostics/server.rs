@@ -14,8 +14,8 @@ use varve_wire::status::status;
 use varve_wire::v1;
 use varve_wire::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
 
+use crate::process_memory::resident_bytes;
 use crate::run::admin::ProcessAdmin;
-use crate::run::process_memory::resident_bytes;
 
 /// Timeout for reading the size of the file system.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
