@@ -4,9 +4,13 @@
 //! positions. Nothing is evaluated at this stage. Duration expressions are resolved by the planner,
 //! which knows the start, end and step of the query.
 
-use serde::{Deserialize, Serialize};
-use varve_model::{METRIC_NAME, MatchOp, Matcher};
+mod operators;
+mod restrict;
 
+use serde::{Deserialize, Serialize};
+use varve_model::Matcher;
+
+pub use self::operators::{AggregateOp, BinaryOp, UnaryOp};
 use crate::names::Names;
 
 /// A byte range `[start, end)` in the query text.
@@ -86,29 +90,6 @@ pub struct VectorSelector {
     pub allows_empty_matchers: bool,
     /// The naming scheme that decides which label names are printed without quotes.
     pub names: Names,
-}
-
-impl VectorSelector {
-    /// Restricts the selector to the series that `matcher` accepts.
-    fn add_matcher(&mut self, matcher: &Matcher) {
-        if matcher.name() == METRIC_NAME {
-            // A second name matcher disables the conversion of native histograms to classic series.
-            // Omit the matcher if it accepts both the selected name and the histogram's name.
-            let is_accepted = |m: &Matcher| {
-                let is_name = m.name() == METRIC_NAME && m.op() == MatchOp::Equal;
-                let histogram = m.value().rsplit_once('_').map(|(base, _)| base);
-                is_name
-                    && matcher.matches(m.value())
-                    && histogram.is_some_and(|h| matcher.matches(h))
-            };
-            if self.matchers.iter().any(is_accepted) {
-                return;
-            }
-            // PromQL allows several name matchers only inside the braces.
-            self.name.clear();
-        }
-        self.matchers.push(matcher.clone());
-    }
 }
 
 /// A modifier that defines the values at the boundaries of a range.
@@ -242,26 +223,6 @@ pub struct Aggregate {
     pub names: Names,
 }
 
-/// An aggregation operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum AggregateOp {
-    Sum,
-    Avg,
-    Count,
-    Min,
-    Max,
-    Group,
-    Stddev,
-    Stdvar,
-    Topk,
-    Bottomk,
-    CountValues,
-    Quantile,
-    Limitk,
-    LimitRatio,
-}
-
 /// A binary operation: `lhs op bool on|ignoring (labels) group_left|group_right (labels) fill(x)
 /// rhs`.
 #[derive(Clone, Debug, PartialEq)]
@@ -310,172 +271,6 @@ pub enum Cardinality {
     OneToMany,
     /// Many series on both sides. Only used by set operators.
     ManyToMany,
-}
-
-/// A binary operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum BinaryOp {
-    Add,
-    Sub,
-    Mul,
-    Div,
-    Mod,
-    Pow,
-    Atan2,
-    BitAnd,
-    BitOr,
-    BitXor,
-    Eq,
-    Ne,
-    Lt,
-    Le,
-    Gt,
-    Ge,
-    And,
-    Or,
-    Unless,
-    /// The `</` operator, which keeps the histogram observations below a value.
-    TrimUpper,
-    /// The `>/` operator, which keeps the histogram observations above a value.
-    TrimLower,
-}
-
-/// A unary operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum UnaryOp {
-    Plus,
-    Minus,
-}
-
-impl AggregateOp {
-    /// All aggregation operators.
-    pub const ALL: [Self; 14] = [
-        Self::Sum,
-        Self::Avg,
-        Self::Count,
-        Self::Min,
-        Self::Max,
-        Self::Group,
-        Self::Stddev,
-        Self::Stdvar,
-        Self::Topk,
-        Self::Bottomk,
-        Self::CountValues,
-        Self::Quantile,
-        Self::Limitk,
-        Self::LimitRatio,
-    ];
-
-    /// Returns the operator's name in PromQL.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Sum => "sum",
-            Self::Avg => "avg",
-            Self::Count => "count",
-            Self::Min => "min",
-            Self::Max => "max",
-            Self::Group => "group",
-            Self::Stddev => "stddev",
-            Self::Stdvar => "stdvar",
-            Self::Topk => "topk",
-            Self::Bottomk => "bottomk",
-            Self::CountValues => "count_values",
-            Self::Quantile => "quantile",
-            Self::Limitk => "limitk",
-            Self::LimitRatio => "limit_ratio",
-        }
-    }
-}
-
-impl AggregateOp {
-    /// Returns whether the operator requires the `promql-experimental-functions` feature.
-    pub fn is_experimental(self) -> bool {
-        matches!(self, Self::Limitk | Self::LimitRatio)
-    }
-
-    /// Returns whether the operator takes a parameter before the aggregated expression.
-    pub fn has_param(self) -> bool {
-        matches!(
-            self,
-            Self::Topk
-                | Self::Bottomk
-                | Self::CountValues
-                | Self::Quantile
-                | Self::Limitk
-                | Self::LimitRatio
-        )
-    }
-}
-
-impl BinaryOp {
-    /// All binary operators.
-    pub const ALL: [Self; 21] = [
-        Self::Add,
-        Self::Sub,
-        Self::Mul,
-        Self::Div,
-        Self::Mod,
-        Self::Pow,
-        Self::Atan2,
-        Self::BitAnd,
-        Self::BitOr,
-        Self::BitXor,
-        Self::Eq,
-        Self::Ne,
-        Self::Lt,
-        Self::Le,
-        Self::Gt,
-        Self::Ge,
-        Self::And,
-        Self::Or,
-        Self::Unless,
-        Self::TrimUpper,
-        Self::TrimLower,
-    ];
-
-    /// Returns the operator's symbol or keyword in PromQL.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Add => "+",
-            Self::Sub => "-",
-            Self::Mul => "*",
-            Self::Div => "/",
-            Self::Mod => "%",
-            Self::Pow => "^",
-            Self::Atan2 => "atan2",
-            Self::BitAnd => "bitand",
-            Self::BitOr => "bitor",
-            Self::BitXor => "bitxor",
-            Self::Eq => "==",
-            Self::Ne => "!=",
-            Self::Lt => "<",
-            Self::Le => "<=",
-            Self::Gt => ">",
-            Self::Ge => ">=",
-            Self::And => "and",
-            Self::Or => "or",
-            Self::Unless => "unless",
-            Self::TrimUpper => "</",
-            Self::TrimLower => ">/",
-        }
-    }
-
-    /// Returns whether this is a comparison operator.
-    pub fn is_comparison(self) -> bool {
-        matches!(self, Self::Eq | Self::Ne | Self::Lt | Self::Le | Self::Gt | Self::Ge)
-    }
-
-    /// Returns whether this is a histogram trim operator (`</` or `>/`).
-    pub fn is_trim(self) -> bool {
-        matches!(self, Self::TrimUpper | Self::TrimLower)
-    }
-
-    /// Returns whether this is a set operator (`and`, `or` or `unless`).
-    pub fn is_set(self) -> bool {
-        matches!(self, Self::And | Self::Or | Self::Unless)
-    }
 }
 
 impl Expr {
@@ -543,26 +338,6 @@ impl Expr {
             | ExprKind::String(_)
             | ExprKind::Selector(_)
             | ExprKind::Range(_) => false,
-        }
-    }
-
-    /// Adds a matcher to every vector selector, including those inside range selectors.
-    pub fn add_matcher(&mut self, matcher: &Matcher) {
-        match &mut self.kind {
-            ExprKind::Number { .. } | ExprKind::String(_) => {}
-            ExprKind::Selector(s) => s.add_matcher(matcher),
-            ExprKind::Range(r) => r.selector.add_matcher(matcher),
-            ExprKind::Subquery(s) => s.expr.add_matcher(matcher),
-            ExprKind::Call(c) => c.args.iter_mut().for_each(|arg| arg.add_matcher(matcher)),
-            ExprKind::Aggregate(a) => {
-                a.param.iter_mut().for_each(|param| param.add_matcher(matcher));
-                a.expr.add_matcher(matcher);
-            }
-            ExprKind::Binary(b) => {
-                b.lhs.add_matcher(matcher);
-                b.rhs.add_matcher(matcher);
-            }
-            ExprKind::Unary(_, e) | ExprKind::Paren(e) => e.add_matcher(matcher),
         }
     }
 
