@@ -11,16 +11,21 @@ use varve_model::{Histogram, Labels, Series};
 use crate::ast::ValueType;
 use crate::explain::PlanNode;
 
-/// Returns the absolute upper bound of a bucket in an exponential histogram schema.
+/// Returns the upper bound of the bucket at `index`. For a negative bucket, negate the result.
 ///
-/// The result is bit-for-bit identical to Prometheus. It is infinite beyond the last finite bucket.
+/// The result is bit-for-bit identical to Prometheus. It is infinite beyond the last finite bucket,
+/// and negative infinity before the first custom bucket. The zero threshold is not applied.
 #[must_use]
-pub fn bucket_bound(index: i64, schema: i32) -> f64 {
+pub fn bucket_bound(histogram: &Histogram, index: i64) -> f64 {
     // Beyond this index, bucket bounds are outside the range of `f64` in every schema.
     const MAX_INDEX: i64 = 1 << 20;
+    if histogram.uses_custom_buckets() {
+        let Ok(index) = usize::try_from(index) else { return f64::NEG_INFINITY };
+        return histogram.custom_bounds.get(index).copied().unwrap_or(f64::INFINITY);
+    }
     crate::eval::histogram::bounds::exponential(
         index.clamp(-MAX_INDEX, MAX_INDEX) as i32,
-        schema.clamp(-4, 8),
+        histogram.schema.clamp(-4, 8),
     )
 }
 

@@ -32,11 +32,8 @@ pub(super) fn bucket_column<'a>(
 /// Returns the [`BUCKET_FIELDS`] of the non-empty buckets, in ascending order.
 fn buckets(histogram: &Histogram) -> Vec<[f64; 3]> {
     let zero = histogram.zero_threshold;
-    let upper = |index: i64| match usize::try_from(index) {
-        _ if !histogram.uses_custom_buckets() => bucket_bound(index, histogram.schema).max(zero),
-        Ok(index) => histogram.custom_bounds.get(index).copied().unwrap_or(f64::INFINITY),
-        Err(_) => f64::NEG_INFINITY,
-    };
+    let min_bound = if histogram.uses_custom_buckets() { f64::NEG_INFINITY } else { zero };
+    let upper = |index: i64| bucket_bound(histogram, index).max(min_bound);
     let bucket =
         |(index, count): (i32, f64)| [upper(i64::from(index) - 1), upper(index.into()), count];
     let mirror = |[lower, upper, count]: [f64; 3]| [-upper, -lower, count];

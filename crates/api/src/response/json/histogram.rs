@@ -54,8 +54,9 @@ fn buckets(h: &Histogram) -> Vec<Bucket> {
         ),
         Counts::Float { positive, negative, .. } => (positive.clone(), negative.clone()),
     };
+    let bound = |index| bucket_bound(h, index);
     let mut out: Vec<Bucket> = indexed(&h.negative_spans, &negative)
-        .map(|(index, count)| bucket(h, -bound(h, index), -bound(h, index - 1), count, index))
+        .map(|(index, count)| bucket(h, -bound(index), -bound(index - 1), count, index))
         .collect();
     out.reverse();
     // Prometheus omits a zero bucket whose count is negative or NaN.
@@ -70,7 +71,7 @@ fn buckets(h: &Histogram) -> Vec<Bucket> {
     }
     out.extend(
         indexed(&h.positive_spans, &positive)
-            .map(|(index, count)| bucket(h, bound(h, index - 1), bound(h, index), count, index)),
+            .map(|(index, count)| bucket(h, bound(index - 1), bound(index), count, index)),
     );
     // Clip buckets that overlap the zero bucket.
     for b in &mut out {
@@ -103,17 +104,6 @@ pub(crate) fn indexed<'a>(
             first..next
         })
         .zip(counts.iter().copied())
-}
-
-/// Returns the upper bound of a bucket. For a negative bucket, negate the result.
-fn bound(h: &Histogram, index: i64) -> f64 {
-    if h.uses_custom_buckets() {
-        return match usize::try_from(index) {
-            Err(_) => f64::NEG_INFINITY,
-            Ok(i) => h.custom_bounds.get(i).copied().unwrap_or(f64::INFINITY),
-        };
-    }
-    bucket_bound(index, h.schema)
 }
 
 #[cfg(test)]
