@@ -125,10 +125,8 @@ impl Drop for Process {
         let exit_note = self.status().map(|status| format!(" (already exited with {status})"));
         self.kill();
         if std::thread::panicking() {
-            let output = self.output();
-            let tail: Vec<&str> = output.lines().rev().take(30).collect();
-            eprintln!("--- last log lines of {}{}", self.name, exit_note.unwrap_or_default());
-            tail.iter().rev().for_each(|l| eprintln!("{l}"));
+            let name = format!("{}{}", self.name, exit_note.unwrap_or_default());
+            varve_testkit::print_log_tail(&name, &self.output());
         }
     }
 }

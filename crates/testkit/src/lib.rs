@@ -23,6 +23,14 @@ pub use gcs::FakeGcs;
 pub use port::free_port;
 pub use tier::{by_tier, cases};
 
+/// Prints the last 30 lines of a process' log to standard error.
+#[expect(clippy::print_stderr, reason = "the test harness shows this output if a test fails")]
+pub fn print_log_tail(process: &str, log: &str) {
+    let lines: Vec<&str> = log.lines().collect();
+    let tail = lines[lines.len().saturating_sub(30)..].join("\n");
+    eprintln!("--- last log lines of {process}\n{tail}");
+}
+
 /// Returns the value of an environment variable, or `None` if it is unset or empty.
 #[expect(clippy::disallowed_methods, reason = "tests are configured through the environment")]
 fn env(name: &str) -> Option<String> {

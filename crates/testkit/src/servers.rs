@@ -13,10 +13,12 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::dependency::{require, require_python};
-use crate::free_port;
+use crate::{free_port, print_log_tail};
 
 /// Timeout for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for one connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of times that a server is started. Another process may take a free port first,
 /// and SeaweedFS 4.18 occasionally crashes during startup.
 const START_ATTEMPTS: usize = 3;
@@ -82,7 +84,7 @@ impl Server {
     ) -> std::io::Result<()> {
         let until = Instant::now() + START_TIMEOUT;
         loop {
-            let connected = TcpStream::connect(("127.0.0.1", self.port)).map(drop);
+            let connected = connect(self.port).map(drop);
             let result = connected.and_then(|()| prepare(self.port));
             if let Some(status) = self.child.try_wait()? {
                 return Err(std::io::Error::other(format!("server exited with {status}")));
@@ -96,9 +98,7 @@ impl Server {
 
     fn print_log(&self) {
         let log = std::fs::read_to_string(self.dir.path().join(LOG_FILE)).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let tail = lines[lines.len().saturating_sub(30)..].join("\n");
-        eprintln!("--- last log lines of the object store at {}\n{tail}", self.url());
+        print_log_tail(&format!("the object store at {}", self.url()), &log);
     }
 }
 
@@ -220,9 +220,13 @@ fn create_s3_bucket(port: u16, bucket: &str) -> std::io::Result<()> {
         .or_else(|error| request(port, "HEAD", &path, &[]).or(Err(error)))
 }
 
-/// Sends one HTTP/1.1 request to 127.0.0.1. Fails unless the response has a 2xx status.
+fn connect(port: u16) -> std::io::Result<TcpStream> {
+    TcpStream::connect_timeout(&([127, 0, 0, 1], port).into(), CONNECT_TIMEOUT)
+}
+
+/// Sends one HTTP/1.1 request to 127.0.0.1. Fails unless the status is 200, or 204 for `DELETE`.
 fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<()> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    let mut stream = connect(port)?;
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let length = body.len();
     write!(
@@ -233,7 +237,8 @@ fn request(port: u16, method: &str, path: &str, body: &[u8]) -> std::io::Result<
     stream.write_all(body)?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
-    if response.split(' ').nth(1).is_some_and(|status| status.starts_with('2')) {
+    let expected = if method == "DELETE" { "204" } else { "200" };
+    if response.split(' ').nth(1) == Some(expected) {
         return Ok(());
     }
     let first = response.lines().next().unwrap_or_default();
