@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use varve_testkit::free_port;
 use varve_wire::prompb::{self, v1};
 
 use super::bench::{Bench, log_progress, median};
 use super::delay_proxy::DelayProxy;
 use super::process::Process;
-use super::server::free_ports;
 use crate::load::http::Connection;
 
 /// Timestamp of the first sample, in Unix seconds.
@@ -127,8 +127,7 @@ fn path(query: &str, is_range: bool) -> String {
 /// Fails if a server or a request fails.
 pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
     let root = bench.temp.join("clusters");
-    let ports = (0..params.clusters).map(|_| free_ports::<2>().map(Into::into));
-    let ports = ports.collect::<io::Result<Vec<(u16, u16)>>>()?;
+    let ports: Vec<_> = (0..params.clusters).map(|_| (free_port(), free_port())).collect();
     let proxies = ports[1..].iter().map(|(http, store)| {
         Ok((DelayProxy::start(*http, params.delay)?, DelayProxy::start(*store, params.delay)?))
     });
@@ -156,7 +155,7 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
         log_progress(&format!("loaded cluster r{number}"));
     }
     let mut thanos = Command::new(&params.thanos);
-    let [http, grpc] = free_ports()?;
+    let (http, grpc) = (free_port(), free_port());
     thanos.args(["query", "--no-query.partial-response", "--query.timeout=5m"]);
     thanos.arg(format!("--http-address=127.0.0.1:{http}"));
     thanos.arg(format!("--grpc-address=127.0.0.1:{grpc}"));

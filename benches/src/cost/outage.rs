@@ -8,11 +8,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use varve_testkit::free_port;
 
 use super::bench::{Bench, log_progress};
 use super::dashboards::{escape, instant};
 use super::scrape_target;
-use super::server::{Kind, Server, Setup, free_ports};
+use super::server::{Kind, Server, Setup};
 use crate::clock::now_ms;
 
 /// Maximum age of a sender's latest sample for the sender to count as caught up, in milliseconds.
@@ -37,7 +38,7 @@ pub struct Params {
 /// Fails if a server fails, or if the senders do not catch up within an hour.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let Params { senders, series, minutes } = params;
-    let [port] = free_ports()?;
+    let port = free_port();
     let setup = Setup { port, seal_seconds: 600, ..bench.setup(Kind::Varve, "outage") };
     let mut varve = Server::start(setup.clone())?;
     let prometheus_setup = Setup {

@@ -7,10 +7,11 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use varve_testkit::free_port;
+
 use super::bench::{Bench, log_progress};
 use super::machine;
 use super::process::{Process, memory};
-use super::server::free_ports;
 
 /// Time for ready nodes to discover each other before the load starts.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(8);
@@ -87,9 +88,8 @@ fn measure(
 ) -> io::Result<Vec<String>> {
     let root = bench.temp.join("replicas");
     let _ = std::fs::remove_dir_all(&root);
-    let ports =
-        (0..nodes).map(|_| free_ports().map(|[http, grpc, extra]| Ports { http, grpc, extra }));
-    let all = ports.collect::<io::Result<Vec<Ports>>>()?;
+    let ports = |_| Ports { http: free_port(), grpc: free_port(), extra: free_port() };
+    let all: Vec<Ports> = (0..nodes).map(ports).collect();
     let mut processes = Vec::new();
     for node_ports in &all {
         let dir = root.join(node_ports.http.to_string());

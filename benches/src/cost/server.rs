@@ -9,10 +9,11 @@
 //! acknowledges before it syncs its WAL.
 
 use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+
+use varve_testkit::free_port;
 
 use super::process::{Process, dir_size};
 use crate::load::http::{Connection, Response};
@@ -79,17 +80,6 @@ pub struct Server {
     address: String,
 }
 
-/// Returns `N` distinct loopback ports that are currently unused.
-pub(super) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
-    let (mut ports, mut listeners) = ([0; N], Vec::new());
-    for port in &mut ports {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
-        *port = listener.local_addr()?.port();
-        listeners.push(listener);
-    }
-    Ok(ports)
-}
-
 impl Server {
     /// Starts a server with an empty data directory and waits until it is ready.
     ///
@@ -120,8 +110,8 @@ impl Server {
     /// # Errors
     /// Fails if the server cannot be started.
     pub fn spawn(setup: Setup) -> io::Result<Self> {
-        let [free_port, grpc] = free_ports()?;
-        let http = if setup.port == 0 { free_port } else { setup.port };
+        let grpc = free_port();
+        let http = if setup.port == 0 { free_port() } else { setup.port };
         let address = format!("127.0.0.1:{http}");
         let mut command = Command::new(&setup.program);
         let dir = &setup.dir;

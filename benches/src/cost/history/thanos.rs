@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use varve_testkit::free_port;
 use varve_tsdb::block::{BlockMeta, Downsample, META_JSON, ThanosMeta};
 
 use super::dataset::{Blocks, Dataset};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::bucket_server::BUCKET;
 use crate::cost::process::Process;
-use crate::cost::server::free_ports;
 use crate::load::http::Connection;
 
 /// Maximum time for a querier to connect to its store gateway.
@@ -87,7 +87,7 @@ pub(super) fn start_store(
     dir: &Path,
     bucket_port: u16,
 ) -> io::Result<(Process, u16)> {
-    let [http, grpc] = free_ports()?;
+    let (http, grpc) = (free_port(), free_port());
     let mut command = Command::new(program);
     command.arg("store").arg(format!("--data-dir={}", dir.join("data").display()));
     command.arg(format!(
@@ -108,7 +108,7 @@ pub(super) fn start_querier(
     dir: &Path,
     store_port: u16,
 ) -> io::Result<(Process, String)> {
-    let [http, grpc] = free_ports()?;
+    let (http, grpc) = (free_port(), free_port());
     let address = format!("127.0.0.1:{http}");
     let mut command = Command::new(program);
     command.args(["query", "--no-query.partial-response", "--query.replica-label=replica"]);
