@@ -23,7 +23,7 @@ all=(
 run() { # BENCHMARK
   local thanos=(--thanos "$peers/thanos") builds=("${baseline:--}" "$varve")
   case $1 in
-    write) cost write --series 20000 --samples 8000000 --request 100,1000 ;;
+    write) cost --rounds 3 write --series 20000 --samples 8000000 --request 100,1000 ;;
     write-series) cost write --series 100000,1000000 --samples 16000000 ;;
     write-connections) cost --servers varve,victoria --connections 16 write --series 20000,100000 --samples 16000000 ;;
     ha-pair) cost --servers varve write --ha-pair --series 100000 --samples 10000000 ;;
@@ -35,7 +35,7 @@ run() { # BENCHMARK
     recent) cost recent ;;
     recent-shipped) cost recent --half-shipped ;;
     recent-million) cost recent --series 1000000 --interval 60 --repetitions 3 ;;
-    queries) cost queries --series 20000 --hours 6 ;;
+    queries) cost queries --series 20000 ;;
     history) cost history "${thanos[@]}" ;;
     history-builds) cost history-builds --baseline "${baseline:-$varve}" "${thanos[@]}" ;;
     rules) cost --servers varve,prometheus rules --minutes 2 --idle 1 ;;
@@ -61,7 +61,7 @@ run() { # BENCHMARK
 }
 
 cost() { # ARGUMENT...
-  target/release/varve-cost --varve "$varve" --label "$version" --results "$results" \
+  target/release/varve-cost --varve "$varve" --label "$version" --results "$results" --temp "$temp" \
     --victoria "$peers/victoria-metrics" --prometheus "$peers/prometheus" "$@"
 }
 
@@ -103,6 +103,8 @@ done
 
 cd "$(dirname "$0")/.."
 version=$("$varve" --version | cut -d ' ' -f 2)
+# Some benchmarks keep their data for the next run. Another binary must not reuse that data.
+temp=target/cost/$(sha256sum "$varve" | cut -c -12)
 peers=$PWD/target/peers status=0
 for benchmark in "${@:-${all[@]}}"; do
   results=benches/results/$version/$benchmark SECONDS=0

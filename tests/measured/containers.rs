@@ -95,7 +95,7 @@ fn freed_query_memory_does_not_fill_the_container() {
     // A container without a CPU limit gets one worker thread for each core of its host.
     let varve = Varve::new(BINARY, "varve", dir.path()).env("TOKIO_WORKER_THREADS", "8");
     let mut varve = varve.in_container(&container).started();
-    // 35 requests create 70,000 series, for which the sizing guide recommends this limit.
+    // 35 requests create 70,000 series. At 2.5 KB each, they use the 35% that is left for series.
     let request = |n: usize| pod_request("load", n * 100, 100, (T0, 1.0));
     let timeout = Duration::from_secs(60);
     let writes = send_concurrently((&varve.write_url(), "a"), 1, timeout, 35, &request);
