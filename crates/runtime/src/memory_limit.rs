@@ -78,38 +78,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limit_of_a_large_machine_is_not_capped() {
-        let meminfo = || "MemTotal: 67108864 kB\n".to_owned();
-        assert_eq!(detect(|path| (path == "/proc/meminfo").then(meminfo)).limit, 64 << 30);
-    }
-
-    #[test]
     fn smallest_cgroup_limit_applies() {
         const GIB: u64 = 1 << 30;
-        let check = |files: &[(&str, &str)], want: u64| {
+        let check = |files: &[(&str, &str)], want: (u64, u64)| {
             let read = |path: &str| {
                 files.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned())
             };
-            assert_eq!(detect(read).budget, want, "{files:?}");
+            let Memory { limit, budget } = detect(read);
+            assert_eq!((limit, budget), want, "{files:?}");
         };
         let small = ("/proc/meminfo", "MemTotal:        4194304 kB\nMemFree: 7 kB\n");
         let large = ("/proc/meminfo", "MemTotal:       67108864 kB\n");
-        check(&[], 8 * GIB);
-        check(&[small], 4 * GIB);
-        check(&[large], 8 * GIB);
+        check(&[], (8 * GIB, 8 * GIB));
+        check(&[small], (4 * GIB, 4 * GIB));
+        check(&[large], (64 * GIB, 8 * GIB));
         let new = ("/proc/self/cgroup", "0::/kube/pod\n");
         let pod = ("/sys/fs/cgroup/kube/pod/memory.max", "max\n");
         let kube = ("/sys/fs/cgroup/kube/memory.max", "17179869184\n");
-        check(&[large, new, pod], 8 * GIB);
-        check(&[large, new, pod, kube], 16 * GIB);
-        check(&[small, new, pod, kube], 4 * GIB);
+        check(&[large, new, pod], (64 * GIB, 8 * GIB));
+        check(&[large, new, pod, kube], (16 * GIB, 16 * GIB));
+        check(&[small, new, pod, kube], (4 * GIB, 4 * GIB));
         // Inside a container, the container's own cgroup is mounted at the root.
         let own = ("/sys/fs/cgroup/memory.max", "536870912\n");
-        check(&[large, ("/proc/self/cgroup", "0::/\n"), own], GIB / 2);
+        check(&[large, ("/proc/self/cgroup", "0::/\n"), own], (GIB / 2, GIB / 2));
         let old = ("/proc/self/cgroup", "5:cpu:/\n4:memory:/docker/1\n0::/docker/1\n");
         let root = ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "2147483648\n");
-        check(&[large, old, root], 2 * GIB);
+        check(&[large, old, root], (2 * GIB, 2 * GIB));
         let unlimited = ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
-        check(&[large, old, unlimited], 8 * GIB);
+        check(&[large, old, unlimited], (64 * GIB, 8 * GIB));
     }
 }
