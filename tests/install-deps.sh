@@ -1,162 +1,172 @@
-#!/bin/sh
-# Installs the external programs that the tests use:
-#   apt   Prometheus, node_exporter, Alertmanager and Chromium
-#   pip   moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
-#   npm   Azurite, the OpenTelemetry SDK, the Prometheus plugin of Perses, and Playwright
-#   conda SeaweedFS, Kubernetes, etcd and Helm, if micromamba is installed
-#   Go    Prometheus 3, Thanos and the OpenTelemetry Collector, which have no packages
+#!/usr/bin/env bash
+# Installs the external programs that the tests use into $VARVE_TOOLS (default
+# ~/.cache/varve-tools). crates/testkit/src/dependency/ lists the versions that the tests accept.
 #
-# The script is idempotent, skips installed programs and leaves no service running.
-# Programs from npm and Go are installed in $VARVE_TOOLS (default ~/.cache/varve-tools),
-# where the tests expect them.
-set -eu
+# Usage: install-deps.sh [GROUP...]
+#
+#   go        Prometheus 3, Thanos, Alertmanager and the OpenTelemetry Collector
+#   python    moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
+#   node      Azurite, the OpenTelemetry SDK, the Prometheus plugin of Perses, and Playwright
+#   conda     SeaweedFS, Kubernetes, etcd and Helm
+#   debian    Prometheus 2 and node_exporter, unpacked without root
+#   chromium  Chromium, the only program that is installed on the system
+#
+# By default, all groups are installed, in parallel. A group is skipped with a message if its
+# installer is missing. A package is installed again only if its pinned version has changed.
+set -euo pipefail
 
-tools=${VARVE_TOOLS:-$HOME/.cache/varve-tools}
-tests=$(dirname "$0")
-sudo=
-[ "$(id -u)" -eq 0 ] || sudo=sudo
+tests=$(cd "$(dirname "$0")" && pwd)
+mkdir -p "${VARVE_TOOLS:=$HOME/.cache/varve-tools}"/{bin,pins}
+tools=$(cd "$VARVE_TOOLS" && pwd)
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
 
-have() { command -v "$1" >/dev/null 2>&1; }
+have() { command -v "$1" >/dev/null; }
 
-# --- apt -------------------------------------------------------------------
-missing=
-have prometheus || missing="$missing prometheus"
-have prometheus-node-exporter || missing="$missing prometheus-node-exporter"
-have prometheus-alertmanager || missing="$missing prometheus-alertmanager"
-have chromium || missing="$missing chromium"
-have curl || missing="$missing curl"
-have faketime || missing="$missing faketime"
-have python3 || missing="$missing python3"
-if ! python3 -m pip --version >/dev/null 2>&1; then missing="$missing python3-pip"; fi
-# Check node and npm separately: Debian's nodejs conflicts with other installations.
-have node || missing="$missing nodejs"
-have npm || missing="$missing npm"
-if [ -n "$missing" ]; then
-    # Debian packages start their services on installation. Prevent this with a
-    # temporary policy-rc.d that exits with 101 (action forbidden).
-    policy=/usr/sbin/policy-rc.d
-    created_policy=
-    if [ ! -e "$policy" ]; then
-        printf '#!/bin/sh\nexit 101\n' | $sudo tee "$policy" >/dev/null
-        $sudo chmod 755 "$policy"
-        created_policy=1
-    fi
-    trap '[ -z "$created_policy" ] || $sudo rm -f "$policy"' EXIT
-    $sudo apt-get update -q
-    # shellcheck disable=SC2086 # Split the list into one argument per package.
-    $sudo env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -q -y --no-install-recommends $missing
-fi
+# Ends the current group without an error.
+skip() { # REASON
+  echo "$group: not installed, so its tests will be skipped: $1" >>"$scratch/skipped"
+  exit 0
+}
 
-# --- pip -------------------------------------------------------------------
-missing=
-python3 -c 'import moto.server' 2>/dev/null || missing="$missing moto[server,s3]"
-python3 -c 'import pyarrow.parquet' 2>/dev/null || missing="$missing pyarrow"
-python3 -c 'import duckdb' 2>/dev/null || missing="$missing duckdb"
-python3 -c 'import opentelemetry.exporter.otlp' 2>/dev/null ||
-    missing="$missing opentelemetry-exporter-otlp"
-python3 -c 'import prometheus_client' 2>/dev/null || missing="$missing prometheus-client"
-if [ -n "$missing" ]; then
-    # On recent Debian and Ubuntu, pip needs this flag to install into the system
-    # environment. Older versions of pip do not support it.
-    flag=
-    if python3 -m pip install --help | grep -q break-system-packages; then
-        flag=--break-system-packages
-    fi
-    # shellcheck disable=SC2086 # Split the list into one argument per package.
-    python3 -m pip install --quiet $flag $missing
-fi
+# Runs a command, unless the same command has already installed PATH in the tools directory.
+pinned() { # PATH COMMAND...
+  local path=$tools/$1 pin=$tools/pins/${1##*/}
+  [[ -e $path && -e $pin && $(<"$pin") == "${*:2}" ]] && return
+  echo "Installing $1"
+  rm -rf "$pin" "$path"
+  "$2" "$path" "${@:3}"
+  echo "${*:2}" >"$pin"
+}
 
-# --- npm -------------------------------------------------------------------
-if ! have azurite-blob && [ ! -x "$tools/node_modules/.bin/azurite-blob" ]; then
-    mkdir -p "$tools"
-    npm install --silent --no-audit --no-fund --prefix "$tools" azurite
-fi
-if [ ! -d "$tools/node_modules/playwright-core" ]; then
-    mkdir -p "$tools"
-    npm install --silent --no-audit --no-fund --prefix "$tools" playwright-core
-fi
-if [ ! -d "$tools/node_modules/@opentelemetry/exporter-metrics-otlp-proto" ]; then
-    npm install --silent --no-audit --no-fund --save-exact --prefix "$tools" \
-        @opentelemetry/api@1.9.1 @opentelemetry/resources@2.12.2 @opentelemetry/sdk-metrics@2.12.2 \
-        @opentelemetry/exporter-metrics-otlp-http@0.223.3 \
-        @opentelemetry/exporter-metrics-otlp-proto@0.223.3
-fi
+link() { # DIRECTORY PROGRAM...
+  for program in "${@:2}"; do ln -sf "../$1/$program" "$tools/bin/$program"; done
+}
 
-# --- Perses ----------------------------------------------------------------
-perses_plugin=0.53.4
-if [ "$(cat "$tools/perses/version" 2>/dev/null)" != "$perses_plugin" ]; then
-    # The plugin imports style sheets and thousands of modules. A bundle loads quickly in Node.js.
-    packages=$(mktemp -d)
-    npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$packages" \
-        "@perses-dev/prometheus-plugin@$perses_plugin" react@18.3.1 react-dom@18.3.1 esbuild@0.28.2
-    "$packages/node_modules/.bin/esbuild" --bundle --platform=node --main-fields=module,main \
-        --loader:.css=empty --log-level=error --outfile="$tools/perses/plugin.cjs" \
-        "$packages/node_modules/@perses-dev/prometheus-plugin/lib/plugins/index.js"
-    echo "$perses_plugin" >"$tools/perses/version"
-    rm -rf "$packages"
-fi
+go_build() { # OUTPUT MODULE VERSION ARGUMENT...
+  go -C "$2" build -p 2 -o "$1" \
+    -ldflags "-s -w -X github.com/prometheus/common/version.Version=$3" "${@:4}"
+}
 
-# --- conda-forge -----------------------------------------------------------
-if ! have weed && [ ! -x "$tools/bin/weed" ] && have micromamba; then
-    micromamba create --quiet --yes --prefix "$tools/seaweedfs" --channel conda-forge seaweedfs=4.18
-    mkdir -p "$tools/bin"
-    ln -sf "$tools/seaweedfs/bin/weed" "$tools/bin/weed"
-fi
-if have micromamba; then
-    [ -x "$tools/kubernetes/bin/kube-apiserver" ] ||
-        micromamba create --quiet --yes --prefix "$tools/kubernetes" --channel conda-forge \
-            kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
-    mkdir -p "$tools/bin"
-    for program in kube-apiserver etcd helm; do
-        ln -sf "$tools/kubernetes/bin/$program" "$tools/bin/$program"
-    done
-fi
+# Builds in the module's source directory, because `go install` rejects replace directives.
+build_go_module() { # OUTPUT MODULE VERSION ARGUMENT...
+  go -C "$scratch" mod download "$2@v$3"
+  go_build "$1" "$(go env GOMODCACHE)/$2@v$3" "${@:3}"
+}
 
-# --- go --------------------------------------------------------------------
-# All programs use the oracle's toolchain, so that they share compiled packages.
-GOTOOLCHAIN=go$(sed -n 's/^go //p' "$tests/oracle/go.mod")
-export GOTOOLCHAIN CGO_ENABLED=0
-thanos=0.42.5
-if have go && [ ! -x "$tools/bin/thanos" ]; then
-    # Thanos' go.mod has replace directives, which apply only in the main module.
-    # Build from a copy of the source instead of using `go install`.
-    source=$(go mod download -json "github.com/thanos-io/thanos@v$thanos" |
-        sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
-    copy=$(mktemp -d)
-    cp -R "$source/." "$copy"
-    chmod -R u+w "$copy"
-    # Use the same build tags as Thanos' releases.
-    (cd "$copy" && go build -p 2 -tags netgo,slicelabels -o "$tools/bin/" ./cmd/thanos)
-    rm -rf "$copy"
-fi
-if have go; then
-    # Go's build cache makes these builds fast if the source is unchanged.
-    # Debian packages Prometheus 2. This build has the version of the oracle.
-    go -C "$tests/oracle" build -p 2 -tags remove_all_sd -o "$tools/bin/prometheus-3" \
-        github.com/prometheus/prometheus/cmd/prometheus
-    go -C "$tests/collector" build -p 2 -o "$tools/bin/" .
-    # Go builds pprof on first use. Do that now, so that no test waits for it.
-    GOTOOLCHAIN=local go tool -n pprof >/dev/null
-fi
+install_go() {
+  have go || skip "install Go 1.21 or later (https://go.dev/dl)"
+  # All programs use the oracle's toolchain, so that they share compiled packages.
+  GOTOOLCHAIN=go$(sed -n 's/^go //p' "$tests/oracle/go.mod")
+  export GOTOOLCHAIN CGO_ENABLED=0
+  # Prometheus has the version of the oracle. Version 3.17.0 of the server is module v0.317.0.
+  local version
+  version=$(sed -n 's|.*github.com/prometheus/prometheus v0\.3|3.|p' "$tests/oracle/go.mod")
+  # The go.mod files pin these two programs, and Go does not rebuild a program that is up to date.
+  go_build "$tools/bin/prometheus-3" "$tests/oracle" "$version" -tags remove_all_sd \
+    github.com/prometheus/prometheus/cmd/prometheus
+  go -C "$tests/collector" build -p 2 -ldflags '-s -w' -o "$tools/bin/collector" .
+  # Thanos' releases use the same build tags.
+  pinned bin/thanos build_go_module github.com/thanos-io/thanos 0.42.5 \
+    -tags netgo,slicelabels ./cmd/thanos
+  # Debian's Alertmanager cannot be unpacked, because it reads its templates from /usr/share.
+  pinned bin/alertmanager build_go_module github.com/prometheus/alertmanager 0.28.1 \
+    ./cmd/alertmanager
+  # Go builds pprof on first use. Do that now, so that no test waits for it.
+  GOTOOLCHAIN=local go tool -n pprof >/dev/null
+}
 
-# --- installed versions ----------------------------------------------------
-echo "prometheus    $(prometheus --version 2>&1 | head -n 1)"
-echo "chromium      $(chromium --version 2>/dev/null)"
-echo "node exporter $(prometheus-node-exporter --version 2>&1 | head -n 1)"
-python3 - <<'PYTHON'
-from importlib.metadata import version
-for name in ("moto", "pyarrow", "duckdb", "opentelemetry-sdk"):
-    print(f"{name:<13} {version(name)}")
-PYTHON
-if have azurite-blob; then
-    echo "azurite       $(command -v azurite-blob)"
-else
-    echo "azurite       $tools/node_modules/.bin/azurite-blob"
-fi
-if [ -x "$tools/bin/thanos" ]; then
-    echo "thanos        $("$tools/bin/thanos" --version 2>&1 | head -n 1)"
-fi
-if [ -x "$tools/bin/collector" ]; then
-    echo "collector     $("$tools/bin/collector" --version)"
-fi
+create_venv() { # DIRECTORY PYTHON_VERSION PACKAGE...
+  python3 -m venv "$1"
+  "$1/bin/python3" -m pip install --quiet --disable-pip-version-check --no-compile "${@:3}"
+}
+
+install_python() {
+  python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
+    skip "install Python 3.11 or later, with the venv module"
+  # A virtual environment works only with the version of Python that created it.
+  pinned python create_venv "$(python3 --version)" 'moto[server,s3]==5.2.7' pyarrow==27.0.0 \
+    duckdb==2.0.1 opentelemetry-exporter-otlp==1.46.2 prometheus-client==0.27.0
+}
+
+npm_install() { # DIRECTORY PACKAGE...
+  npm install --loglevel=error --no-audit --no-fund --ignore-scripts --save-exact --prefix "$@"
+}
+
+# The plugin imports style sheets and thousands of modules. A bundle loads quickly in Node.js.
+bundle_perses_plugin() { # DIRECTORY PACKAGE...
+  npm_install "$scratch/perses" "${@:2}"
+  local modules=$scratch/perses/node_modules
+  "$modules/.bin/esbuild" --bundle --platform=node --main-fields=module,main \
+    --loader:.css=empty --log-level=error --outfile="$1/plugin.cjs" \
+    "$modules/@perses-dev/prometheus-plugin/lib/plugins/index.js"
+  cp "$modules/@perses-dev/prometheus-plugin/package.json" "$1"
+}
+
+install_node() {
+  { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; } ||
+    skip "install Node.js 20 or later, with npm"
+  pinned node npm_install azurite@3.35.0 playwright-core@1.66.1 \
+    @opentelemetry/api@1.9.1 @opentelemetry/{resources,sdk-metrics}@2.12.2 \
+    @opentelemetry/exporter-metrics-otlp-{http,proto}@0.223.3
+  pinned perses bundle_perses_plugin @perses-dev/prometheus-plugin@0.53.4 \
+    {react,react-dom}@18.3.1 esbuild@0.28.2
+}
+
+create_conda_prefix() { # DIRECTORY PACKAGE...
+  micromamba create --quiet --yes --channel conda-forge --prefix "$@"
+}
+
+install_conda() {
+  have micromamba || skip "install micromamba (https://mamba.readthedocs.io)"
+  pinned seaweedfs create_conda_prefix seaweedfs=4.18
+  link seaweedfs/bin weed
+  pinned kubernetes create_conda_prefix kubernetes-{server,client}=1.34.3 kubernetes-helm=4.2.0 \
+    etcd=3.4.16
+  link kubernetes/bin kube-apiserver etcd helm
+}
+
+# Uses private package lists, because only root can update the lists of the system.
+unpack_debian_packages() { # DIRECTORY RELEASE PACKAGE...
+  mkdir -p "$scratch/apt/partial"
+  local apt=(apt-get -qq -o "Dir::State::Lists=$scratch/apt" -o "Dir::Cache=$scratch/apt"
+    -o "APT::Sandbox::User=$(id -un)")
+  "${apt[@]}" update
+  (cd "$scratch" && "${apt[@]}" download "${@:3}")
+  for package in "$scratch"/*.deb; do dpkg-deb --extract "$package" "$1"; done
+}
+
+install_debian() {
+  have apt-get || skip "the packages require Debian or Ubuntu"
+  # The release of the distribution determines the versions.
+  pinned debian unpack_debian_packages "$(grep '^PRETTY_NAME=' /etc/os-release)" \
+    prometheus prometheus-node-exporter
+  link debian/usr/bin prometheus prometheus-node-exporter
+}
+
+# Chromium needs dozens of shared libraries and data files at fixed paths.
+install_chromium() {
+  have chromium && return
+  have apt-get || skip "install Chromium as \`chromium\` on the PATH"
+  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+  if ((EUID != 0)); then
+    sudo --non-interactive true 2>/dev/null || skip "run \`sudo apt-get install chromium\`"
+    apt=(sudo "${apt[@]}")
+  fi
+  "${apt[@]}" update
+  "${apt[@]}" install --yes --no-install-recommends chromium >/dev/null
+}
+
+(($#)) || set -- go python node conda debian chromium
+pids=()
+for group; do
+  "install_$group" &
+  pids+=($!)
+done
+status=0
+for pid in "${pids[@]}"; do
+  wait "$pid" || { echo "failed to install the group $1" >&2 && status=1; }
+  shift
+done
+[[ ! -e $scratch/skipped ]] || cat "$scratch/skipped" >&2
+exit "$status"

@@ -3,12 +3,12 @@
 import { execSync } from "node:child_process";
 import { createRequire } from "node:module";
 
-const { chromium } = createRequire(`${process.env.VARVE_TOOLS}/`)("playwright-core");
+const { chromium } = createRequire(`${process.env.VARVE_TOOLS}/node/`)("playwright-core");
 
 const TIMEOUT_MS = 30_000;
 
 const browser = await chromium.launch({
-  executablePath: execSync("command -v chromium", { encoding: "utf8" }).trim(),
+  executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
   // Chromium's sandbox does not work for root.
   args: process.getuid() === 0 ? ["--no-sandbox"] : [],
 });
