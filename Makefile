@@ -13,12 +13,12 @@ help: ## List these targets
 
 check: ## Check formatting, lints and API docs without changing files
 	cargo fmt --all --check
-	cargo clippy --release --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --release --workspace --no-deps
+	cargo clippy --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 fix: ## Format the code and apply Clippy's fixes
 	cargo fmt --all
-	cargo clippy --release --workspace --all-targets --fix --allow-dirty
+	cargo clippy --workspace --all-targets --fix --allow-dirty
 
 test: ## Run the quick test tier and list skipped tests (TESTS=filter selects tests)
 	@bash tests/run.sh quick $(TESTS)
@@ -26,11 +26,11 @@ test: ## Run the quick test tier and list skipped tests (TESTS=filter selects te
 test-long: ## Run all tests, with full-size simulations and chaos tests
 	@bash tests/run.sh long $(TESTS)
 
-test-deps: ## Install the external programs that the tests use (Debian or Ubuntu)
+test-deps: ## Install the external programs that the tests use into ~/.cache/varve-tools
 	bash tests/install-deps.sh
 
 oracle: ## Build the test oracle: Prometheus' engine, storage and API
-	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/release/deps/oracle .
+	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/debug/deps/oracle .
 
 reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages, and the chart's schema
 	VARVE_BLESS=1 bash tests/run.sh quick reference::
@@ -53,12 +53,12 @@ thanos-acceptance: ## Run Thanos' StoreAPI acceptance tests against Varve
 	cargo build --release
 	bash tests/thanos/run.sh target/release/varve
 
-upgrade: ## Upgrade a cluster under load from an earlier build (FROM=commit)
+upgrade: ## Upgrade a cluster under load and roll it back (FROM=commit, or FROM=path of a binary)
 	bash tests/upgrade.sh
 
 .PHONY: fixture
 fixture: ## Save a bucket and data directory of this version, which all later builds must read
-	VARVE_SAVE_FIXTURE=1 cargo test --release -p varve --test system new_fixture_is_readable -- --ignored
+	VARVE_SAVE_FIXTURE=1 cargo test --test system new_fixture_is_readable -- --ignored
 
 chaos: ## Run the chaos test with new seeds for an hour (needs root)
 	bash tests/chaos.sh
@@ -66,10 +66,14 @@ chaos: ## Run the chaos test with new seeds for an hour (needs root)
 explore: ## Run the randomized tests with new seeds until one fails
 	bash tests/explore.sh
 
+.PHONY: fuzz
+fuzz: ## Fuzz each decoder for SECONDS (default 300; TARGETS="otlp push" selects targets)
+	bash fuzz/run.sh $(or $(SECONDS),300) $(TARGETS)
+
 bench: ## Run the microbenchmarks (the chunk benchmark needs VARVE_SCRAPE_DATA)
 	cargo bench -p varve-benches
 
-.PHONY: dist dist-deps dist-check dist-lint
+.PHONY: dist dist-deps dist-check dist-lint advisories
 dist: ## Build the release archives, image, chart, SBOMs and checksums (needs root or sudo)
 	bash release/compile.sh
 	bash release/package.sh
@@ -77,11 +81,14 @@ dist: ## Build the release archives, image, chart, SBOMs and checksums (needs ro
 dist-deps: ## Install the release tools (Debian or Ubuntu on amd64, with micromamba)
 	bash release/install-deps.sh
 
-dist-check: ## Verify the artifacts in target/dist and run the image (needs root or sudo)
+dist-check: ## Verify the artifacts in target/artifacts and run the image (needs root or sudo)
 	bash release/check.sh
 
 dist-lint: ## Check dependency licenses, duplicate crates, workflows and release scripts
 	bash release/lint.sh
+
+advisories: ## Check the dependencies for known vulnerabilities
+	bash release/advisories.sh
 
 clean-data: ## Delete the data that `make run` stored
 	rm -rf varve-data

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -31,11 +30,6 @@ pub struct Receiver {
     credentials: Arc<Mutex<BTreeSet<String>>>,
 }
 
-/// Returns the Alertmanager program, which Debian installs under a different name.
-fn program() -> Option<PathBuf> {
-    dependency::find("alertmanager").or_else(|| dependency::require("prometheus-alertmanager"))
-}
-
 impl Alertmanager {
     /// Starts an Alertmanager that is clustered with `peers`. Returns `None` if Alertmanager is not
     /// installed.
@@ -49,7 +43,7 @@ impl Alertmanager {
     /// timeout. Otherwise, the first peer could report an alert as resolved during the wait, and
     /// the second peer would then report the alert as firing.
     pub fn start(name: &str, dir: &Path, receiver: &Receiver, peers: &[Self]) -> Option<Self> {
-        let program = program()?;
+        let program = dependency::ALERTMANAGER.require()?;
         let config = dir.join(format!("{name}.yml"));
         let url = &receiver.url;
         let text = format!(
@@ -57,7 +51,7 @@ impl Alertmanager {
         );
         std::fs::write(&config, text).expect("write configuration");
         let (port, gossip_port) = (free_port(), free_port());
-        let mut command = Command::new(program);
+        let mut command = program.command();
         command
             .arg(format!("--config.file={}", config.display()))
             .arg(format!("--storage.path={}", dir.join(format!("{name}-data")).display()))

@@ -1,12 +1,11 @@
 //! A real Kubernetes API server with etcd, without nodes or controllers.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 
 use crate::certificates::{Authority, CertificateFiles};
 use crate::http::{self, Response};
@@ -21,7 +20,7 @@ pub struct ApiServer {
     pub url: String,
     /// The path of the certificate that verifies the server.
     pub ca_file: PathBuf,
-    helm: PathBuf,
+    helm: &'static Program,
     dir: PathBuf,
     server: Process,
     _etcd: Process,
@@ -30,9 +29,9 @@ pub struct ApiServer {
 impl ApiServer {
     /// Starts the server. Returns `None` if Kubernetes, etcd or Helm is not installed.
     pub fn start(dir: &Path) -> Option<Self> {
-        let mut server = Command::new(dependency::require("kube-apiserver")?);
-        let mut etcd = Command::new(dependency::require("etcd")?);
-        let helm = dependency::require("helm")?;
+        let mut server = dependency::KUBE_APISERVER.require()?.command();
+        let mut etcd = dependency::ETCD.require()?.command();
+        let helm = dependency::HELM.require()?;
         let [clients, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
         etcd.arg(format!("--data-dir={}", dir.join("etcd").display()))
             .args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients])
@@ -125,7 +124,7 @@ impl ApiServer {
     pub fn install_chart(&self, namespace: &str, values: &str) {
         let file = self.dir.join("values.yaml");
         std::fs::write(&file, values).expect("write the values");
-        let mut helm = Command::new(&self.helm);
+        let mut helm = self.helm.command();
         // Ignore the user's Kubernetes and Helm configuration.
         helm.env_clear().env("HOME", &self.dir).args(["install", "varve", "-n", namespace]);
         helm.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/varve"));

@@ -1,9 +1,8 @@
 //! Harness for system tests. It uses real processes, ports and disks. Results are checked against
 //! Prometheus 3.17, which the tests call the oracle.
 //!
-//! Each child process is killed by PID when the value that started it is dropped. If an external
-//! dependency is not installed, the test is skipped with a notice. In CI, a missing dependency is
-//! an error.
+//! Each child process is killed by PID when the value that started it is dropped. A test is
+//! skipped if an external program is unavailable: see [`varve_testkit::dependency`].
 
 #![allow(
     clippy::print_stderr,
@@ -17,19 +16,18 @@ pub mod background_writer;
 pub mod certificates;
 pub mod client;
 pub mod compare;
-pub mod container;
-pub mod cpu_baseline;
 pub mod differ;
+pub mod files;
 pub mod http;
 pub mod kubernetes;
 pub mod ledger;
 pub mod monitor;
+mod mount;
 pub mod network;
 pub mod oracle;
 pub mod process;
 pub mod prometheus;
 pub mod promqltest;
-pub mod proxy;
 pub mod remote_read;
 pub mod remote_write;
 pub mod report;

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 
 use crate::http;
 use crate::process::{Process, free_port, wait_for};
@@ -22,10 +21,15 @@ pub struct Monitor {
 }
 
 impl Monitor {
+    /// Starts Prometheus with the alerts of the chart, for a test that is complete without them.
+    /// Returns `None` if Prometheus is unavailable.
+    pub fn optional(dir: &Path, nodes: &[Varve]) -> Option<Self> {
+        Some(Self::start(dependency::PROMETHEUS_2.optional()?, dir, nodes, CHART_ALERTS))
+    }
+
     /// Starts Prometheus with the rule file content `rules`, and waits until it has scraped all
-    /// `nodes`. Reports a skipped test and returns `None` if Prometheus is not installed.
-    pub fn start(dir: &Path, nodes: &[Varve], rules: &str) -> Option<Self> {
-        dependency::require("prometheus")?;
+    /// `nodes`.
+    pub fn start(prometheus: &Program, dir: &Path, nodes: &[Varve], rules: &str) -> Self {
         let rule_file = dir.join("alerts.yml");
         std::fs::write(&rule_file, rules).expect("write the rules");
         let targets: Vec<String> = nodes.iter().map(|n| n.url("").replace("http://", "")).collect();
@@ -37,7 +41,7 @@ impl Monitor {
         let config_file = dir.join("monitor.yml");
         std::fs::write(&config_file, config).expect("write the configuration");
         let port = free_port();
-        let mut command = Command::new("prometheus");
+        let mut command = prometheus.command();
         command
             .arg(format!("--config.file={}", config_file.display()))
             .arg(format!("--storage.tsdb.path={}", dir.join("monitor").display()))
@@ -46,7 +50,7 @@ impl Monitor {
         wait_for("Prometheus has scraped all nodes", Duration::from_secs(60), || {
             (monitor.query("up == 1").len() == nodes.len()).then_some(())
         });
-        Some(monitor)
+        monitor
     }
 
     /// Returns the result of an instant query, which is empty if the query fails.

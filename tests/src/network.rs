@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 
 /// The number of networks that this process has created.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
@@ -16,12 +16,14 @@ const BLACKHOLE_MAC: &str = "02:00:00:00:00:00";
 pub struct Network {
     bridge: String,
     machines: Vec<Machine>,
+    ip: &'static Program,
 }
 
 /// A network namespace in which processes can run.
 #[derive(Clone)]
 pub struct Machine {
     namespace: String,
+    nsenter: &'static Program,
     /// The machine's IP address, which is also reachable from the test process.
     pub address: String,
 }
@@ -29,7 +31,7 @@ pub struct Machine {
 impl Machine {
     /// Returns a command that runs `program` on this machine.
     pub fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new("nsenter");
+        let mut command = self.nsenter.command();
         command.arg(format!("--net=/run/netns/{}", self.namespace)).arg(program);
         command
     }
@@ -39,20 +41,23 @@ impl Network {
     /// Creates a network of `count` machines. Reports a skipped test and returns `None` if that is
     /// not permitted.
     pub fn new(count: usize) -> Option<Self> {
+        let (ip, nsenter) = (dependency::IP.require()?, dependency::NSENTER.require()?);
         let number = NETWORKS.fetch_add(1, Ordering::SeqCst);
         let pid = std::process::id();
         let (bridge, subnet) = (format!("vb{pid}-{number}"), 100 * (pid as u8 % 2) + number);
         let net = format!("10.{}.{subnet}", 20 + pid / 2 % 200);
         let machine = |i| Machine {
             namespace: format!("vn{pid}-{number}-{i}"),
+            nsenter,
             address: format!("{net}.{}", i + 2),
         };
-        let network = Self { machines: (0..count).map(machine).collect(), bridge };
+        let network = Self { machines: (0..count).map(machine).collect(), bridge, ip };
+        let ip = |arguments: &str| network.ip(arguments);
         let bridge = &network.bridge;
         let mut created = ip(&format!("link add {bridge} type bridge"))
             && ip(&format!("address add {net}.1/24 dev {bridge}"))
             && ip(&format!("link set {bridge} up"));
-        for (i, Machine { namespace, address }) in network.machines.iter().enumerate() {
+        for (i, Machine { namespace, address, .. }) in network.machines.iter().enumerate() {
             let port = format!("ve{pid}-{number}-{i}");
             created = created
                 && ip(&format!("netns add {namespace}"))
@@ -78,7 +83,7 @@ impl Network {
         let (from, to) = (&self.machines[from].namespace, &self.machines[to].address);
         let arp_entry = format!("{to} lladdr {BLACKHOLE_MAC} dev eth0 nud permanent");
         assert!(
-            ip(&format!("-n {from} neighbour replace {arp_entry}")),
+            self.ip(&format!("-n {from} neighbour replace {arp_entry}")),
             "failed to drop packets from {from} to {to}"
         );
     }
@@ -87,24 +92,24 @@ impl Network {
     pub fn heal(&self) {
         for Machine { namespace, .. } in &self.machines {
             assert!(
-                ip(&format!("-n {namespace} neighbour flush nud permanent")),
+                self.ip(&format!("-n {namespace} neighbour flush nud permanent")),
                 "failed to restore connectivity"
             );
         }
+    }
+
+    /// Runs `ip` with space-separated arguments and returns whether it succeeded.
+    fn ip(&self, arguments: &str) -> bool {
+        let result = self.ip.command().args(arguments.split(' ')).output();
+        result.is_ok_and(|output| output.status.success())
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
         for Machine { namespace, .. } in &self.machines {
-            ip(&format!("netns delete {namespace}"));
+            self.ip(&format!("netns delete {namespace}"));
         }
-        ip(&format!("link delete {}", self.bridge));
+        self.ip(&format!("link delete {}", self.bridge));
     }
-}
-
-/// Runs `ip` with space-separated arguments and returns whether it succeeded.
-fn ip(arguments: &str) -> bool {
-    let result = Command::new("ip").args(arguments.split(' ')).output();
-    result.is_ok_and(|output| output.status.success())
 }

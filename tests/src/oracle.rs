@@ -1,12 +1,10 @@
-//! Builds and runs the oracle (tests/oracle): the storage, query engine and API of Prometheus 3.17.
+//! Runs the oracle (tests/oracle): the storage, query engine and API of Prometheus 3.17.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::OnceLock;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::process::{Process, wait_for};
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 
 /// A running oracle process.
 pub struct Oracle {
@@ -31,34 +29,16 @@ pub struct OracleOptions {
     pub head_only: bool,
 }
 
-/// Builds the oracle once per test process and returns its path. Returns `None` if Go is not
-/// installed.
-fn binary() -> Option<&'static PathBuf> {
-    static BINARY: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let build = || {
-        dependency::require("go")?;
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("oracle");
-        let binary = std::env::current_exe().ok()?.parent()?.join("oracle");
-        let status = Command::new("go")
-            .args(["build", "-p", "2", "-o"])
-            .arg(&binary)
-            .arg(".")
-            .env("CGO_ENABLED", "0")
-            .env("GOTOOLCHAIN", "auto")
-            .current_dir(source)
-            .status()
-            .expect("run go");
-        assert!(status.success(), "failed to build the oracle");
-        Some(binary)
-    };
-    BINARY.get_or_init(build).as_ref()
-}
-
 impl Oracle {
-    /// Starts an oracle that stores its data in `<dir>/oracle`. Returns `None` if Go is not
-    /// installed.
+    /// Starts an oracle that stores its data in `<dir>/oracle`. Reports a skipped test and returns
+    /// `None` if the oracle is unavailable.
     pub fn start(dir: &Path, options: &OracleOptions) -> Option<Self> {
-        let mut command = Command::new(binary()?);
+        Some(Self::run(dependency::ORACLE.require()?, dir, options))
+    }
+
+    /// Like [`Self::start`], for a caller that already has the program.
+    pub fn run(program: &Program, dir: &Path, options: &OracleOptions) -> Self {
+        let mut command = program.command();
         command.arg("-dir").arg(dir.join("oracle"));
         if let Some((url, protocol)) = &options.forward {
             command.args(["-forward", url, "-forward-proto", protocol]);
@@ -81,7 +61,7 @@ impl Oracle {
             let line = output.lines().find(|l| l.starts_with("127.0.0.1:"))?;
             output.contains('\n').then(|| format!("http://{line}"))
         });
-        Some(Self { process, url })
+        Self { process, url }
     }
 
     /// Returns the base URL.

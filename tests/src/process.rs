@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 pub use varve_testkit::free_port;
+use varve_testkit::{ProcessStats, dependency};
 
 /// A child process that is killed when dropped.
 pub struct Process {
@@ -33,9 +36,13 @@ impl Process {
         self.child.id()
     }
 
-    /// Returns the peak resident memory in bytes.
+    /// Returns the peak resident memory in bytes. See [`require_peak_memory`].
     pub fn peak_memory(&self) -> u64 {
-        self.status_bytes("VmHWM")
+        let path = format!("/proc/{}/status", self.pid());
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let line = text.lines().find_map(|l| l.strip_prefix("VmHWM:"));
+        let kib = line.and_then(|l| l.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+        kib.unwrap_or_else(|| self.panic_unmeasurable()) << 10
     }
 
     /// Resets [`Process::peak_memory`] to the current resident memory.
@@ -46,22 +53,14 @@ impl Process {
 
     /// Returns the current resident memory in bytes.
     pub fn memory(&self) -> u64 {
-        self.status_bytes("VmRSS")
+        let stats = ProcessStats::of(self.pid());
+        // A process that has exited has no resident memory.
+        let bytes = stats.map(|stats| stats.resident_memory).filter(|&bytes| bytes > 0);
+        bytes.unwrap_or_else(|| self.panic_unmeasurable())
     }
 
-    /// Returns the CPU time used by all threads, including exited threads, with a resolution of 10
-    /// ms.
-    pub fn cpu(&self) -> Duration {
-        process_cpu_time(self.pid())
-    }
-
-    fn status_bytes(&self, key: &str) -> u64 {
-        let path = format!("/proc/{}/status", self.pid());
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let line = text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':'));
-        let kib = line.and_then(|l| l.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-        kib.unwrap_or_else(|| panic!("failed to read {key} of {}:\n{}", self.name, self.output()))
-            << 10
+    fn panic_unmeasurable(&self) -> ! {
+        panic!("failed to read the memory use of {}:\n{}", self.name, self.output())
     }
 
     /// Returns the path of the log file.
@@ -92,8 +91,9 @@ impl Process {
 
     /// Sends the named signal, such as `STOP`.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args(["-s", name, &self.pid().to_string()]).status();
-        assert!(sent.is_ok_and(|s| s.success()), "failed to send a signal to {}", self.name);
+        let signal: Signal = format!("SIG{name}").parse().expect("parse the signal name");
+        kill(Pid::from_raw(self.pid().cast_signed()), signal)
+            .unwrap_or_else(|e| panic!("failed to send {signal} to {}: {e}", self.name));
     }
 
     /// Sends SIGTERM and waits for the process to exit. Panics if that takes longer than `limit`.
@@ -131,21 +131,15 @@ impl Drop for Process {
     }
 }
 
-/// Returns the CPU time used by process `pid`. See [`Process::cpu`].
+/// Returns the CPU time used by all threads of process `pid`, with a resolution of 10 ms.
 pub fn process_cpu_time(pid: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("read /proc/<pid>/stat");
-    let fields =
-        stat.rsplit(") ").next().expect("stat has fields after the command name").split(' ');
-    let ticks = fields.skip(11).take(2).map(|n| n.parse::<u64>().expect("parse clock ticks"));
-    Duration::from_millis(10 * ticks.sum::<u64>())
+    ProcessStats::of(pid).expect("read the CPU time of the process").cpu_time
 }
 
-/// Returns the CPU time used by the calling thread, with nanosecond resolution.
-pub fn thread_cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat")
-        .expect("read /proc/thread-self/schedstat");
-    let nanoseconds = stat.split(' ').next().and_then(|n| n.parse().ok());
-    Duration::from_nanos(nanoseconds.expect("parse the thread's CPU time"))
+/// Returns whether [`Process::peak_memory`] is available, and otherwise skips the current test.
+#[must_use]
+pub fn require_peak_memory() -> bool {
+    dependency::require_linux("reading the peak memory of a process")
 }
 
 /// Polls `check` until it returns a value. Panics after `limit`, with `condition` in the message.

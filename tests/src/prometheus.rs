@@ -1,10 +1,9 @@
 //! Runs the complete Prometheus server in the version of the oracle.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 
 use crate::http;
 use crate::process::{Process, free_port, wait_for};
@@ -19,9 +18,14 @@ impl Prometheus {
     /// Starts a server with a YAML configuration and comma-separated feature flags, and waits until
     /// it is ready. Returns `None` if Prometheus is not installed.
     pub fn start(name: &str, dir: &Path, config: &str, features: &str) -> Option<Self> {
+        Some(Self::run(dependency::PROMETHEUS_3.require()?, name, dir, config, features))
+    }
+
+    /// Like [`Self::start`], for a caller that already has the program.
+    pub fn run(program: &Program, name: &str, dir: &Path, config: &str, features: &str) -> Self {
         let (port, path) = (free_port(), dir.join(format!("{name}.yml")));
         std::fs::write(&path, config).expect("write configuration");
-        let mut command = Command::new(dependency::require("prometheus-3")?);
+        let mut command = program.command();
         command.arg(format!("--config.file={}", path.display()));
         command.arg(format!("--storage.tsdb.path={}", dir.join(name).display()));
         command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
@@ -33,7 +37,7 @@ impl Prometheus {
             (http::get(&format!("http://127.0.0.1:{port}/-/ready"), &[]).status == 200)
                 .then_some(())
         });
-        Some(Self { _process: process, port })
+        Self { _process: process, port }
     }
 
     /// Returns the URL of `path` on this server.

@@ -2,7 +2,6 @@
 //! and sends the samples to the given remote write URLs.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use crate::process::{Process, free_port};
@@ -37,17 +36,13 @@ impl Scraper {
         remote_write: &[String],
         &ScraperOptions { jobs, rules, replica }: &ScraperOptions<'_>,
     ) -> Option<Self> {
-        if dependency::require("prometheus").is_none()
-            || dependency::require("prometheus-node-exporter").is_none()
-        {
-            return None;
-        }
+        let prometheus = dependency::PROMETHEUS_2.require()?;
+        let exporter = dependency::NODE_EXPORTER.require()?;
         let (node_port, prometheus_port) = (free_port(), free_port());
         let exporter = Process::start(
             "node-exporter",
             dir,
-            Command::new("prometheus-node-exporter")
-                .arg(format!("--web.listen-address=127.0.0.1:{node_port}")),
+            exporter.command().arg(format!("--web.listen-address=127.0.0.1:{node_port}")),
         );
         let writes: String = remote_write
             .iter()
@@ -64,7 +59,8 @@ impl Scraper {
         let prometheus = Process::start(
             "prometheus",
             dir,
-            Command::new("prometheus")
+            prometheus
+                .command()
                 .arg(format!("--config.file={}", path.display()))
                 .arg(format!("--storage.tsdb.path={}", dir.join("prometheus-data").display()))
                 .arg(format!("--web.listen-address=127.0.0.1:{prometheus_port}"))

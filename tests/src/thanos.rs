@@ -1,7 +1,6 @@
 //! Runs Thanos components as child processes.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use crate::http;
@@ -20,7 +19,7 @@ impl Thanos {
     /// installed.
     pub fn start(name: &str, dir: &Path, component: &str, args: &[&str]) -> Option<Self> {
         let (http, grpc) = (free_port(), free_port());
-        let mut command = Command::new(dependency::require("thanos")?);
+        let mut command = dependency::THANOS.require()?.command();
         command.arg(component).args(args);
         command.arg(format!("--http-address=127.0.0.1:{http}"));
         command.arg(format!("--grpc-address=127.0.0.1:{grpc}"));

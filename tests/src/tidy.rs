@@ -1,5 +1,5 @@
-//! Checks repository conventions: dependencies between packages, module docs, file length and links
-//! in the documentation.
+//! Checks repository conventions: dependencies between packages, module docs, file length,
+//! external programs in tests, and links in the documentation.
 //!
 //! The allowed dependencies are read from the layer table in docs/ARCHITECTURE.md, so a new
 //! dependency between packages requires a change to that table.
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use regex::Regex;
 use serde_json::Value;
 use varve_model::format::Data;
 
@@ -21,21 +22,13 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
-/// Returns the tracked and untracked files with the extension `ext`, excluding files that Git
-/// ignores.
+/// Returns the files with the extension `ext`, excluding files that Git ignores.
 fn files(ext: &str) -> Vec<PathBuf> {
-    let listed = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard", &format!("*.{ext}")])
-        .current_dir(root())
-        .output()
-        .expect("run git");
-    assert!(
-        listed.status.success(),
-        "git ls-files failed: {}",
-        String::from_utf8_lossy(&listed.stderr)
-    );
-    let text = String::from_utf8(listed.stdout).expect("paths are UTF-8");
-    text.lines().map(|l| root().join(l)).filter(|p| p.exists()).collect()
+    let mut walk = ignore::WalkBuilder::new(root());
+    walk.hidden(false).parents(false).require_git(false);
+    let entries = walk.filter_entry(|entry| entry.file_name() != ".git").build();
+    let paths = entries.map(|entry| entry.expect("list the repository").into_path());
+    paths.filter(|path| path.extension().is_some_and(|found| found == ext)).collect()
 }
 
 fn read(path: &Path) -> String {
@@ -72,6 +65,26 @@ fn packages() -> Vec<Value> {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("metadata is JSON");
     metadata["packages"].as_array().expect("metadata has a package list").clone()
+}
+
+/// `cargo run --release` enables the features of the regular dependencies of all packages,
+/// including the packages of the tests and benchmarks.
+#[test]
+fn only_development_dependencies_enable_test_features() {
+    const TEST_FEATURES: [&str; 3] = ["failpoints", "schema", "test-util"];
+    let mut violations = Vec::new();
+    for package in packages() {
+        let dependencies = package["dependencies"].as_array().expect("the package has a list");
+        for dependency in dependencies.iter().filter(|dependency| dependency["kind"] != "dev") {
+            let enabled = dependency["features"].as_array().expect("the dependency has a list");
+            violations.extend(
+                enabled.iter().filter(|name| TEST_FEATURES.iter().any(|test| *name == test)).map(
+                    |name| format!("{} enables {name} in {}", package["name"], dependency["name"]),
+                ),
+            );
+        }
+    }
+    assert_no_violations(violations);
 }
 
 /// CONTRIBUTING.md must list every test binary and explain why it is needed.
@@ -214,6 +227,46 @@ fn source_files_contain_no_todo_markers() {
         }
     }
     assert_no_violations(violations);
+}
+
+/// Returns the lines of `source` that start a program other than Varve, Cargo or the test itself.
+fn unchecked_programs(source: &str) -> Vec<usize> {
+    let own = r#"BINARY|&self\.binary|env!\("CARGO"\)|std::env::current_exe\(\)"#;
+    let pattern = format!(r"\bCommand(?: as |::new\b(\(\s*(?:{own})[).])?)");
+    let pattern = Regex::new(&pattern).expect("the pattern is valid");
+    let unchecked = pattern.captures_iter(source).filter(|found| found.get(1).is_none());
+    unchecked.map(|found| source[..found.get_match().end()].lines().count()).collect()
+}
+
+/// A test that starts a program directly fails on machines without a suitable version of it.
+#[test]
+fn tests_start_external_programs_only_through_the_dependency_check() {
+    let exempt = ["benches", "crates/testkit/src/dependency/program.rs", "tests/src/tidy.rs"];
+    let mut violations = Vec::new();
+    for path in files("rs") {
+        let relative = path.strip_prefix(root()).unwrap_or(&path);
+        if exempt.iter().any(|prefix| relative.starts_with(prefix)) {
+            continue;
+        }
+        violations.extend(unchecked_programs(&read(&path)).into_iter().map(|line| {
+            format!(
+                "{}:{line}: use varve_testkit::dependency to start a program",
+                relative.display()
+            )
+        }));
+    }
+    assert_no_violations(violations);
+}
+
+#[test]
+fn unchecked_programs_are_detected() {
+    let source = r#"Command::new(BINARY);
+        Command::new("curl");
+        tokio::process::Command::new(path);
+        path.map(Command::new);
+        use std::process::Command as Run;
+        Command::new(std::env::current_exe().unwrap());"#;
+    assert_eq!(unchecked_programs(source), [2, 3, 4, 5]);
 }
 
 /// The table in docs/formats/cluster.md must list the current version of each format that nodes

@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use varve_testkit::Container;
 use varve_wire::v1::ClusterStatus;
 
-use crate::container::Container;
 use crate::http::{self, Response};
 use crate::network::Machine;
 use crate::process::{Process, free_port, wait_for};
@@ -130,6 +130,12 @@ impl Varve {
         if !value.is_empty() {
             self.env.push((name.to_owned(), value.to_owned()));
         }
+    }
+
+    /// Sets the process' wall clock `seconds` ahead of the real time, from the next start. This
+    /// replaces all failpoints.
+    pub fn set_clock_offset(&mut self, seconds: i64) {
+        self.set_env("VARVE_FAILPOINTS", &format!("clock.offset=return({})", seconds * 1000));
     }
 
     /// Makes the process read its failpoints from a file, which [`Self::set_failpoints`] writes.

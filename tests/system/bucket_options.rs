@@ -3,12 +3,12 @@
 //!
 //! Also tests that the log, a metric and `/-/ready` report the error while a bucket is unavailable.
 
+use std::path::Path;
 use std::time::Duration;
 
-use varve_testkit::{FakeGcs, servers};
+use varve_testkit::{FakeGcs, Proxy, servers};
 use varve_tests::http;
 use varve_tests::process::{free_port, wait_for};
-use varve_tests::proxy::Proxy;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
@@ -90,19 +90,21 @@ fn assert_bucket_error_reported(varve: &mut Varve, name: &str, status: u16, mess
     });
 }
 
+/// Launches a process with an S3 bucket, without waiting for it to become ready.
+fn launch_on_s3(dir: &Path, url: &str, endpoint: &str) -> Varve {
+    let varve = Varve::new(BINARY, "varve", dir).bucket(url);
+    let varve = KEYS.iter().fold(varve, |varve, (key, value)| varve.env(key, value));
+    let mut varve = varve.env("AWS_ENDPOINT_URL", endpoint);
+    varve.launch();
+    varve
+}
+
 #[test]
-fn unavailable_bucket_is_reported() {
+fn unavailable_bucket_is_reported_by_a_new_process() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let start = |name: &str, url: &str, endpoint: &str| {
-        let varve = Varve::new(BINARY, name, dir.path()).bucket(url);
-        let varve = KEYS.iter().fold(varve, |varve, (key, value)| varve.env(key, value));
-        let mut varve = varve.env("AWS_ENDPOINT_URL", endpoint);
-        varve.launch();
-        varve
-    };
     // A new process cannot become ready, because it needs the bucket to find its cluster.
     let closed_endpoint = format!("http://127.0.0.1:{}", free_port());
-    let mut varve = start("nobody", "s3://cluster", &closed_endpoint);
+    let mut varve = launch_on_s3(dir.path(), "s3://cluster", &closed_endpoint);
     assert_bucket_error_reported(&mut varve, "endpoint is down", 503, "Connection refused");
     // No cluster exists yet, so the status must not suggest starting or forgetting nodes.
     let status = varve.cluster(&["status"]).expect("get the cluster status");
@@ -112,11 +114,14 @@ fn unavailable_bucket_is_reported() {
     );
     assert!(status.contains("fix: check that the bucket exists"), "{status}");
     assert!(!status.contains("forget") && !status.contains("node"), "{status}");
-    drop(varve);
+}
 
+#[test]
+fn missing_s3_bucket_is_reported_until_it_is_created() {
     let Some(server) = servers::moto("cluster") else { return };
+    let dir = tempfile::tempdir().expect("create a directory");
     let server = server.expect("start moto");
-    let mut varve = start("missing", "s3://other", &server.url());
+    let mut varve = launch_on_s3(dir.path(), "s3://other", &server.url());
     assert_bucket_error_reported(&mut varve, "bucket does not exist", 503, "NoSuchBucket");
     // Create the bucket.
     let created = http::send(http::client().put(format!("{}/other", server.url())));
@@ -127,14 +132,25 @@ fn unavailable_bucket_is_reported() {
     assert_eq!(varve.ship().len(), 1);
     let ready = http::get(&varve.url("/-/ready"), &[]).body;
     assert_eq!(ready, "Varve is ready.\n");
+}
 
-    // A process that has already joined its cluster becomes ready without the bucket.
+#[test]
+fn process_that_has_joined_its_cluster_becomes_ready_without_the_bucket() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
+    let server = runtime.block_on(FakeGcs::start()).expect("start the fake GCS server");
+    let varve = Varve::new(BINARY, "varve", dir.path()).bucket("gs://other");
+    let mut varve =
+        varve.env("GOOGLE_SERVICE_ACCOUNT_KEY", &server.service_account_key()).started();
+    let sample = series(&[("__name__", "up")], &[(1_700_000_000_000, 1.0)]);
+    assert_eq!(send(&varve.write_url(), "t", body(vec![sample])).status, 204);
+    assert_eq!(varve.ship().len(), 1);
     varve.kill();
-    drop(server);
+    drop((server, runtime));
     varve.start();
     assert_bucket_error_reported(&mut varve, "server stopped", 200, "Connection refused");
     let status = varve.cluster(&["status"]).expect("get the cluster status");
-    assert!(status.contains("! bucket s3://other is unavailable"), "{status}");
+    assert!(status.contains("! bucket gs://other is unavailable"), "{status}");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use varve_tests::files::copy_dir;
 use varve_tests::network::Network;
 use varve_tests::process::wait_for;
 use varve_tests::report::report;
@@ -21,7 +22,6 @@ use varve_tests::tmpfs::Tmpfs;
 use varve_tests::varve::status;
 
 use crate::cluster::Cluster;
-use crate::nodes::copy;
 use crate::random_kills::random_delay;
 use crate::unhealthy_nodes::{flip_bit, sealed_files};
 use crate::workload::{CONFIG, Workload};
@@ -212,7 +212,7 @@ impl Environment {
     fn back_up(&mut self, backup: &Path) {
         let ingester = &mut self.cluster.all[BACKED_UP];
         ingester.kill();
-        copy(&ingester.data_dir(), backup);
+        copy_dir(&ingester.data_dir(), backup);
         ingester.start();
     }
 
@@ -220,7 +220,7 @@ impl Environment {
         let ingester = &mut self.cluster.all[BACKED_UP];
         ingester.kill();
         self.disks[BACKED_UP].wipe();
-        copy(&backup.join("."), &ingester.data_dir());
+        copy_dir(backup, &ingester.data_dir());
         ingester.start();
     }
 

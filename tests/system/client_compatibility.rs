@@ -2,6 +2,8 @@
 //! trailing slash, long Kubernetes labels, browsers, linters that read the flags API, and Debian's
 //! Prometheus.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -245,18 +247,21 @@ fn old_connections_are_closed_without_failing_requests() {
     let dir = tempfile::tempdir().expect("create a directory");
     let config = "server: {max_connection_age: 300ms}";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
-    // curl reuses its connection when possible, and prints the number of new connections for each
-    // request.
-    let mut curl = std::process::Command::new("curl");
-    curl.args([
-        "--silent",
-        "--rate",
-        "20/s",
-        "--write-out",
-        "%{stderr}%{http_code}:%{num_connects} ",
-    ]);
-    let output = curl.arg(varve.url("/-/ready?n=[1-40]")).output().expect("run curl");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let [reused, opened] = ["200:0", "200:1"].map(|outcome| stderr.matches(outcome).count());
-    assert!(reused + opened == 40 && reused > 0 && opened > 2, "{stderr}");
+    let address = varve.url("").replace("http://", "");
+    let (mut kept, mut opened) = (None, 0);
+    for _ in 0..40 {
+        let mut stream = kept.take().unwrap_or_else(|| {
+            opened += 1;
+            TcpStream::connect(&address).expect("connect")
+        });
+        stream.write_all(b"HEAD /-/ready HTTP/1.1\r\nHost: test\r\n\r\n").expect("send a request");
+        let lines = BufReader::new(&stream).lines().map(|line| line.expect("read the response"));
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        assert_eq!(head.first().map(String::as_str), Some("HTTP/1.1 200 OK"));
+        if !head.iter().any(|line| line.eq_ignore_ascii_case("connection: close")) {
+            kept = Some(stream);
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!((3..40).contains(&opened), "40 requests used {opened} connections");
 }

@@ -3,7 +3,6 @@
 //! tenant.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -31,11 +30,7 @@ impl Collector {
     /// Starts a Collector that exports to `varve`. Returns `None` if the Collector is not
     /// installed.
     fn start(dir: &Path, varve: &Varve) -> Option<Self> {
-        let program = dependency::tools_dir().join("bin/collector");
-        if !program.is_file() {
-            dependency::skip_not_installed("the OpenTelemetry Collector");
-            return None;
-        }
+        let program = dependency::COLLECTOR.require()?;
         let page =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/send-data/opentelemetry.md");
         let page = std::fs::read_to_string(page).expect("read the documentation");
@@ -56,7 +51,7 @@ impl Collector {
                 "pipelines": {"metrics": {"exporters": ["otlp_http", "prometheus_remote_write"]}},
             },
         });
-        let mut command = Command::new(program);
+        let mut command = program.command();
         for (name, text) in [("documented.yaml", config), ("more.yaml", more.to_string())] {
             std::fs::write(dir.join(name), text).expect("write configuration");
             command.arg("--config").arg(dir.join(name));

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use varve_testkit::dependency;
+
 use crate::BINARY;
 
 #[test]
@@ -11,9 +13,14 @@ fn completion_scripts_cover_nested_commands() {
         assert!(output.status.success(), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stdout).contains("block-duration"), "{shell}");
     }
+}
+
+#[test]
+fn bash_completes_the_value_of_a_flag() {
+    let Some(bash) = dependency::BASH.require() else { return };
     let script = r#"eval "$("$0" completions bash)"
         COMP_WORDS=(varve tools export --format p) COMP_CWORD=4
         _varve varve p --format; echo "${COMPREPLY[@]}""#;
-    let output = Command::new("bash").args(["-c", script, BINARY]).output().expect("run bash");
+    let output = bash.command().args(["-c", script, BINARY]).output().expect("run bash");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "parquet\n", "{output:?}");
 }

@@ -392,7 +392,14 @@ fn multi_tenant_queries_match_a_single_server() {
 #[test]
 fn unavailable_cluster_causes_an_error_or_a_partial_response() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let Some(mut clusters) = start(dir.path()) else { return };
+    let [edge, mut us] = ["edge", "us"].map(|name| Varve::new(BINARY, name, dir.path()).started());
+    let (edge_url, us_url) = (edge.url(""), us.url(""));
+    let others = [("edge", "varve", &*edge_url), ("us", "varve", &*us_url)];
+    let config = federation_config("region", "eu", &others);
+    let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
+    for (index, varve) in [&edge, &eu, &us].into_iter().enumerate() {
+        write((&varve.write_url(), "anonymous"), index, None);
+    }
     let (end, query) =
         (time_param(STEP * STEPS), "sum by (region) (up) + sum by (region) (temperature * 0)");
     let params = [("query", query), ("time", end.as_str())];
@@ -403,14 +410,14 @@ fn unavailable_cluster_causes_an_error_or_a_partial_response() {
         let found = found.as_array().into_iter().flatten().filter_map(region);
         found.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>()
     };
-    clusters.us.process().signal("STOP");
+    us.process().signal("STOP");
     for _ in 0..2 {
         let started_at = Instant::now();
-        let strict = get(&clusters.eu, "/api/v1/query", &params);
+        let strict = get(&eu, "/api/v1/query", &params);
         assert_eq!(strict.status, 503, "{}", strict.body);
         assert!(strict.body.contains("cluster region=\\\"us\\\""), "{}", strict.body);
         assert!(strict.body.contains("no complete response within 2s"), "{}", strict.body);
-        let response = get(&clusters.eu, "/api/v1/query", &partial);
+        let response = get(&eu, "/api/v1/query", &partial);
         assert_eq!(regions(&response), ["edge", "eu"], "{}", response.body);
         let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
         assert!(warning.contains("is missing from this result"), "{warning}");
@@ -423,25 +430,25 @@ fn unavailable_cluster_causes_an_error_or_a_partial_response() {
         assert!(started_at.elapsed() < Duration::from_secs(20), "{:?}", started_at.elapsed());
         // Queries that exclude the unavailable cluster are unaffected.
         let other = [("query", "sum(up{region!=\"us\"})"), params[1]];
-        assert_eq!(get(&clusters.eu, "/api/v1/query", &other).status, 200);
-        let values = get(&clusters.eu, "/api/v1/label/region/values", &[("partial_response", "1")]);
+        assert_eq!(get(&eu, "/api/v1/query", &other).status, 200);
+        let values = get(&eu, "/api/v1/label/region/values", &[("partial_response", "1")]);
         assert_eq!(values.json()["data"], json!(["edge", "eu"]), "{}", values.body);
         for list in ["/api/v1/metadata", "/api/v1/query_exemplars"] {
-            let response = get(&clusters.eu, list, &[("query", "up"), partial[2]]);
+            let response = get(&eu, list, &[("query", "up"), partial[2]]);
             assert!(response.body.contains("is missing from this result"), "{}", response.body);
         }
-        clusters.us.kill();
+        us.kill();
         // After several failures, queries no longer wait for the cluster.
         wait_for("queries skip the unavailable cluster", Duration::from_secs(20), || {
             let started_at = Instant::now();
-            get(&clusters.eu, "/api/v1/query", &partial);
+            get(&eu, "/api/v1/query", &partial);
             (started_at.elapsed() < Duration::from_millis(500)).then_some(())
         });
     }
-    clusters.us.start();
+    us.start();
     let client = Client::new("anonymous", Duration::from_secs(20));
     wait_for("the cluster is available again", Duration::from_secs(30), || {
-        client.query(&clusters.eu.url(""), "count by (region) (up)", T0 + STEP * STEPS).ok()
+        client.query(&eu.url(""), "count by (region) (up)", T0 + STEP * STEPS).ok()
     });
 }
 
@@ -514,15 +521,10 @@ fn cluster_with_different_promql_features_sends_raw_samples() {
 /// clock is one hour ahead. The remote list of metrics must not be cached.
 #[test]
 fn new_metric_is_visible_despite_remote_clock_skew() {
-    if varve_testkit::dependency::require("faketime").is_none() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("create a directory");
-    let us = Varve::new(BINARY, "us", dir.path())
-        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
-        .env("FAKETIME", "+1h")
-        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-        .started();
+    let mut us = Varve::new(BINARY, "us", dir.path());
+    us.set_clock_offset(3600);
+    us.start();
     let config = federation_config("region", "eu", &[("us", "varve", &us.url(""))]);
     let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     let result = |varve: &Varve, query: &str| {

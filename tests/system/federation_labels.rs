@@ -3,7 +3,6 @@
 //! the labels that a user should see.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -74,13 +73,11 @@ fn assert_matches_oracle(varve: &Varve, oracle: &Oracle, selectors: &[&str], lab
 fn external_labels_of_prometheus_behave_like_stored_labels() {
     let dir = tempfile::tempdir().expect("create a directory");
     let Some(oracle) = Oracle::start(dir.path(), &OracleOptions::default()) else { return };
-    if dependency::require("prometheus").is_none() {
-        return;
-    }
+    let Some(prometheus) = dependency::PROMETHEUS_2.require() else { return };
     let (config, address) = (dir.path().join("edge.yml"), format!("127.0.0.1:{}", free_port()));
     let labels = "global: {external_labels: {site: berlin, rack: '007', prometheus_replica: a}}";
     std::fs::write(&config, labels).expect("write the configuration");
-    let mut command = Command::new("prometheus");
+    let mut command = prometheus.command();
     command
         .arg(format!("--config.file={}", config.display()))
         .arg(format!("--storage.tsdb.path={}", dir.path().join("edge").display()))

@@ -16,6 +16,7 @@ use varve_model::{Series, TenantId};
 use varve_runtime::SystemClock;
 use varve_testkit::FakeGcs;
 use varve_testkit::blocks::{SampleBlock, sample_blocks};
+use varve_testkit::dependency;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::remote_read::{
     STREAMED, SamplesBySeries, decode, expected, matcher, post, request,
@@ -152,18 +153,20 @@ fn dumped_samples(
     all
 }
 
+/// The kinds of sample blocks that contain raw samples, with their external labels.
+const RAW_KINDS: [(&str, &[(&str, &str)]); 5] = [
+    ("deletions", &[]),
+    ("floats-and-histograms", &[]),
+    ("out-of-order", &[]),
+    ("start-timestamps", &[]),
+    ("thanos-raw", &[("cluster", "eu1"), ("replica", "a")]),
+];
+
 #[test]
-fn import_and_export_preserve_all_samples() {
+fn import_preserves_all_samples() {
     let blocks = sample_blocks();
     let fixture = Fixture::new();
-    let kinds = [
-        ("deletions", &[][..]),
-        ("floats-and-histograms", &[]),
-        ("out-of-order", &[]),
-        ("start-timestamps", &[]),
-        ("thanos-raw", &[("cluster", "eu1"), ("replica", "a")]),
-    ];
-    for (kind, _) in kinds {
+    for (kind, _) in RAW_KINDS {
         fixture.import(&kind_dir(&blocks, kind), &["--tenant", kind]);
     }
     let varve = fixture.varve();
@@ -171,7 +174,7 @@ fn import_and_export_preserve_all_samples() {
         if step == "compacted" {
             assert!(!varve.compact(&[]).is_empty());
         }
-        for (kind, external) in kinds {
+        for (kind, external) in RAW_KINDS {
             let got = read(&varve.url(&format!("/tenant/{kind}/api/v1/read")));
             assert_same_samples(
                 &format!("{kind}, {step}"),
@@ -183,13 +186,25 @@ fn import_and_export_preserve_all_samples() {
     // Repeating an import adds nothing, even after the imported blocks have been compacted.
     let text = fixture.import(&kind_dir(&blocks, "out-of-order"), &["--tenant", "out-of-order"]);
     assert!(text.contains("0 samples imported from 0 blocks; 2 already imported"), "{text}");
-    for (kind, external) in kinds {
+}
+
+#[test]
+fn export_to_prometheus_and_import_from_it_preserve_all_samples() {
+    let Some(program) = dependency::ORACLE.require() else { return };
+    let blocks = sample_blocks();
+    let fixture = Fixture::new();
+    for (kind, _) in RAW_KINDS {
+        fixture.import(&kind_dir(&blocks, kind), &["--tenant", kind]);
+    }
+    let varve = fixture.varve();
+    assert!(!varve.compact(&[]).is_empty());
+    for (kind, external) in RAW_KINDS {
         let want = dumped_samples(&blocks, kind, external);
         let out = fixture.dir.path().join(kind);
         let options = ["--tenant", kind, "--start-timestamps", "--external-label", "from=varve"];
         let result = fixture.run("export", &out.join("oracle"), &options, "");
         assert!(result.ok, "failed to export {kind}: {}", result.text);
-        let Some(oracle) = Oracle::start(&out, &OracleOptions::default()) else { continue };
+        let oracle = Oracle::run(program, &out, &OracleOptions::default());
         let description = format!("{kind}, exported");
         assert_same_samples(&description, &read(&format!("{}/api/v1/read", oracle.url())), &want);
 

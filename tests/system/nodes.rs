@@ -1,12 +1,11 @@
 //! Tests the lifecycle of cluster nodes: discovery through the bucket, simultaneous crashes, and
 //! lost, copied or restored data directories.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use varve_tests::client::Client;
+use varve_tests::files::copy_dir;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::send;
@@ -228,19 +227,13 @@ pub(crate) fn assert_start_fails(varve: &mut Varve, reason: &str) {
     assert!(output.contains(reason), "{reason:?} is missing from the log:\n{output}");
 }
 
-/// Copies a directory recursively.
-pub(crate) fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-r").arg(from).arg(to).status();
-    assert!(copied.is_ok_and(|status| status.success()), "failed to copy the data directory");
-}
-
 #[test]
 fn copied_data_dir_is_refused() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut cluster = Cluster::new(dir.path(), "{}").with("a", "all").with("copy", "all");
     cluster.all[0].start();
     write(&cluster.all[0], 0);
-    copy(&cluster.all[0].data_dir(), &cluster.all[1].data_dir());
+    copy_dir(&cluster.all[0].data_dir(), &cluster.all[1].data_dir());
     assert_start_fails(&mut cluster.all[1], "this data directory or a copy of it");
     write(&cluster.all[0], 1);
     assert_sample_count(&cluster.all[0], 2);
@@ -256,7 +249,7 @@ fn restoring_data_dir_from_backup_loses_no_samples() {
     write(&cluster.all[0], 0);
     let backup = dir.path().join("backup");
     cluster.all[1].process().signal("STOP");
-    copy(&cluster.all[1].data_dir(), &backup);
+    copy_dir(&cluster.all[1].data_dir(), &backup);
     cluster.all[1].process().signal("CONT");
     // Wait for a checkpoint. Each node writes one every five seconds, and the other nodes fetch and
     // store it.
@@ -266,7 +259,7 @@ fn restoring_data_dir_from_backup_loses_no_samples() {
     cluster.all[..2].iter_mut().for_each(Varve::kill);
     let restored = cluster.all[1].data_dir();
     std::fs::remove_dir_all(&restored).expect("delete the data directory");
-    copy(&backup, &restored);
+    copy_dir(&backup, &restored);
 
     cluster.all[1..].iter_mut().for_each(Varve::launch);
     let rejoined = || status(&cluster.all[1]).filter(|status| status.node != 0);

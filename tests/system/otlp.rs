@@ -1,7 +1,6 @@
 //! Tests OTLP ingestion, with the Python SDK and with handwritten requests.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use varve_runtime::{Clock, SystemClock};
@@ -29,16 +28,13 @@ pub(crate) fn series(url: &str, selector: &str) -> Vec<String> {
 
 #[test]
 fn python_sdk_exports_with_only_the_endpoint_configured() {
-    let has_sdk =
-        Command::new("python3").args(["-c", "import opentelemetry.exporter.otlp"]).output();
-    if !has_sdk.is_ok_and(|out| out.status.success()) {
-        return dependency::skip_not_installed("opentelemetry-exporter-otlp");
-    }
+    let Some(python) = dependency::OPENTELEMETRY_PYTHON.require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/otlp/sdk.py");
     for protocol in ["http", "grpc"] {
-        let output = Command::new("python3")
+        let output = python
+            .command()
             .arg(&script)
             .arg(protocol)
             .env("OTEL_EXPORTER_OTLP_ENDPOINT", varve.url(""))

@@ -1,12 +1,11 @@
 //! Tests the web UI in a real browser. The scripts that drive the browser are in `tests/pages`.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_WEEKS, Varve};
 use varve_wire::prompb::v1::histogram::Count;
@@ -47,29 +46,31 @@ fn write(varve: &Varve, cluster: &str, extra: &[(&str, &str)]) -> u16 {
     send(&varve.write_url(), "anonymous", body(all)).status
 }
 
-/// Returns whether the tools that drive a browser are installed.
-fn has_browser() -> bool {
-    if dependency::require("node").is_none() || dependency::require("chromium").is_none() {
-        return false;
-    }
-    let is_installed = dependency::tools_dir().join("node_modules/playwright-core").is_dir();
-    if !is_installed {
-        dependency::skip_not_installed("playwright-core");
-    }
-    is_installed
+/// The programs that drive a browser.
+struct Browser {
+    node: &'static Program,
+    chromium: &'static Program,
 }
 
-/// Runs a script of `tests/pages`, and returns its error output if it fails.
-fn drive(script: &str, args: &[&str]) -> Result<(), String> {
-    let output = Command::new("node")
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/pages").join(script))
-        .args(args)
-        .env("VARVE_TOOLS", dependency::tools_dir())
-        .output()
-        .map_err(|e| format!("failed to run node: {e}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+impl Browser {
+    fn require() -> Option<Self> {
+        Some(Self {
+            node: dependency::PLAYWRIGHT.require()?,
+            chromium: dependency::CHROMIUM.require()?,
+        })
+    }
+
+    /// Runs a script of `tests/pages`, and returns its error output if it fails.
+    fn drive(&self, script: &str, args: &[&str]) -> Result<(), String> {
+        let mut node = self.node.command();
+        node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/pages").join(script));
+        node.args(args).env("CHROMIUM", self.chromium.path());
+        node.env("VARVE_TOOLS", dependency::tools_dir());
+        let output = node.output().map_err(|e| format!("failed to run node: {e}"))?;
+        match output.status.success() {
+            true => Ok(()),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
     }
 }
 
@@ -77,9 +78,7 @@ fn drive(script: &str, args: &[&str]) -> Result<(), String> {
 /// a path prefix, and under a prefix that the proxy keeps.
 #[test]
 fn every_page_works_in_a_browser_at_any_path() {
-    if !has_browser() {
-        return;
-    }
+    let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let rules = dir.path().join("rules.yml");
     std::fs::write(&rules, RULES).expect("write the rules");
@@ -109,7 +108,7 @@ fn every_page_works_in_a_browser_at_any_path() {
                 std::thread::sleep(Duration::from_millis(500));
             }
         });
-        let result = drive("drive.mjs", &[&varve.url(""), "/inner"]);
+        let result = browser.drive("drive.mjs", &[&varve.url(""), "/inner"]);
         done.store(true, Ordering::SeqCst);
         result
     });
@@ -118,9 +117,7 @@ fn every_page_works_in_a_browser_at_any_path() {
 
 #[test]
 fn query_page_explores_metrics_and_draws_their_values() {
-    if !has_browser() {
-        return;
-    }
+    let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     // Each series has a sample at the minutes 0 to 10.
@@ -150,27 +147,23 @@ fn query_page_explores_metrics_and_draws_their_values() {
         native,
     ];
     assert_eq!(send(&varve.write_url(), "anonymous", body(all)).status, 204);
-    drive("query.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
+    browser.drive("query.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
 fn editor_completes_and_highlights_current_promql() {
-    if !has_browser() {
-        return;
-    }
+    let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let labels = [("__name__", "room.température.max"), ("場所.name", "first\nfloor")];
     let one = series(&labels, &[(SystemClock.now_ms(), 1.0)]);
     assert_eq!(send(&varve.write_url(), "anonymous", body(vec![one])).status, 204);
-    drive("editor.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
+    browser.drive("editor.mjs", &[&varve.url("")]).unwrap_or_else(|error| panic!("{error}"));
 }
 
 #[test]
 fn operator_manages_tenants_and_queries_in_a_browser() {
-    if !has_browser() {
-        return;
-    }
+    let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let limits = dir.path().join("limits.yml");
     std::fs::write(&limits, "tenants: {shop: {max_series: 10}}").expect("write the limits");
@@ -197,6 +190,7 @@ fn operator_manages_tenants_and_queries_in_a_browser() {
     let name = "checkout_admission_controller_admission_duration_in_seconds_by_customer";
     let carts = (0..9).map(|id| series(&[("__name__", name), ("id", &id.to_string())], &now));
     assert_eq!(send(&varve.write_url(), "shop", body(carts.collect())).status, 204);
-    drive("operate.mjs", &[&varve.url(""), &limits, name])
+    browser
+        .drive("operate.mjs", &[&varve.url(""), &limits, name])
         .unwrap_or_else(|error| panic!("{error}"));
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 use varve_model::{Counts, DAY_MS, Histogram, Labels, ResetHint, Series, Span, WEEK_MS, stale_nan};
 use varve_runtime::{Clock, SystemClock};
-use varve_testkit::{dependency, servers};
+use varve_testkit::dependency::{PARQUET_READERS, Program};
+use varve_testkit::servers;
+use varve_tests::files::files;
 use varve_tests::http::post;
 use varve_tests::process::{Process, wait_for};
 use varve_tests::remote_write::send;
@@ -20,11 +22,14 @@ use crate::BINARY;
 
 const INTERVAL_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
+/// Number of samples of one [`Fixture::write`], without the stale markers.
+const ROWS_PER_WRITE: usize = 4 * 359 - 359 / 7;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Fixture {
     varve: Varve,
-    python: PathBuf,
+    /// Python with the readers. Without it, the content of an export is not compared.
+    python: Option<&'static Program>,
     /// Environment variables of the export and of its readers.
     env: Vec<(&'static str, String)>,
     /// A recent midnight in the middle of a completed week. The samples are within three hours of
@@ -34,8 +39,12 @@ struct Fixture {
 }
 
 impl Fixture {
+    /// Reports a skipped test and returns `None` if the readers are unavailable.
     fn start() -> Option<Self> {
-        let python = dependency::require_python("pyarrow, duckdb")?;
+        Some(Self::start_with(Some(PARQUET_READERS.require()?)))
+    }
+
+    fn start_with(python: Option<&'static Program>) -> Self {
         let dir = TempDir::new().expect("create a directory");
         let config = serde_json::json!({
             "server": {"admin_api": true},
@@ -47,7 +56,7 @@ impl Fixture {
         let fixture = Self { varve, python, env: Vec::new(), midnight, dir };
         fixture.write(midnight);
         fixture.write(midnight + DAY_MS);
-        Some(fixture)
+        fixture
     }
 
     /// Writes floats, NaNs, stale markers and histograms for the six hours around `center`.
@@ -93,13 +102,14 @@ impl Fixture {
     /// number of days that an earlier run had exported.
     fn assert_exports(&self, args: &str, selector: &str, start: i64, end: i64) -> usize {
         let printed = self.export(args).expect(args);
-        let mut command = Command::new(&self.python);
+        let skipped_days = printed.matches("already exported").count();
+        let Some(mut command) = self.python.map(Program::command) else { return skipped_days };
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/parquet_export.py"));
         command.args(args.split(' ').take(1)).arg(self.varve.url("")).arg(selector);
         command.args([start, end].map(|time| time.to_string()));
         let output = command.current_dir(&self.dir).envs(self.env.clone()).output().expect("run");
         assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
-        printed.matches("already exported").count()
+        skipped_days
     }
 
     fn assert_exports_all(&self, args: &str) -> usize {
@@ -181,26 +191,30 @@ fn export_reads_rollups_or_reports_expired_days() {
 
 #[test]
 fn killed_export_resumes_and_rejects_other_arguments() {
-    let Some(mut f) = Fixture::start() else { return };
+    let mut f = Fixture::start_with(PARQUET_READERS.optional());
     f.varve.ship();
     let mut command = f.command("out");
     command.env("VARVE_FAILPOINTS", "export.before-publish=1*off->pause");
     let mut export = Process::start("export", f.dir.path(), &mut command);
-    let count_files = |pattern: &str| {
-        let mut find = Command::new("find");
-        let output = find.arg(f.dir.path().join("out")).args(["-name", pattern]).output();
-        String::from_utf8_lossy(&output.expect("run find").stdout).lines().count()
+    let count_files = |extension: &str| {
+        let all = files(&f.dir.path().join("out"));
+        all.iter().filter(|path| path.extension().is_some_and(|found| found == extension)).count()
     };
     wait_for("the second day is staged", TIMEOUT, || {
         export.assert_running();
-        (export.output().contains("[1/3]") && count_files("*.tmp") == 1).then_some(())
+        (export.output().contains("[1/3]") && count_files("tmp") == 1).then_some(())
     });
     export.kill();
-    assert_eq!(count_files("*.parquet"), 1);
+    assert_eq!(count_files("parquet"), 1);
     f.assert_fails("out --resolution 1h", r#"resolution is "raw" instead of "1h""#);
     f.assert_fails("out --match load", "an export whose match");
     assert_eq!(f.assert_exports_all("out"), 1);
-    assert_eq!((count_files("*.parquet"), count_files("*.tmp")), (3, 0));
+    assert_eq!((count_files("parquet"), count_files("tmp")), (3, 0));
+    let resumed = f.export("out").expect("list the days");
+    assert!(
+        resumed.contains(&format!("rows in the export: {}\n", 2 * ROWS_PER_WRITE)),
+        "{resumed}"
+    );
 
     f.write(f.midnight + DAY_MS + 6 * HOUR_MS);
     assert_eq!(f.assert_exports_all("out"), 2);
@@ -220,7 +234,7 @@ fn killed_export_resumes_and_rejects_other_arguments() {
     f.assert_fails("offline", "--bucket-only");
     let offline = f.export("offline --bucket-only").expect("export without a server");
     assert!(
-        offline.contains(&format!("rows in the export: {}\n", 3 * (4 * 359 - 359 / 7))),
+        offline.contains(&format!("rows in the export: {}\n", 3 * ROWS_PER_WRITE)),
         "{offline}"
     );
 }

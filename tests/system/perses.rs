@@ -2,7 +2,6 @@
 //! `tests/perses/dashboard.mjs` defines the dashboard and compares the results.
 
 use std::path::Path;
-use std::process::Command;
 
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::dependency;
@@ -37,12 +36,8 @@ fn write_counters(urls: &[String], start: i64, minutes: i64) {
 
 #[test]
 fn perses_dashboard_matches_prometheus() {
-    let Some(node) = dependency::require("node") else { return };
+    let Some(node) = dependency::PERSES_PLUGIN.require() else { return };
     let plugin = dependency::tools_dir().join("perses/plugin.cjs");
-    if !plugin.is_file() {
-        dependency::skip_not_installed("@perses-dev/prometheus-plugin");
-        return;
-    }
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let options = OracleOptions { head_only: true, ..OracleOptions::default() };
     let Some(oracle) = Oracle::start(dir.path(), &options) else { return };
@@ -56,7 +51,8 @@ fn perses_dashboard_matches_prometheus() {
     assert!(!varve.compact(&[]).is_empty());
     write_counters(&urls, now - 90 * MINUTE, 90);
 
-    let output = Command::new(node)
+    let output = node
+        .command()
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/perses/dashboard.mjs"))
         .arg(plugin)
         .args([varve.url(""), oracle.url().to_owned(), history_start.to_string(), now.to_string()])

@@ -12,6 +12,8 @@
 //! Prometheus' scripts come from its Go module (`varve_testkit::conformance`). The binary is
 //! started with the command in docs/development/promql-conformance.md.
 
+use std::path::PathBuf;
+
 use varve_tests::promqltest::check;
 use varve_tests::promqltest::http::Http;
 use varve_tests::promqltest::memory::Memory;
@@ -20,49 +22,74 @@ use varve_tests::varve::Varve;
 
 use crate::BINARY;
 
-#[test]
-fn promql_scripts_pass_on_in_memory_series() {
-    check(&mut Memory::new(), "memory");
+/// Defines two tests for the function `$run`: one passes Varve's own scripts to it, and the other
+/// passes Prometheus' scripts, which can be unavailable.
+macro_rules! script_tests {
+    ($run:ident) => {
+        mod $run {
+            use varve_tests::promqltest::{own_scripts, prometheus_scripts};
+
+            #[test]
+            fn own_scripts_pass() {
+                super::$run(&own_scripts());
+            }
+
+            #[test]
+            fn prometheus_scripts_pass() {
+                let Some(scripts) = prometheus_scripts() else { return };
+                super::$run(&scripts);
+            }
+        }
+    };
 }
 
-#[test]
-fn promql_scripts_pass_on_in_memory_shards() {
+script_tests!(on_in_memory_series);
+fn on_in_memory_series(scripts: &[PathBuf]) {
+    check(scripts, &mut Memory::new(), "memory");
+}
+
+script_tests!(on_in_memory_shards);
+fn on_in_memory_shards(scripts: &[PathBuf]) {
     for shards in [1, 2, 16] {
-        check(&mut Memory::sharded(shards, i64::MAX), &format!("{shards} shards in memory"));
+        check(
+            scripts,
+            &mut Memory::sharded(shards, i64::MAX),
+            &format!("{shards} shards in memory"),
+        );
     }
 }
 
-#[test]
-fn promql_scripts_pass_on_in_memory_time_splits() {
-    check(&mut Memory::sharded(4, 60_000), "split by minute in memory");
+script_tests!(on_in_memory_time_splits);
+fn on_in_memory_time_splits(scripts: &[PathBuf]) {
+    check(scripts, &mut Memory::sharded(4, 60_000), "split by minute in memory");
 }
 
-#[test]
-fn promql_scripts_pass_on_rollups() {
-    check(&mut Memory::rolled_up(), "rollups");
+script_tests!(on_rollups);
+fn on_rollups(scripts: &[PathBuf]) {
+    check(scripts, &mut Memory::rolled_up(), "rollups");
 }
 
-#[test]
-fn promql_scripts_pass_on_ingester_head() {
+script_tests!(on_ingester_head);
+fn on_ingester_head(scripts: &[PathBuf]) {
     let mut services = Services::head();
-    check(&mut services, "head");
+    check(scripts, &mut services, "head");
     let (heads, blocks) = services.series_sent();
     assert!(heads > 0 && blocks == 0, "{heads} series came from heads, {blocks} from blocks");
 }
 
-#[test]
-fn promql_scripts_pass_on_shipped_blocks() {
+script_tests!(on_shipped_blocks);
+fn on_shipped_blocks(scripts: &[PathBuf]) {
     let mut services = Services::blocks();
-    check(&mut services, "blocks");
+    check(scripts, &mut services, "blocks");
     let (heads, blocks) = services.series_sent();
     assert!(heads == 0 && blocks > 0, "{heads} series came from heads, {blocks} from blocks");
 }
 
-#[test]
-fn promql_scripts_pass_through_http_api() {
+script_tests!(through_http_api);
+fn through_http_api(scripts: &[PathBuf]) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path())
         .with_documented_args("docs/development/promql-conformance.md")
         .started();
-    check(&mut Http::new(&varve), "http");
+    check(scripts, &mut Http::new(&varve), "http");
 }

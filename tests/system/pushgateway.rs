@@ -1,8 +1,8 @@
 //! Tests the Pushgateway API, with the Prometheus Python client and with handwritten requests.
 
-use std::process::Command;
 use std::time::Duration;
 
+use varve_testkit::dependency;
 use varve_tests::http::{self, Response};
 use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
@@ -39,13 +39,14 @@ fn names(varve: &Varve, job: &str) -> Vec<String> {
 }
 
 #[test]
-fn pushed_metrics_persist_until_deleted() {
+fn python_client_replaces_and_adds_metrics() {
+    let Some(python) = dependency::PROMETHEUS_CLIENT.require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
-    let pushed = Command::new("python3").args(["-c", PUSH_SCRIPT, &varve.url("")]).output();
-    let pushed = pushed.expect("run python3");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let pushed = python.command().args(["-c", PUSH_SCRIPT, &varve.url("")]).output();
+    let pushed = pushed.expect("run Python");
     assert!(pushed.status.success(), "{}", String::from_utf8_lossy(&pushed.stderr));
-    let mut expected = vec![
+    let expected = [
         "backup_runs_total",
         "backup_seconds_bucket",
         "backup_seconds_count",
@@ -54,9 +55,27 @@ fn pushed_metrics_persist_until_deleted() {
         "push_failure_time_seconds",
         "push_time_seconds",
     ];
-    let found = names(&varve, "dir/x");
-    let is_not_created = |name: &&String| !name.ends_with("_created");
-    assert_eq!(found.iter().filter(is_not_created).collect::<Vec<_>>(), expected);
+    let mut found = names(&varve, "dir/x");
+    found.retain(|name| !name.ends_with("_created"));
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn pushed_metrics_persist_until_deleted() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let path = "/metrics/job@base64/ZGlyL3g=/instance/db-1";
+    assert_eq!(call(&varve, "PUT", path, "backup_size_bytes{db=\"a b\"} 5\n").status, 200);
+    assert_eq!(call(&varve, "POST", path, "backup_runs_total 1\n").status, 200);
+    assert_eq!(
+        names(&varve, "dir/x"),
+        [
+            "backup_runs_total",
+            "backup_size_bytes",
+            "push_failure_time_seconds",
+            "push_time_seconds"
+        ]
+    );
 
     // The pushed metrics survive a restart, and Varve continues to write samples for them.
     varve.kill();
@@ -64,12 +83,11 @@ fn pushed_metrics_persist_until_deleted() {
     let count_query = "count_over_time(backup_size_bytes{db=\"a b\",instance=\"db-1\"}[5m])";
     wait_for("the group is written again", Duration::from_secs(90), || {
         let response = http::get(&varve.url("/api/v1/query"), &[("query", count_query)]).json();
-        (response["data"]["result"][0]["value"][1] != "1").then_some(())
+        response["data"]["result"][0]["value"][1].as_str().filter(|count| *count != "1").map(drop)
     });
 
-    let path = "/metrics/job@base64/ZGlyL3g=/instance/db-1";
     assert_eq!(call(&varve, "PUT", path, "only_this 1\n").status, 200);
-    expected = vec!["only_this", "push_failure_time_seconds", "push_time_seconds"];
+    let expected = ["only_this", "push_failure_time_seconds", "push_time_seconds"];
     assert_eq!(names(&varve, "dir/x"), expected);
     for (path, body, expected_error) in [
         ("/metrics/job/a", "a 1 1700000000000\n", "timestamps"),
@@ -110,7 +128,7 @@ fn concurrent_pushes_on_three_nodes_all_take_effect() {
 fn size_limit_and_unreadable_objects_are_reported() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let stored = dir.path().join("bucket");
-    let damaged = stored.join("__varve/pushed/0123456789abcdef.json");
+    let damaged = stored.join("__varve/push-groups/anonymous/0/0123456789abcdef.json");
     let mut varve = Varve::new(BINARY, "varve", dir.path())
         .bucket(&stored.display().to_string())
         .config("ruler: {max_push_group_size: 1KiB}\n")
@@ -128,7 +146,7 @@ fn size_limit_and_unreadable_objects_are_reported() {
     assert_eq!(names(&varve, "a"), ["a", "push_failure_time_seconds", "push_time_seconds"]);
 
     varve.kill();
-    std::fs::create_dir_all(stored.join("__varve/pushed")).expect("create the directory");
+    std::fs::create_dir_all(damaged.with_file_name("")).expect("create the directory");
     std::fs::write(&damaged, "{").expect("write the damaged object");
     varve.start();
     wait_for("the object is reported", Duration::from_secs(30), || {

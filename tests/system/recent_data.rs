@@ -2,7 +2,6 @@
 //! Debian's Prometheus can scrape `/federate`.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use prost::Message;
@@ -153,9 +152,7 @@ fn federated_histogram_count_is_at_least_the_sum_of_its_buckets() {
 #[test]
 fn debian_prometheus_scrapes_federate_of_a_tenant() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    if dependency::require("prometheus").is_none() {
-        return;
-    }
+    let Some(prometheus) = dependency::PROMETHEUS_2.require() else { return };
     let Some((varve, _oracle)) = start(dir.path(), "t") else { return };
     let target = varve.url("");
     let config = format!(
@@ -171,7 +168,8 @@ fn debian_prometheus_scrapes_federate_of_a_tenant() {
         let _scraper = Process::start(
             &format!("prometheus-{name}"),
             dir.path(),
-            Command::new("prometheus")
+            prometheus
+                .command()
                 .arg(format!("--config.file={}", path.display()))
                 .arg(format!("--storage.tsdb.path={}", dir.path().join(name).display()))
                 .arg(format!("--web.listen-address=127.0.0.1:{port}"))

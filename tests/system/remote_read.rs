@@ -7,7 +7,6 @@
 //!   URL.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -115,9 +114,7 @@ fn query_range(url: &str, query: &str, (from, to): (i64, i64)) -> (u16, Value) {
 #[test]
 fn debian_prometheus_reads_data_of_a_tenant() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    if dependency::require("prometheus").is_none() {
-        return;
-    }
+    let Some(prometheus) = dependency::PROMETHEUS_2.require() else { return };
     let Some((varve, mut oracle)) = start(dir.path(), "reader") else { return };
     let (from, to) = generate_samples(&varve, "reader", &mut oracle);
     let by_user =
@@ -131,7 +128,8 @@ fn debian_prometheus_reads_data_of_a_tenant() {
         let _reader = Process::start(
             &format!("prometheus-{name}"),
             dir.path(),
-            Command::new("prometheus")
+            prometheus
+                .command()
                 .arg(format!("--config.file={}", path.display()))
                 .arg(format!("--storage.tsdb.path={}", dir.path().join(name).display()))
                 .arg(format!("--web.listen-address=127.0.0.1:{port}"))

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use varve_tests::client::Client;
-use varve_tests::monitor::{CHART_ALERTS, Monitor};
+use varve_tests::monitor::Monitor;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
@@ -100,16 +100,18 @@ fn forgetting_a_node_keeps_as_many_replicas_as_possible() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "cluster: {partitions: 4, replication_factor: 5}";
     let mut cluster = named_nodes(dir.path(), config, &["a", "b", "c", "d", "e"]).started();
-    let Some(monitor) = Monitor::start(dir.path(), &cluster.all, CHART_ALERTS) else { return };
+    let monitor = Monitor::optional(dir.path(), &cluster.all);
     write(&cluster.all[0], 0);
     cluster.all.pop().expect("the cluster has nodes").kill();
     let varve = &cluster.all[0];
     varve.cluster(&["forget", "e", "--yes"]).expect("forget the node");
     wait_for_status(varve, "4 of 4 partitions have fewer than 5 replicas");
-    let delay = wait_for("the alert is active", Duration::from_secs(30), || {
-        monitor.active_alerts().remove("VarveUnderReplicated")
-    });
-    assert!(delay <= Duration::from_secs(30), "{delay:?}");
+    if let Some(monitor) = &monitor {
+        let delay = wait_for("the alert is active", Duration::from_secs(30), || {
+            monitor.active_alerts().remove("VarveUnderReplicated")
+        });
+        assert!(delay <= Duration::from_secs(30), "{delay:?}");
+    }
 
     varve.cluster(&["set-replication", "4"]).expect("accept four replicas");
     cluster.settle();
@@ -167,11 +169,13 @@ fn recovery_after_a_crash_records_a_bounded_loss() {
     write(&cluster.all[0], 0);
     wait_for_unshipped(&cluster.all[0], true);
     recover_onto_empty_disks(&mut cluster);
-    let Some(monitor) = Monitor::start(dir.path(), &cluster.all, CHART_ALERTS) else { return };
+    let monitor = Monitor::optional(dir.path(), &cluster.all);
     let varve = &cluster.all[1];
     assert!(warning_at(varve, 60).starts_with("samples from 2023-11-14"));
     assert_eq!(warning_at(varve, -86_400), "", "no sample of the previous day was unshipped");
-    wait_for("the alert fires", TIMEOUT, || monitor.active_alerts().remove("VarveDataLoss"));
+    if let Some(monitor) = &monitor {
+        wait_for("the alert fires", TIMEOUT, || monitor.active_alerts().remove("VarveDataLoss"));
+    }
 
     let output = wait_for_status(varve, "varve cluster acknowledge-loss ");
     for command in output.lines().filter_map(|line| line.split("run: varve cluster ").nth(1)) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::dependency;
 use varve_tests::client::Client;
 use varve_tests::monitor::{CHART_ALERTS, Monitor};
 use varve_tests::process::wait_for;
@@ -52,6 +53,7 @@ fn every_alert_links_to_its_runbook() {
 
 #[test]
 fn alerts_fire_only_when_a_node_is_down() {
+    let Some(prometheus) = dependency::PROMETHEUS_2.require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let bucket = dir.path().join("bucket").display().to_string();
     let mut nodes = ["a", "b"].map(|name| {
@@ -61,9 +63,7 @@ fn alerts_fire_only_when_a_node_is_down() {
     nodes.iter_mut().for_each(Varve::launch);
     nodes.iter_mut().for_each(Varve::wait_until_ready);
 
-    let Some(monitor) = Monitor::start(dir.path(), &nodes, &accelerated(CHART_ALERTS)) else {
-        return;
-    };
+    let monitor = Monitor::start(prometheus, dir.path(), &nodes, &accelerated(CHART_ALERTS));
     let firing = || -> BTreeSet<String> { monitor.active_alerts().into_keys().collect() };
     let url = nodes[0].url("");
     let write_and_query = |tenant: &str| {

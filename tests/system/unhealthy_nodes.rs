@@ -1,16 +1,17 @@
 //! Tests nodes that are running but unhealthy. One such node of three must not stop any tenant, and
-//! the fault must appear in `varve cluster status` and in an alert of the chart within one minute.
+//! the fault must appear in `varve cluster status` within one minute. If Prometheus is available,
+//! the fault must also appear in an alert of the chart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use varve_testkit::dependency;
+use varve_testkit::Proxy;
+use varve_tests::files::files;
 use varve_tests::http;
-use varve_tests::monitor::{CHART_ALERTS, Monitor};
+use varve_tests::monitor::Monitor;
 use varve_tests::process::wait_for;
-use varve_tests::proxy::Proxy;
 use varve_tests::tmpfs::Tmpfs;
 use varve_tests::varve::{Varve, status};
 
@@ -28,16 +29,15 @@ const CONFIG: &str = "cluster: {partitions: 12}\n";
 /// A cluster of three nodes, in which every tenant has one sample per series.
 struct Fixture {
     cluster: Cluster,
-    monitor: Monitor,
+    monitor: Option<Monitor>,
 }
 
 impl Fixture {
-    /// Starts `cluster`. Returns `None` if Prometheus is not installed.
-    fn start(dir: &TempDir, cluster: Cluster) -> Option<Self> {
+    fn start(dir: &TempDir, cluster: Cluster) -> Self {
         let cluster = cluster.started();
-        let monitor = Monitor::start(dir.path(), &cluster.all, CHART_ALERTS)?;
+        let monitor = Monitor::optional(dir.path(), &cluster.all);
         write(&cluster.all[0], 0);
-        Some(Self { cluster, monitor })
+        Self { cluster, monitor }
     }
 
     /// Returns the index of the node that leads the most groups, and the index of another node.
@@ -54,10 +54,12 @@ impl Fixture {
     /// within [`REPORT_DEADLINE`] of `since`.
     fn assert_reported(&self, observer: usize, since: Instant, problem: &str, alert: &str) {
         let remaining = || REPORT_DEADLINE.saturating_sub(since.elapsed());
-        let delay = wait_for(&format!("{alert} is active"), remaining(), || {
-            self.monitor.active_alerts().remove(alert)
-        });
-        assert!(delay <= remaining(), "{alert} fires after {:?}", since.elapsed() + delay);
+        if let Some(monitor) = &self.monitor {
+            let delay = wait_for(&format!("{alert} is active"), remaining(), || {
+                monitor.active_alerts().remove(alert)
+            });
+            assert!(delay <= remaining(), "{alert} fires after {:?}", since.elapsed() + delay);
+        }
         wait_for(&format!("the status contains {problem:?}"), remaining(), || {
             self.cluster.all[observer].cluster(&["status"]).ok().filter(|s| s.contains(problem))
         });
@@ -83,12 +85,6 @@ impl Fixture {
 
 fn temp_dir() -> TempDir {
     tempfile::tempdir().expect("create a temporary directory")
-}
-
-/// Returns all files below `dir`.
-pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 /// Flips one bit of a file in place. Does nothing if the file is too short or has been deleted.
@@ -125,7 +121,7 @@ fn wait_for_seals(varve: &Varve) {
 fn stalled_disk_stops_no_tenant() {
     let dir = temp_dir();
     let cluster = Cluster::of_three(dir.path(), CONFIG).with_failpoint_files();
-    let Some(fixture) = Fixture::start(&dir, cluster) else { return };
+    let fixture = Fixture::start(&dir, cluster);
     let all = &fixture.cluster.all;
     // Stall each node in turn, so that one of them is the controller.
     for (stalled, other) in [(0, 1), (1, 2), (2, 0)] {
@@ -146,7 +142,7 @@ fn stalled_disk_stops_no_tenant() {
 fn slow_disks_on_all_nodes_only_delay_writes() {
     let dir = temp_dir();
     let cluster = Cluster::of_three(dir.path(), CONFIG).with_failpoint_files();
-    let Some(fixture) = Fixture::start(&dir, cluster) else { return };
+    let fixture = Fixture::start(&dir, cluster);
     let all = &fixture.cluster.all;
     for varve in all {
         varve.set_failpoints("log.sync=sleep(600)");
@@ -173,7 +169,7 @@ fn full_disk_stops_no_tenant() {
     let cluster = Cluster::of_three(dir.path(), &config);
     let disks = cluster.all.iter().map(|varve| Tmpfs::mount(&varve.data_dir(), 128));
     let Some(disks) = disks.collect::<Option<Vec<_>>>() else { return };
-    let Some(mut fixture) = Fixture::start(&dir, cluster) else { return };
+    let mut fixture = Fixture::start(&dir, cluster);
     let (full, other) = fixture.busiest_and_other();
     disks[full].fill();
     fixture.assert_reported(other, Instant::now(), "is full", "VarveOutOfDiskSpace");
@@ -193,7 +189,7 @@ fn damaged_chunks_on_a_leader_are_repaired() {
         let dir = temp_dir();
         let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
         let cluster = Cluster::of_three(dir.path(), &config);
-        let Some(mut fixture) = Fixture::start(&dir, cluster) else { return };
+        let mut fixture = Fixture::start(&dir, cluster);
         let (damaged, other) = fixture.busiest_and_other();
         let all = &fixture.cluster.all;
         wait_for_seals(&all[damaged]);
@@ -216,9 +212,7 @@ fn damaged_chunks_on_a_leader_are_repaired() {
 fn damaged_chunks_that_nothing_reads_are_repaired() {
     let dir = temp_dir();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
-    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), &config)) else {
-        return;
-    };
+    let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
     wait_for_seals(&fixture.cluster.all[damaged]);
     for path in sealed_files(&fixture.cluster.all[damaged], "chunks") {
@@ -246,9 +240,7 @@ fn node_that_missed_the_first_write_of_a_group_restores_its_majority() {
 fn assert_recovers_from(damage: impl Fn(&Varve)) {
     let dir = temp_dir();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
-    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), &config)) else {
-        return;
-    };
+    let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
     let varve = &mut fixture.cluster.all[damaged];
     wait_for_seals(varve);
@@ -305,9 +297,7 @@ fn node_recovers_from_a_deleted_ingester_directory() {
 fn replica_directories_deleted_while_running_are_replaced() {
     let dir = temp_dir();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
-    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), &config)) else {
-        return;
-    };
+    let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
     let all = &fixture.cluster.all;
     wait_for_seals(&all[damaged]);
@@ -376,7 +366,7 @@ fn node_that_alone_cannot_reach_the_bucket_is_not_ready() {
     isolated.start();
     isolated.terminate();
     cluster.all.insert(0, isolated);
-    let Some(mut fixture) = Fixture::start(&dir, cluster) else { return };
+    let mut fixture = Fixture::start(&dir, cluster);
 
     own_proxy.disconnect();
     let problem = "cannot reach the bucket, but other nodes can";
@@ -394,24 +384,19 @@ fn node_that_alone_cannot_reach_the_bucket_is_not_ready() {
 
 #[test]
 fn wrong_clock_is_reported() {
-    if dependency::require("faketime").is_none() {
-        return;
-    }
     let dir = temp_dir();
-    let Some(mut fixture) = Fixture::start(&dir, Cluster::of_three(dir.path(), CONFIG)) else {
-        return;
-    };
+    let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), CONFIG));
     let controller = status(&fixture.cluster.all[0]).expect("get the cluster status").controller;
     let is_controller = |varve: &Varve| status(varve).is_some_and(|s| s.node == controller);
     let wrong = fixture.cluster.all.iter().position(is_controller).expect("find the controller");
     let varve = &mut fixture.cluster.all[wrong];
     varve.kill();
-    varve.set_env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
-    varve.set_env("FAKETIME", "-5m");
-    varve.set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    varve.set_clock_offset(-300);
     varve.start();
     let problem = format!("the clock of node {controller} (");
     fixture.assert_reported((wrong + 1) % 3, Instant::now(), &problem, "VarveClockSkew");
-    assert_eq!(fixture.monitor.query("abs(varve_cluster_clock_offset_seconds) > 10").len(), 1);
+    if let Some(monitor) = &fixture.monitor {
+        assert_eq!(monitor.query("abs(varve_cluster_clock_offset_seconds) > 10").len(), 1);
+    }
     assert_sample_count(&fixture.cluster.all[(wrong + 1) % 3], 1);
 }

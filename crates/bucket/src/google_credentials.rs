@@ -61,7 +61,6 @@ fn credentials_file(builder: &GoogleCloudStorageBuilder) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
     use std::time::Duration;
 
     use serde_json::json;
@@ -71,7 +70,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn replaced_service_account_is_used() {
-        let key = Command::new("openssl").args(["genrsa", "2048"]).output().unwrap().stdout;
+        let Some(openssl) = varve_testkit::dependency::OPENSSL.require() else { return };
+        let key = openssl.command().args(["genrsa", "2048"]).output().unwrap().stdout;
         let key = String::from_utf8(key).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("account.json");

@@ -21,10 +21,15 @@ impl Clock for SystemClock {
         reason = "this is the only place that reads the wall clock"
     )]
     fn now_ms(&self) -> i64 {
-        match SystemTime::now().duration_since(UNIX_EPOCH) {
+        let now_ms = match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
             Err(before) => -i64::try_from(before.duration().as_millis()).unwrap_or(i64::MAX),
-        }
+        };
+        // Tests emulate a wrong clock with `clock.offset=return(MILLISECONDS)`.
+        crate::failpoint!("clock.offset", |offset: Option<String>| {
+            now_ms + offset.and_then(|offset| offset.parse::<i64>().ok()).unwrap_or(0)
+        });
+        now_ms
     }
 
     fn monotonic(&self) -> Instant {

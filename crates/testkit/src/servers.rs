@@ -1,18 +1,18 @@
 //! Runs object storage emulators as child processes: SeaweedFS and moto (S3), and Azurite (Azure).
 //!
 //! Each server listens on a free local port and is killed when dropped. `tests/install-deps.sh`
-//! installs them. If one is missing, its tests are reported as skipped, or fail if `CI` is set.
+//! installs them. If one is missing, its tests are reported as skipped.
 
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::dependency::{require, require_python};
+use crate::dependency::{self, Program};
 use crate::{free_port, print_log_tail};
 
 /// Timeout for a server to become ready.
@@ -55,14 +55,16 @@ impl Server {
     /// port and an empty directory. Once the port is open, `prepare` is repeated until it succeeds.
     /// If the server exits or times out before that, a new server replaces it.
     fn start(
-        program: &Path,
+        program: &Program,
         arguments: impl Fn(u16, &Path) -> Vec<String>,
         prepare: impl Fn(u16) -> std::io::Result<()>,
     ) -> std::io::Result<Self> {
+        let name = program.path().display();
         for _ in 0..START_ATTEMPTS {
             let dir = TempDir::new()?;
             let port = free_port();
-            let child = Command::new(program)
+            let child = program
+                .command()
                 .args(arguments(port, dir.path()))
                 .current_dir(dir.path())
                 .stdin(Stdio::null())
@@ -71,10 +73,10 @@ impl Server {
                 .spawn()?;
             let mut server = Self { child, port, dir };
             let Err(error) = server.wait_until_ready(&prepare) else { return Ok(server) };
-            eprintln!("failed to start {}: {error}", program.display());
+            eprintln!("failed to start {name}: {error}");
             server.print_log();
         }
-        let text = format!("failed to start {} in {START_ATTEMPTS} attempts", program.display());
+        let text = format!("failed to start {name} in {START_ATTEMPTS} attempts");
         Err(std::io::Error::other(text))
     }
 
@@ -128,18 +130,18 @@ def put_object(self):
 S3Response.put_object = put_object
 main()
 "#;
-    let python = require_python("moto.server")?;
+    let python = dependency::MOTO.require()?;
     let arguments = |port: u16, _: &Path| {
         let port = port.to_string();
         ["-c", SCRIPT, "-H", "127.0.0.1", "-p", &port].map(str::to_owned).to_vec()
     };
-    Some(Server::start(&python, arguments, |port| create_s3_bucket(port, bucket)))
+    Some(Server::start(python, arguments, |port| create_s3_bucket(port, bucket)))
 }
 
 /// Starts SeaweedFS, a real S3 server, and creates a bucket. It accepts any credentials. Returns
 /// `None` if SeaweedFS is not installed.
 pub fn seaweedfs(bucket: &str) -> Option<std::io::Result<Server>> {
-    let program = require("weed")?;
+    let program = dependency::SEAWEEDFS.require()?;
     let arguments = |port: u16, dir: &Path| {
         let ports = ["master", "volume", "filer"].into_iter().flat_map(|service| {
             ["port", "port.grpc"].map(|flag| format!("-{service}.{flag}={}", free_port()))
@@ -169,27 +171,28 @@ pub fn seaweedfs(bucket: &str) -> Option<std::io::Result<Server>> {
         request(port, "PUT", &object, b"second")?;
         request(port, "DELETE", &object, &[])
     };
-    Some(Server::start(&program, arguments, prepare))
+    Some(Server::start(program, arguments, prepare))
 }
 
 /// Starts Azurite and creates a container. Returns `None` if Azurite or Node.js is not installed.
 pub fn azurite(container: &str) -> Option<std::io::Result<Server>> {
-    let program = require("azurite-blob")?;
-    let node = require("node")?;
+    let node = dependency::AZURITE.require()?;
+    let script = dependency::tools_dir().join("node/node_modules/.bin/azurite-blob");
     let arguments = |port: u16, dir: &Path| {
         let location = dir.display().to_string();
         let port = port.to_string();
         let fixed = ["--silent", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"];
-        let mut all: Vec<String> = fixed.map(str::to_owned).to_vec();
+        let mut all = vec![script.display().to_string()];
+        all.extend(fixed.map(str::to_owned));
         all.extend(["--blobPort".to_owned(), port, "-l".to_owned(), location]);
         all
     };
-    Some(Server::start(&program, arguments, |port| make_container(&node, port, container)))
+    Some(Server::start(node, arguments, |port| make_container(node, port, container)))
 }
 
 /// Creates a container. The request needs an HMAC-SHA256 signature, so it is sent with Node.js,
 /// which Azurite requires anyway.
-fn make_container(node: &Path, port: u16, container: &str) -> std::io::Result<()> {
+fn make_container(node: &Program, port: u16, container: &str) -> std::io::Result<()> {
     const SCRIPT: &str = r#"
 const [account, key, port, container] = process.argv.slice(1);
 const date = new Date().toUTCString(), version = '2021-08-06';
@@ -204,7 +207,8 @@ require('http').request({ host: '127.0.0.1', port, method: 'PUT',
     authorization: `SharedKey ${account}:${signature}` } },
   (response) => process.exit(response.statusCode === 201 ? 0 : 1)).end();
 "#;
-    let status = Command::new(node)
+    let status = node
+        .command()
         .args(["-e", SCRIPT, AZURITE_ACCOUNT, AZURITE_KEY, &port.to_string(), container])
         .status()?;
     if status.success() {
@@ -264,13 +268,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 socketserver.TCPServer(("127.0.0.1", int(port)), Handler).serve_forever()
 "#;
-        let Some(python) = require("python3") else { return };
+        let Some(python) = dependency::PYTHON.require() else { return };
         let dir = TempDir::new().unwrap();
         let marker = dir.path().join("exited");
         let arguments = |port: u16, _: &Path| {
             ["-c", SCRIPT, &port.to_string(), marker.to_str().unwrap()].map(str::to_owned).to_vec()
         };
-        let server = Server::start(&python, arguments, |port| create_s3_bucket(port, "a")).unwrap();
+        let server = Server::start(python, arguments, |port| create_s3_bucket(port, "a")).unwrap();
         assert!(marker.exists());
         create_s3_bucket(server.port(), "b").unwrap();
     }

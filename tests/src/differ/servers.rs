@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use varve_testkit::dependency::{self, Program};
+
 use super::data::Data;
 use crate::client::{Client, V2};
 use crate::oracle::{Oracle, OracleOptions};
@@ -97,6 +99,7 @@ pub struct ServerPair<'a> {
     data: &'a Data,
     options: OracleOptions,
     varve: Varve,
+    program: &'static Program,
     oracle: Oracle,
     perturbed_oracles: OnceLock<Vec<Oracle>>,
 }
@@ -128,8 +131,17 @@ impl<'a> ServerPair<'a> {
     pub fn with_varve(varve: Varve, dir: &'a Path, data: &'a Data, features: bool) -> Option<Self> {
         let options =
             OracleOptions { all_features: features, head_only: true, ..OracleOptions::default() };
-        let oracle = Oracle::start(dir, &options)?;
-        Some(Self { dir, data, options, varve, oracle, perturbed_oracles: OnceLock::new() })
+        let program = dependency::ORACLE.require()?;
+        let oracle = Oracle::run(program, dir, &options);
+        Some(Self {
+            dir,
+            data,
+            options,
+            varve,
+            program,
+            oracle,
+            perturbed_oracles: OnceLock::new(),
+        })
     }
 
     /// Returns Varve's endpoints.
@@ -158,12 +170,12 @@ impl<'a> ServerPair<'a> {
         let start = |i| {
             let dir = self.dir.join(format!("perturbed-{i}"));
             std::fs::create_dir_all(&dir).expect("create a directory");
-            let oracle = Oracle::start(&dir, &self.options)?;
+            let oracle = Oracle::run(self.program, &dir, &self.options);
             let requests = self.data.perturbed(i).requests();
             endpoints(&oracle).write(&requests).expect("write to a perturbed oracle");
-            Some(oracle)
+            oracle
         };
-        let start_all = || (0..PERTURBED_ORACLES).filter_map(start).collect();
+        let start_all = || (0..PERTURBED_ORACLES).map(start).collect();
         let oracles = self.perturbed_oracles.get_or_init(start_all);
         oracles.iter().map(|oracle| oracle.url().to_owned()).collect()
     }

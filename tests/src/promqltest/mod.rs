@@ -63,13 +63,15 @@ pub fn options() -> EngineOptions {
     }
 }
 
-/// Returns Varve's own scripts and, if Go is installed, Prometheus' conformance scripts.
-pub fn scripts() -> Vec<PathBuf> {
-    let mut all = scripts_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("promqltest"));
-    if let Some(dir) = varve_testkit::conformance::promql_scripts_dir() {
-        all.extend(scripts_in(&dir));
-    }
-    all
+/// Returns Varve's own scripts.
+pub fn own_scripts() -> Vec<PathBuf> {
+    scripts_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("promqltest"))
+}
+
+/// Returns Prometheus' conformance scripts. Reports a skipped test and returns `None` if they are
+/// unavailable.
+pub fn prometheus_scripts() -> Option<Vec<PathBuf>> {
+    Some(scripts_in(&varve_testkit::conformance::promql_scripts_dir()?))
 }
 
 fn scripts_in(dir: &Path) -> Vec<PathBuf> {
@@ -84,14 +86,14 @@ fn scripts_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Runs all scripts against `backend` and panics if any evaluation fails. `backend_name` labels the
+/// Runs `scripts` against `backend` and panics if any evaluation fails. `backend_name` labels the
 /// output.
-pub fn check(backend: &mut dyn Backend, backend_name: &str) {
+pub fn check(scripts: &[PathBuf], backend: &mut dyn Backend, backend_name: &str) {
     let (mut passed, mut failures) = (0, Vec::new());
-    for path in scripts() {
+    for path in scripts {
         let name =
             path.file_name().expect("the path has a file name").to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(&path).expect("read the script");
+        let text = std::fs::read_to_string(path).expect("read the script");
         let commands = script::parse(&text).unwrap_or_else(|e| panic!("{name}: {e}"));
         let outcome = run::run(backend, &commands);
         passed += outcome.passed;

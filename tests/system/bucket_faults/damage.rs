@@ -4,12 +4,13 @@ use std::collections::HashSet;
 use std::fs;
 
 use varve_testkit::Fault;
+use varve_tests::files::copy_dir;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
 
 use super::{
-    FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, copy_dir, count_and_warnings, days_ago,
-    local_bucket, query, ship_and_release, temp_dir, tool, wait_for_problem, write,
+    FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago, local_bucket,
+    query, ship_and_release, temp_dir, tool, wait_for_problem, write,
 };
 use crate::BINARY;
 use crate::replicas::delete_dir;

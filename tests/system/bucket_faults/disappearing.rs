@@ -4,11 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use varve_tests::client::Client;
+use varve_tests::files::copy_dir;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve, status};
 
 use super::{
-    ADMIN_API, RELEASE_SOON, TENANT, TIMEOUT, assert_count, copy_dir, count_and_warnings, days_ago,
+    ADMIN_API, RELEASE_SOON, TENANT, TIMEOUT, assert_count, count_and_warnings, days_ago,
     local_bucket, ship_and_release, temp_dir, tool, wait_for_problem, write,
 };
 use crate::BINARY;

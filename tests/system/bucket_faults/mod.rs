@@ -129,9 +129,3 @@ fn local_bucket(dir: &Path) -> (String, PathBuf) {
     let path = dir.join("bucket");
     (format!("bucket: {{url: '{}'}}\n", path.display()), path)
 }
-
-/// Copies the contents of the directory `from` into `to`.
-fn copy_dir(from: &Path, to: &Path) {
-    let status = Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status();
-    assert!(status.expect("run cp").success());
-}

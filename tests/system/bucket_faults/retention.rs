@@ -1,6 +1,5 @@
 //! The guards that keep retention from deleting data by mistake.
 
-use varve_testkit::dependency;
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
@@ -29,18 +28,13 @@ fn wait_for_count(varve: &Varve, metric: &str, expected: u64) {
 
 #[test]
 fn node_whose_clock_is_ahead_of_the_bucket_expires_nothing() {
-    if dependency::require("faketime").is_none() {
-        return;
-    }
     let (dir, bucket) = (temp_dir(), FaultyBucket::start());
     let config = format!("{}{}", retention("30d"), bucket.config(""));
     let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
     write(&varve, "m", days_ago(1));
     ship_and_release(&varve);
     varve.terminate();
-    varve.set_env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
-    varve.set_env("FAKETIME", "+40d");
-    varve.set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    varve.set_clock_offset(40 * 86_400);
     varve.start();
     let response = varve.try_compact(&[]);
     assert!(response.body.contains("ahead of the bucket's clock"), "{}", response.body);

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use varve_model::DAY_MS;
+use varve_testkit::dependency::{self, Program};
 use varve_tests::compare::{count_samples, query_and_compare};
 use varve_tests::http::{self, Response};
 use varve_tests::prometheus::Prometheus;
@@ -29,11 +30,20 @@ struct Reference {
 
 impl Reference {
     fn start(dir: &Path, yaml: &str, accepts_deltas: bool) -> Option<Self> {
+        Some(Self::run(dependency::PROMETHEUS_3.require()?, dir, yaml, accepts_deltas))
+    }
+
+    /// Starts a server that accepts deltas, for a test that is complete without the server.
+    fn optional(dir: &Path) -> Option<Self> {
+        Some(Self::run(dependency::PROMETHEUS_3.optional()?, dir, "", true))
+    }
+
+    fn run(program: &Program, dir: &Path, yaml: &str, accepts_deltas: bool) -> Self {
         let mut features =
             vec!["st-storage", "use-start-timestamps", "promql-experimental-functions"];
         features.extend(accepts_deltas.then_some("otlp-native-delta-ingestion"));
-        let server = Prometheus::start("prometheus", dir, yaml, &features.join(","))?;
-        Some(Self { url: server.url(""), _server: server })
+        let server = Prometheus::run(program, "prometheus", dir, yaml, &features.join(","));
+        Self { url: server.url(""), _server: server }
     }
 
     /// Asserts that the server at `url` returns the same non-empty result and annotations for an
@@ -67,11 +77,16 @@ fn attribute(key: &str, value: &str) -> Value {
     json!({"key": key, "value": {"stringValue": value}})
 }
 
-/// Returns each kind of delta for the given minutes. The values rise, repeat and fall.
+/// Returns the number that the deltas of a minute are derived from. It rises, repeats and falls.
+fn delta(minute: i64) -> i64 {
+    minute * minute % 7 + minute / 50
+}
+
+/// Returns each kind of delta for the given minutes.
 fn deltas(minutes: impl Iterator<Item = i64> + Clone) -> Value {
     let data = |is_sparse: bool, fields: &dyn Fn(i64) -> Value| {
         let minutes = minutes.clone().filter(|minute| !is_sparse || minute % 11 < 2);
-        let points: Value = minutes.map(|m| point(m, fields(m * m % 7 + m / 50))).collect();
+        let points: Value = minutes.map(|m| point(m, fields(delta(m)))).collect();
         json!({"aggregationTemporality": 1, "dataPoints": points})
     };
     let counter = |is_sparse| {

@@ -1,10 +1,9 @@
 //! Tests that the real OpenTelemetry SDKs produce the same series in Varve and in Prometheus.
 
 use std::path::Path;
-use std::process::Command;
 
 use varve_runtime::{Clock, SystemClock};
-use varve_testkit::dependency;
+use varve_testkit::dependency::{self, Program};
 use varve_tests::varve::Varve;
 
 use super::{ENABLED, FEATURES, PATH, Reference};
@@ -12,13 +11,14 @@ use crate::BINARY;
 
 /// Runs a script of `tests/otlp`. The script exports over HTTP with protobuf to Prometheus and to
 /// one tenant, and with `protocol` to `path` of the default tenant.
-fn compare_sdk(interpreter: &mut Command, script: &str, (protocol, path): (&str, &str)) {
+fn compare_sdk(interpreter: &Program, script: &str, (protocol, path): (&str, &str)) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let Some(reference) = Reference::start(dir.path(), "", true) else { return };
     let config = format!("{FEATURES}{ENABLED}");
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
     let tenant = varve.url("/tenant/protobuf");
     let output = interpreter
+        .command()
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/otlp").join(script))
         .args([&reference.url, &tenant].map(|url| format!("http={url}{PATH}")))
         .arg(format!("{protocol}={}", varve.url(path)))
@@ -44,17 +44,12 @@ fn compare_sdk(interpreter: &mut Command, script: &str, (protocol, path): (&str,
 
 #[test]
 fn python_sdk_produces_the_same_series_as_in_prometheus() {
-    let Some(python) = dependency::require_python("opentelemetry.exporter.otlp") else { return };
-    compare_sdk(&mut Command::new(python), "deltas.py", ("grpc", ""));
+    let Some(python) = dependency::OPENTELEMETRY_PYTHON.require() else { return };
+    compare_sdk(python, "deltas.py", ("grpc", ""));
 }
 
 #[test]
 fn javascript_sdk_produces_the_same_series_as_in_prometheus() {
-    const EXPORTER: &str = "@opentelemetry/exporter-metrics-otlp-proto";
-    let Some(node) = dependency::require("node") else { return };
-    let modules = dependency::tools_dir().join("node_modules");
-    if !modules.join(EXPORTER).exists() {
-        return dependency::skip_not_installed(EXPORTER);
-    }
-    compare_sdk(Command::new(node).env("NODE_PATH", modules), "deltas.cjs", ("json", PATH));
+    let Some(node) = dependency::OPENTELEMETRY_JS.require() else { return };
+    compare_sdk(node, "deltas.cjs", ("json", PATH));
 }

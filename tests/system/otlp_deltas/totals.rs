@@ -8,7 +8,7 @@ use varve_tests::process::wait_for;
 use varve_tests::report::report;
 use varve_tests::varve::Varve;
 
-use super::{ENABLED, FEATURES, MINUTE, Reference, T0, deltas, export, seconds, try_export};
+use super::{ENABLED, FEATURES, MINUTE, Reference, T0, delta, deltas, export, seconds, try_export};
 use crate::BINARY;
 use crate::cluster::Cluster;
 
@@ -18,10 +18,30 @@ const END: i64 = T0 + MINUTES * MINUTE;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const METRICS: [&str; 5] = ["jobs_total", "errors_total", "queue", "latency_bucket", "size"];
 
+/// Asserts that the totals equal the sums of the deltas of the first `minutes`, and that they match
+/// Prometheus if it is available.
+fn assert_totals(reference: Option<&Reference>, varve: &Varve, minutes: i64, stage: &str) {
+    report(format!("comparing the totals of deltas: {stage}"));
+    let sum: i64 = (1..=minutes).map(delta).sum();
+    for (query, expected) in [
+        ("sum_over_time(jobs_total[4h])", sum),
+        ("sum_over_time(queue[4h])", sum - 2 * minutes),
+        ("sum_over_time(latency_count[4h])", sum + 3 * minutes),
+        ("histogram_count(sum_over_time(size[4h]))", sum + 3 * minutes),
+    ] {
+        let params = [("query", query), ("time", &seconds(END))];
+        let response = http::get(&varve.url("/api/v1/query"), &params).json();
+        let total = &response["data"]["result"][0]["value"][1];
+        assert_eq!(*total, expected.to_string(), "{stage}: {query}: {response}");
+    }
+    if let Some(reference) = reference {
+        assert_matches_reference(reference, varve);
+    }
+}
+
 /// Compares totals and rates over ranges that are aligned to one hour, to five minutes and to no
 /// rollup window. Repeated calls also read the results cache.
-fn assert_totals(reference: &Reference, varve: &Varve, stage: &str) {
-    report(format!("comparing the totals of deltas: {stage}"));
+fn assert_matches_reference(reference: &Reference, varve: &Varve) {
     let (url, start, end) = (varve.url(""), seconds(T0), seconds(END));
     for metric in METRICS {
         for function in ["sum_over_time", "increase"] {
@@ -45,7 +65,8 @@ fn coverage(varve: &Varve, range: &str) -> String {
 #[test]
 fn retries_change_no_total_in_heads_blocks_or_rollups() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let Some(reference) = Reference::start(dir.path(), "", true) else { return };
+    let reference = Reference::optional(dir.path());
+    let reference = reference.as_ref();
     let limits = dir.path().join("limits.yaml");
     let set_limits = |more: &str| {
         let yaml = format!(
@@ -61,16 +82,18 @@ fn retries_change_no_total_in_heads_blocks_or_rollups() {
         limits.display()
     );
     let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
-    export(&reference.url, &deltas(1..=MINUTES));
+    if let Some(reference) = reference {
+        export(&reference.url, &deltas(1..=MINUTES));
+    }
     // The second request arrives out of order.
     export(&varve.url(""), &deltas((2..=MINUTES).step_by(2)));
     export(&varve.url(""), &deltas((1..=MINUTES).step_by(2)));
     let retry = |varve: &Varve, stage: &str| {
-        assert_totals(&reference, varve, stage);
+        assert_totals(reference, varve, MINUTES, stage);
         export(&varve.url(""), &deltas(100..=140));
-        assert_totals(&reference, varve, &format!("{stage}, with a retry in the head"));
+        assert_totals(reference, varve, MINUTES, &format!("{stage}, with a retry in the head"));
         varve.ship();
-        assert_totals(&reference, varve, &format!("{stage}, with a retry in a block"));
+        assert_totals(reference, varve, MINUTES, &format!("{stage}, with a retry in a block"));
     };
     retry(&varve, "head");
     varve.kill();
@@ -91,13 +114,14 @@ fn retries_change_no_total_in_heads_blocks_or_rollups() {
     });
     let response = try_export(&varve.url(""), &deltas(100..=140));
     assert!(response.body.contains("raw_retention"), "{}", response.body);
-    assert_totals(&reference, &varve, "only rollups");
+    assert_totals(reference, &varve, MINUTES, "only rollups");
 }
 
 #[test]
 fn retries_change_no_total_after_a_failover() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let Some(reference) = Reference::start(dir.path(), "", true) else { return };
+    let reference = Reference::optional(dir.path());
+    let reference = reference.as_ref();
     let config = format!("cluster: {{partitions: 1}}\n{FEATURES}{ENABLED}");
     let mut cluster = Cluster::of_three(dir.path(), &config).started();
     let deliver = |varve: &Varve, first: i64, last: i64| {
@@ -107,17 +131,19 @@ fn retries_change_no_total_after_a_failover() {
     };
     // Each node fails once, so the leader fails at least once.
     for (victim, first) in [1, 61, 121].into_iter().enumerate() {
-        export(&reference.url, &deltas(first..first + 60));
+        if let Some(reference) = reference {
+            export(&reference.url, &deltas(first..first + 60));
+        }
         deliver(&cluster.all[victim], first, first + 39);
         cluster.all[victim].kill();
         let survivor = &cluster.all[(victim + 1) % 3];
         deliver(survivor, first + 20, first + 59);
-        assert_totals(&reference, survivor, &format!("without node {victim}"));
+        assert_totals(reference, survivor, first + 59, &format!("without node {victim}"));
         cluster.all[victim].start();
     }
     cluster.settle();
     cluster.ship();
-    assert_totals(&reference, &cluster.all[0], "shipped after the failovers");
+    assert_totals(reference, &cluster.all[0], MINUTES, "shipped after the failovers");
 }
 
 #[test]

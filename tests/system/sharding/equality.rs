@@ -1,22 +1,24 @@
 //! Runs the PromQL scripts and the differential test with forced shard counts: in one process, and
 //! in a cluster whose data is being split, moved and shipped.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use varve_promql::parse::Options;
+use varve_testkit::dependency;
 use varve_tests::differ::data::Data;
 use varve_tests::differ::round::{self, Round};
 use varve_tests::differ::servers::{FEATURES, Server, ServerPair, Targets};
 use varve_tests::process::wait_for;
-use varve_tests::promqltest::check;
 use varve_tests::promqltest::http::Http;
+use varve_tests::promqltest::{check, own_scripts, prometheus_scripts};
 use varve_tests::varve::Varve;
 
 use super::SHARDS_TOTAL;
 use crate::BINARY;
 use crate::cluster::Cluster;
+use crate::tenants;
 
 /// The values of `querier.sharding`. The short intervals also split range queries by time.
 const SHARDING: [&str; 3] = [
@@ -50,14 +52,20 @@ fn server(varve: &Varve) -> Server {
     Server { url: varve.url(""), write_path: "/api/v1/write".to_owned() }
 }
 
+/// Returns the scripts of Varve and Prometheus, or skips the test and returns `None`.
+fn all_scripts() -> Option<Vec<PathBuf>> {
+    Some([own_scripts(), prometheus_scripts()?].concat())
+}
+
 fn check_scripts(sharding: &str) {
+    let Some(scripts) = all_scripts() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = format!("querier: {{sharding: {sharding}}}");
     let varve = Varve::new(BINARY, "varve", dir.path())
         .with_documented_args("docs/development/promql-conformance.md")
         .config(&config)
         .started();
-    check(&mut Http::new(&varve), sharding);
+    check(&scripts, &mut Http::new(&varve), sharding);
     assert!(varve.metric(SHARDS_TOTAL) > 100.0, "{sharding}");
 }
 
@@ -120,23 +128,30 @@ fn set_partitions(dir: &Path, partitions: u32) {
     std::fs::write(dir.join("limits.yaml"), limits).expect("write the limits");
 }
 
+/// Queries must count exactly the written samples. If the oracle is available, random queries must
+/// also match it.
 #[test]
-fn sharded_queries_match_prometheus_during_a_split_a_move_and_a_shipment() {
+fn sharded_queries_are_correct_during_a_split_a_move_and_a_shipment() {
     let (dir, seed) = (tempfile::tempdir().expect("create a directory"), first_seed());
     let (data, oracle_dir) = (Data::new(seed), tempfile::tempdir().expect("create a directory"));
-    let Some(pair) = ServerPair::start(BINARY, oracle_dir.path(), &data, true) else { return };
+    let start_pair = |_| ServerPair::start(BINARY, oracle_dir.path(), &data, true);
+    let pair = dependency::ORACLE.optional().and_then(start_pair);
     let mut cluster = start_cluster(dir.path());
     let requests = data.requests();
     let write = |server: Server, some| server.write(some).unwrap_or_else(|e| panic!("{e}"));
-    write(pair.oracle(), &requests[..]);
+    if let Some(pair) = &pair {
+        write(pair.oracle(), &requests[..]);
+    }
     // After the split, most series have samples in two partitions.
     let (early, late) = requests.split_at(requests.len() / 2);
     write(server(&cluster.all[0]), early);
+    tenants::write(&cluster.all[0], 0);
     set_partitions(dir.path(), 4);
     wait_for("the limits are reloaded", Duration::from_secs(60), || {
         cluster.all[0].process().output().contains("reloaded limits").then_some(())
     });
     write(server(&cluster.all[0]), late);
+    tenants::write(&cluster.all[0], 1);
 
     let mut next = 0;
     let mut compare_during = |change: &(dyn Fn() + Sync)| {
@@ -146,7 +161,14 @@ fn sharded_queries_match_prometheus_during_a_split_a_move_and_a_shipment() {
             while !is_last_pass {
                 is_last_pass = changing.is_finished();
                 for varve in &cluster.all[..LEAVING] {
-                    assert_matches_oracle(varve, (&pair, &data, seed), next % 600..next % 600 + 50);
+                    tenants::assert_sample_count(varve, 2);
+                    if let Some(pair) = &pair {
+                        assert_matches_oracle(
+                            varve,
+                            (pair, &data, seed),
+                            next % 600..next % 600 + 50,
+                        );
+                    }
                     next += 50;
                 }
             }
@@ -173,12 +195,13 @@ fn wait_until_moved(cluster: &Cluster) {
 #[test]
 #[ignore = "long tier"]
 fn promql_scripts_pass_with_shards_during_a_split_a_move_and_shipments() {
+    let Some(scripts) = all_scripts() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let cluster = start_cluster(dir.path());
     let queriers = cluster.all[1..LEAVING].iter();
     let mut backend = queriers.fold(Http::new(&cluster.all[0]), Http::with_querier);
     thread::scope(|scope| {
-        let scripts = scope.spawn(move || check(&mut backend, "cluster"));
+        let scripts = scope.spawn(move || check(&scripts, &mut backend, "cluster"));
         for step in (0..).take_while(|_| !scripts.is_finished()) {
             match step {
                 1 => set_partitions(dir.path(), 4),

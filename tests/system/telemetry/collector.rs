@@ -5,7 +5,6 @@ use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
@@ -45,11 +44,7 @@ pub(super) struct Trace(Vec<Span>);
 impl Collector {
     /// Starts a Collector. Returns `None` if the Collector is not installed.
     pub(super) fn start(dir: &Path) -> Option<Self> {
-        let program = dependency::tools_dir().join("bin/collector");
-        if !program.is_file() {
-            dependency::skip_not_installed("the OpenTelemetry Collector");
-            return None;
-        }
+        let program = dependency::COLLECTOR.require()?;
         let (backend, batches) = start_backend();
         let authority = Authority::new(dir, "ca");
         let files = authority.issue(dir, "collector", &["127.0.0.1"], 2100);
@@ -73,7 +68,7 @@ impl Collector {
         let path = dir.join("collector.yaml");
         std::fs::write(&path, config.to_string()).expect("write configuration");
         let mut process =
-            Process::start("collector", dir, Command::new(program).arg("--config").arg(path));
+            Process::start("collector", dir, program.command().arg("--config").arg(path));
         wait_for("the Collector is ready", TIMEOUT, || {
             process.assert_running();
             process.output().contains("Everything is ready").then_some(())

@@ -1,7 +1,7 @@
 //! Tests the CPU profile with `go tool pprof`, and the memory breakdown.
 
 use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 use varve_testkit::dependency;
@@ -15,7 +15,7 @@ use crate::tenants::TIMEOUT;
 
 #[test]
 fn go_tool_pprof_shows_the_functions_that_use_the_cpu() {
-    let Some(go) = dependency::require("go") else { return };
+    let Some(go) = dependency::GO_PPROF.require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     write_load(&varve, "");
@@ -30,15 +30,10 @@ fn go_tool_pprof_shows_the_functions_that_use_the_cpu() {
     statuses.sort_unstable();
     assert_eq!(statuses, [200, 409]);
 
-    let pprof = |args: &[&str]| {
-        let mut command = Command::new(&go);
-        command.args(["tool", "pprof"]).args(args);
-        command.env("CGO_ENABLED", "0").env("PPROF_TMPDIR", dir.path());
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run go")
-    };
-    // Go builds the tool on first use, which should not compete with the queries.
-    pprof(&["-h"]).wait_with_output().expect("build pprof");
-    let mut child = pprof(&["-top", "-nodecount=100", "-cum", &format!("{url}?seconds=2")]);
+    let mut pprof = go.command();
+    pprof.args(["tool", "pprof", "-top", "-nodecount=100", "-cum", &format!("{url}?seconds=2")]);
+    pprof.env("PPROF_TMPDIR", dir.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = pprof.spawn().expect("run go");
     wait_for("pprof has exited", TIMEOUT, || {
         let response =
             query(&varve, "sum(quantile_over_time(0.9, sin(load)[5m:100ms] offset -5m))");

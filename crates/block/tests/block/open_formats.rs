@@ -2,18 +2,16 @@
 //! `tests/open_formats.py` if `python3` has pyarrow and DuckDB.
 
 use std::path::Path;
-use std::process::Command;
 
 use varve_block::Layout;
 use varve_model::{Exemplar, TimeRange, WINDOW_MS};
+use varve_testkit::dependency::{self, Program};
 
 use crate::common::{Input, floats, histogram, labels, write_as};
 
 #[test]
 fn blocks_read_by_pyarrow_and_duckdb_match_block_json() {
-    if varve_testkit::dependency::require_python("pyarrow, duckdb").is_none() {
-        return;
-    }
+    let Some(python) = dependency::PARQUET_READERS.require() else { return };
     let mut inputs = Vec::new();
     for i in 0..200i64 {
         let times: Vec<i64> = (1 + i % 5..100).map(|t| t * 90_000 + i % 2).collect();
@@ -30,15 +28,15 @@ fn blocks_read_by_pyarrow_and_duckdb_match_block_json() {
     }
     for layout in [Layout::default(), Layout { min_series_for_labels_file: 0, ..Layout::default() }]
     {
-        check(&mut inputs, layout);
+        check(python, &mut inputs, layout);
     }
 }
 
-fn check(inputs: &mut [Input], layout: Layout) {
+fn check(python: &Program, inputs: &mut [Input], layout: Layout) {
     let dir = tempfile::tempdir().expect("dir");
     write_as(dir.path(), TimeRange::new(0, 2 * WINDOW_MS), inputs, layout);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/open_formats.py");
-    let output = Command::new("python3").arg(script).arg(dir.path()).output().expect("python3");
+    let output = python.command().arg(script).arg(dir.path()).output().expect("python3");
     let (out, err) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");

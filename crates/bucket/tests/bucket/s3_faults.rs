@@ -1,4 +1,4 @@
-//! Tests of the S3 client against a real server, behind a proxy that injects faults.
+//! Tests of the S3 client behind a proxy that injects faults.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -6,24 +6,25 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath};
 use varve_runtime::config::ByteSize;
-use varve_testkit::{BucketProxy, Fault};
+use varve_testkit::{BucketProxy, FakeGcs, Fault};
 
-use crate::common::stores::{Shared, open};
+use crate::common::stores::open;
 
-/// Returns a server, its proxy, and a bucket that uses the proxy.
-fn proxied() -> Option<(Shared, BucketProxy, Bucket)> {
-    let store = Shared::seaweedfs()?;
-    let proxy = BucketProxy::start(&store.options["aws_endpoint"]).unwrap();
-    let mut options = store.options.clone();
-    options.insert("aws_endpoint".to_owned(), proxy.url().to_owned());
-    let bucket = open(&store.url, options);
-    Some((store, proxy, bucket))
+/// Returns a server, its proxy, and a bucket that uses the proxy. Multipart uploads of GCS have the
+/// same protocol as in S3.
+fn proxied(runtime: &Runtime) -> (FakeGcs, BucketProxy, Bucket) {
+    let server = runtime.block_on(FakeGcs::start()).unwrap();
+    let proxy = BucketProxy::start(server.url()).unwrap();
+    let options = [("aws_endpoint", proxy.url()), ("aws_skip_signature", "true")];
+    let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let bucket = open("s3://testbucket/some/prefix", options.into());
+    (server, proxy, bucket)
 }
 
 #[test]
 fn failed_and_canceled_multipart_uploads_are_aborted() {
-    let Some((_store, proxy, bucket)) = proxied() else { return };
     let (runtime, file) = (Runtime::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let (_server, proxy, bucket) = proxied(&runtime);
     file.as_file().set_len(11 << 20).unwrap();
     let path = ObjectPath::from_parts(["large"]);
     for fault in [Fault::Status(403), Fault::Hang] {
@@ -53,8 +54,8 @@ fn failed_and_canceled_multipart_uploads_are_aborted() {
 
 #[test]
 fn delete_ignores_a_missing_key_but_no_other_error() {
-    let Some((_store, proxy, bucket)) = proxied() else { return };
     let (runtime, path) = (Runtime::new().unwrap(), ObjectPath::from_parts(["missing"]));
+    let (_server, proxy, bucket) = proxied(&runtime);
     for (code, is_ok) in [("NoSuchKey", true), ("AccessDenied", false)] {
         let error =
             format!("<Key>some/prefix/missing</Key><Code>{code}</Code><Message>-</Message>");

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use varve_block::BlockEntry;
 use varve_bucket::CutKey;
@@ -72,7 +74,7 @@ impl Process {
     /// Stops the child with SIGSTOP and releases its failpoint, so that it proceeds as soon as it
     /// is resumed.
     pub fn stop(&mut self) {
-        self.signal("STOP");
+        self.signal(Signal::SIGSTOP);
         let until = Instant::now() + STEP_TIMEOUT;
         while !self.is_stopped() {
             assert!(Instant::now() < until, "the committer did not stop");
@@ -82,13 +84,11 @@ impl Process {
     }
 
     pub fn is_stopped(&self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
-        // The state follows the process name, which is in parentheses.
-        stat.rsplit(')').next().unwrap().trim_start().starts_with('T')
+        varve_testkit::ProcessStats::of(self.child.id()).unwrap().is_stopped
     }
 
     pub fn resume(&mut self) {
-        self.signal("CONT");
+        self.signal(Signal::SIGCONT);
     }
 
     /// Waits for the child to exit and returns the version that it committed.
@@ -99,9 +99,8 @@ impl Process {
         version.parse().unwrap()
     }
 
-    fn signal(&self, name: &str) {
-        let kill = format!("kill -{name} {}", self.child.id());
-        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
     }
 }
 

@@ -3,10 +3,10 @@
 
 use super::super::{Options, parse_expr, parse_series_desc};
 
-/// Returns the non-comment lines of all conformance scripts, or an empty list if the scripts are
+/// Returns the non-comment lines of all conformance scripts, or `None` if the scripts are
 /// unavailable.
-fn lines() -> Vec<String> {
-    let Some(dir) = varve_testkit::conformance::promql_scripts_dir() else { return Vec::new() };
+fn lines() -> Option<Vec<String>> {
+    let dir = varve_testkit::conformance::promql_scripts_dir()?;
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -16,7 +16,7 @@ fn lines() -> Vec<String> {
         }
     }
     lines.retain(|l| !l.starts_with('#'));
-    lines
+    Some(lines)
 }
 
 /// Returns the query in an `eval` line.
@@ -37,8 +37,9 @@ fn query(line: &str) -> Option<&str> {
 
 #[test]
 fn conformance_queries_parse_and_round_trip() {
+    let Some(lines) = lines() else { return };
     let mut count = 0;
-    for line in lines() {
+    for line in lines {
         let Some(query) = query(&line) else { continue };
         count += 1;
         let parse = |text| parse_expr(text, &Options::all());
@@ -47,13 +48,14 @@ fn conformance_queries_parse_and_round_trip() {
         let reparsed = parse(&printed).unwrap_or_else(|e| panic!("{query} as {printed}: {e}"));
         assert_eq!(reparsed.to_string(), printed, "{query}");
     }
-    assert!(count == 0 || count > 2000, "only {count} queries were found");
+    assert!(count > 2000, "only {count} queries were found");
 }
 
 #[test]
 fn all_series_in_conformance_scripts_are_parsed() {
+    let Some(lines) = lines() else { return };
     let (mut count, mut loading) = (0, false);
-    for line in lines() {
+    for line in lines {
         if line.is_empty() {
             loading = false;
         } else if line.starts_with("load") {
@@ -64,5 +66,5 @@ fn all_series_in_conformance_scripts_are_parsed() {
             assert!(!series.0.is_empty() || line.starts_with('{'), "{line}");
         }
     }
-    assert!(count == 0 || count > 500, "only {count} series were found");
+    assert!(count > 500, "only {count} series were found");
 }
