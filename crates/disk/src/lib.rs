@@ -12,6 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::io::Errno;
+
 pub use atomic_file::{
     PreparedFile, prepare_file, read_file, write_file_atomic, write_private_file_atomic,
 };
@@ -182,7 +184,7 @@ pub fn is_exhausted(error: &io::Error) -> bool {
 
 /// Returns whether `error` reports that the process or system limit on open files is reached.
 pub fn is_out_of_files(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Returns whether `error` reports a full disk or an exceeded quota.

@@ -1,21 +1,20 @@
 //! [`Disk`] implementation that calls the operating system directly.
 //!
-//! In addition to `std::fs`, it syncs directories by opening them and preallocates space with
-//! `posix_fallocate`, so that a full disk is detected before any data is written.
+//! In addition to `std::fs`, it syncs directories by opening them and preallocates space, so that a
+//! full disk is detected before any data is written. On macOS, `std::fs` syncs with `F_FULLFSYNC`,
+//! which also flushes the drive's cache.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::{Disk, DiskFile, Space, Stat};
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::{Errno, pwritev, retry_on_intr};
 
-/// Maximum number of buffers in one `pwritev` call on Linux (`IOV_MAX`).
-const MAX_PARTS: usize = 1024;
+use super::{Disk, DiskFile, Space, Stat};
 
 /// The real file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -95,18 +94,8 @@ impl Disk for RealDisk {
         File::open(dir)?.sync_all()
     }
 
-    #[allow(unsafe_code)]
     fn space(&self, dir: &Path) -> io::Result<Space> {
-        let path = std::ffi::CString::new(dir.as_os_str().as_bytes())?;
-        let mut stat = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-        // SAFETY: `path` is a C string that outlives the call, and `stat` is zeroed memory of the
-        // type that the call fills in.
-        let stat = unsafe {
-            if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            stat.assume_init()
-        };
+        let stat = statvfs(dir)?;
         // Like `df`, exclude blocks reserved for the superuser from both figures.
         let reserved = stat.f_bfree.saturating_sub(stat.f_bavail);
         Ok(Space {
@@ -118,6 +107,17 @@ impl Disk for RealDisk {
 
 struct RealFile {
     file: File,
+}
+
+impl RealFile {
+    /// Extends the file to `len` by writing zeros.
+    fn extend_with_zeros(&self, len: u64) -> io::Result<()> {
+        let zeros = vec![0; 1 << 20];
+        (self.len()?..len).step_by(zeros.len()).try_for_each(|offset| {
+            let count = (len - offset).min(zeros.len() as u64) as usize;
+            self.file.write_all_at(&zeros[..count], offset)
+        })
+    }
 }
 
 impl DiskFile for RealFile {
@@ -138,37 +138,17 @@ impl DiskFile for RealFile {
         Ok(done)
     }
 
-    #[allow(unsafe_code)]
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let mut parts: Vec<IoSlice<'_>> = parts.to_vec();
         let mut rest = &mut parts[..];
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
-            let count = rest.len().min(MAX_PARTS);
-            let at = libc::off_t::try_from(offset).map_err(io::Error::other)?;
-            // SAFETY: `IoSlice` has the layout of `iovec` on Unix. The first `count` slices and the
-            // bytes they point to outlive the call.
-            let written = unsafe {
-                libc::pwritev(
-                    self.file.as_raw_fd(),
-                    rest.as_ptr().cast::<libc::iovec>(),
-                    libc::c_int::try_from(count).map_err(io::Error::other)?,
-                    at,
-                )
-            };
-            match usize::try_from(written) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    offset += n as u64;
-                    IoSlice::advance_slices(&mut rest, n);
-                }
-                Err(_) => {
-                    let error = io::Error::last_os_error();
-                    if error.kind() != io::ErrorKind::Interrupted {
-                        return Err(error);
-                    }
-                }
+            let written = retry_on_intr(|| pwritev(&self.file, rest, offset))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
             }
+            offset += written as u64;
+            IoSlice::advance_slices(&mut rest, written);
         }
         Ok(())
     }
@@ -183,16 +163,15 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    #[allow(unsafe_code)]
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        let len = libc::off_t::try_from(len).map_err(io::Error::other)?;
-        if len == 0 {
+        // On macOS, `fallocate` would truncate a longer file.
+        if len <= self.len()? {
             return Ok(());
         }
-        // SAFETY: the descriptor is open for as long as `self.file` lives.
-        match unsafe { libc::posix_fallocate(self.file.as_raw_fd(), 0, len) } {
-            0 => Ok(()),
-            code => Err(io::Error::from_raw_os_error(code)),
+        match retry_on_intr(|| fallocate(&self.file, FallocateFlags::empty(), 0, len)) {
+            // Some file systems, such as NFS 3, cannot allocate space without writing it.
+            Err(Errno::NOTSUP) => self.extend_with_zeros(len),
+            result => Ok(result?),
         }
     }
 
@@ -206,5 +185,53 @@ impl DiskFile for RealFile {
             Err(TryLockError::WouldBlock) => Ok(false),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file_with(bytes: &[u8]) -> RealFile {
+        let file = RealFile { file: tempfile::tempfile().unwrap() };
+        file.write_at(0, &[IoSlice::new(bytes)]).unwrap();
+        file
+    }
+
+    fn contents(file: &RealFile) -> Vec<u8> {
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        assert_eq!(file.read_at(0, &mut bytes).unwrap(), bytes.len());
+        bytes
+    }
+
+    #[test]
+    fn write_accepts_more_buffers_than_one_system_call() {
+        let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(9000).collect();
+        let file = file_with(&bytes[..10]);
+        let parts: Vec<_> = bytes[10..].chunks(3).map(IoSlice::new).collect();
+        file.write_at(10, &parts).unwrap();
+        assert_eq!(contents(&file), bytes);
+    }
+
+    #[test]
+    fn preallocation_and_its_fallback_keep_existing_data() {
+        let mut expected = b"data".to_vec();
+        expected.resize((2 << 20) + 7, 0);
+        for extend in [RealFile::preallocate, RealFile::extend_with_zeros] {
+            let file = file_with(b"data");
+            for len in [expected.len() as u64, 2, 0] {
+                extend(&file, len).unwrap();
+                assert!(contents(&file) == expected, "after extending to {len} bytes");
+            }
+        }
+    }
+
+    #[test]
+    fn files_and_directories_can_be_synced_and_measured() {
+        let dir = tempfile::tempdir().unwrap();
+        RealDisk.create(&dir.path().join("file")).unwrap().sync_data().unwrap();
+        RealDisk.sync_dir(dir.path()).unwrap();
+        let Space { total, free } = RealDisk.space(dir.path()).unwrap();
+        assert!(0 < free && free <= total, "{free} of {total} bytes are free");
     }
 }
