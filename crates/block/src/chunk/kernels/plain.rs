@@ -115,6 +115,7 @@ fn append(block: &[i32; BLOCK], len: usize, out: &mut Vec<f64>, float: impl Fn(i
 }
 
 /// Implements [`floats_narrow`] with fused multiply-add.
+#[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(super) fn floats_fused(
     block: &[i32; BLOCK],
@@ -128,6 +129,7 @@ pub(super) fn floats_fused(
 
 /// Computes the same result as `decimals_narrow`, using fused multiply-add instead of division. The
 /// `scale` module proves that the result is exact.
+#[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(super) fn decimals_fused(
     block: &[i32; BLOCK],

@@ -34,7 +34,8 @@ pub(in crate::chunk) const POWERS: [f64; MAX_EXPONENT as usize + 1] = [
 pub(in crate::chunk) struct Scale {
     /// 10^e.
     pub(super) power: f64,
-    /// 1 / 10^e, rounded to nearest.
+    /// 1 / 10^e, rounded to nearest. Only the AVX2 kernels use it.
+    #[cfg(target_arch = "x86_64")]
     pub(super) inverse: f64,
 }
 
@@ -42,7 +43,11 @@ impl Scale {
     /// Creates the divisor 10^`exponent`. Returns `None` if `exponent` exceeds [`MAX_EXPONENT`].
     pub(in crate::chunk) fn new(exponent: u8) -> Option<Self> {
         let power = *POWERS.get(usize::from(exponent))?;
-        Some(Self { power, inverse: 1.0 / power })
+        Some(Self {
+            power,
+            #[cfg(target_arch = "x86_64")]
+            inverse: 1.0 / power,
+        })
     }
 
     /// Returns `i` divided by this power of ten.
