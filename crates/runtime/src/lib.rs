@@ -4,6 +4,7 @@
 //! Only this crate reads the wall clock and environment variables.
 
 pub mod config;
+pub mod os;
 pub mod trace;
 
 mod backoff;
@@ -31,6 +32,8 @@ pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
 pub use files::{Files, watch_files};
 pub use memory_budget::{MemoryBudget, OverBudget, Reservation};
 pub use memory_limit::memory_limit;
+#[cfg(feature = "schema")]
+pub use memory_limit::with_assumed_memory;
 pub use random::{random_bytes, random_fraction};
 pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]

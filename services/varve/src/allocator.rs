@@ -36,8 +36,10 @@ const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Number of collection intervals between collections on a blocking thread. The period exceeds
 /// [`BLOCKING_THREAD_KEEP_ALIVE`], so that collections keep no thread alive.
 const BLOCKING_COLLECT_EPOCHS: u64 = 3;
-/// Interval between checks of the resident memory against the memory limit.
-const PRESSURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between checks of the resident memory against the memory limit. Only Linux has
+/// container limits, and a check costs more on other systems.
+const PRESSURE_CHECK_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(target_os = "linux") { 50 } else { 1000 });
 /// Percentage of the memory limit above which each check releases all free memory.
 const PRESSURE_PERCENT: u64 = 60;
 

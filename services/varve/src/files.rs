@@ -1,29 +1,30 @@
 //! The open file limit, and the share of it that connections may use.
 //!
-//! Many systems have a soft limit of 1,024 files. Like Prometheus, Varve raises it to the hard
-//! limit. Connections may use only part of the limit, so that disk I/O continues when many clients
+//! The soft limit is often 1,024 files on Linux, and 256 on macOS. Like Prometheus, Varve raises it.
+//! Connections may use only part of the limit, so that disk I/O continues when many clients
 //! connect.
 
 use std::sync::Arc;
 
+use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, rlim_t, setrlimit};
 use varve_runtime::Connections;
 
 /// The limit that is assumed if it cannot be queried.
-const DEFAULT_LIMIT: usize = 1024;
+const DEFAULT_LIMIT: rlim_t = 1024;
+/// Maximum soft limit to request. macOS reports no hard limit, but guarantees only `OPEN_MAX`.
+const MAX_LIMIT: rlim_t = if cfg!(target_os = "macos") { 10_240 } else { rlim_t::MAX };
 
-/// Raises the soft limit on open files to the hard limit, and returns the limit in effect.
-pub(crate) fn raise_limit() -> usize {
-    #[cfg(target_os = "linux")]
-    {
-        use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
-        let Ok((soft, hard)) = getrlimit(RLIMIT_NOFILE) else { return DEFAULT_LIMIT };
-        let raised = setrlimit(RLIMIT_NOFILE, hard, hard);
-        usize::try_from(if raised.is_ok() { hard } else { soft }).unwrap_or(usize::MAX)
+/// Raises the soft limit on open files as far as possible. A failure leaves the limit unchanged.
+pub(crate) fn raise_limit() {
+    if let Ok((soft, hard)) = getrlimit(RLIMIT_NOFILE) {
+        let _ = setrlimit(RLIMIT_NOFILE, hard.min(MAX_LIMIT).max(soft), hard);
     }
-    #[cfg(not(target_os = "linux"))]
-    {
-        DEFAULT_LIMIT
-    }
+}
+
+/// Returns the open file limit in effect.
+pub(crate) fn limit() -> usize {
+    let soft = getrlimit(RLIMIT_NOFILE).map_or(DEFAULT_LIMIT, |(soft, _)| soft);
+    usize::try_from(soft).unwrap_or(usize::MAX)
 }
 
 /// Returns the connection limits for HTTP clients and for other Varve processes. HTTP clients may

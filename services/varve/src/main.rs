@@ -23,6 +23,7 @@ use clap::Parser;
 #[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 fn main() -> ExitCode {
     allocator::disable_huge_pages();
+    files::raise_limit();
     match cli::Cli::parse().execute() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

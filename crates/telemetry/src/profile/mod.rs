@@ -18,7 +18,11 @@ use varve_model::{Error, ErrorKind};
 /// Samples per second of CPU time. The rate is not 100, so that it does not align with timers.
 const FREQUENCY: i32 = 99;
 /// Libraries in which no samples are taken, because unwinding from them can deadlock or crash.
-const UNSAMPLED_LIBRARIES: [&str; 3] = ["libgcc", "ld-linux", "vdso"];
+const UNSAMPLED_LIBRARIES: &[&str] = if cfg!(target_os = "macos") {
+    &["libunwind", "dyld", "libsystem_pthread", "libsystem_platform"]
+} else {
+    &["libgcc", "ld-linux", "vdso"]
+};
 /// Stack size of the profiler's thread. The `pprof` crate recurses once per row of its table.
 const STACK_SIZE: usize = 16 << 20;
 /// Memory that the profiler needs at its peak: two tables of 67 MiB, and the symbols. One table and
@@ -73,7 +77,7 @@ fn record(
     }
     std::fs::create_dir_all(scratch_dir).map_err(failed)?;
     let builder = ProfilerGuardBuilder::default().frequency(FREQUENCY);
-    let profiler = builder.blocklist(&UNSAMPLED_LIBRARIES).build().map_err(failed)?;
+    let profiler = builder.blocklist(UNSAMPLED_LIBRARIES).build().map_err(failed)?;
     if canceled.recv_timeout(duration) != Err(RecvTimeoutError::Timeout) {
         return Err(Error::new(ErrorKind::Canceled, "the client disconnected"));
     }

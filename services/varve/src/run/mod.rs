@@ -39,7 +39,7 @@ use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
 use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing, watch_files};
 use varve_service::{ServiceSlot, TenantRegistry, Tenants, UsageMeter};
-use varve_telemetry::{ExportSettings, ExportStatus, TraceExport};
+use varve_telemetry::{ExportSettings, ExportStatus, ProcessCollector, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
 use crate::config::{Config, Role};
@@ -101,7 +101,7 @@ pub(crate) async fn serve(
     config: Config,
     on_ready: Option<oneshot::Sender<ReadyServer>>,
 ) -> Result<(), Failure> {
-    let files = crate::files::raise_limit();
+    let files = crate::files::limit();
     let (http_connections, grpc_connections) = crate::files::connections(files);
     // Bind first, so that a port conflict is detected immediately.
     let listeners = Listeners::bind(&config).await?;
@@ -109,7 +109,7 @@ pub(crate) async fn serve(
     tokio::spawn(crate::allocator::collect_periodically());
     crate::allocator::spawn_pressure_monitor()?;
     let registry = Registry::new();
-    registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
+    registry.register(Box::new(ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;
     let trace_export = ExportStatus::new(&registry)?;
     let instance = listeners.address.to_string();
@@ -334,7 +334,7 @@ fn process_info() -> Result<varve_api::ProcessInfo, Failure> {
 
 /// Returns the host name, or an empty string if it is unknown.
 fn host_name() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Installs signal handlers and returns a future that resolves on SIGTERM or SIGINT.

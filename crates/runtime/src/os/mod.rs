@@ -1,0 +1,14 @@
+//! Memory and CPU statistics from the operating system.
+//!
+//! On Linux, this module reads `/proc`. Other systems use the `sysinfo` crate. The tests run both
+//! implementations on Linux.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+
+#[cfg(target_os = "linux")]
+pub use linux::{resident_memory, total_memory};
+#[cfg(not(target_os = "linux"))]
+pub use portable::{ProcessUsage, resident_memory, total_memory};
