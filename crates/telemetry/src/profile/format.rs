@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, Write};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::Compression;
@@ -65,6 +66,9 @@ struct Location {
 struct Line {
     #[prost(uint64, tag = "1")]
     function_id: u64,
+    /// The line number, or 0 if the binary has no line tables.
+    #[prost(int64, tag = "2")]
+    number: i64,
 }
 
 #[derive(Message)]
@@ -73,6 +77,17 @@ struct Function {
     id: u64,
     #[prost(uint64, tag = "2")]
     name: u64,
+    #[prost(uint64, tag = "4")]
+    filename: u64,
+}
+
+/// The IDs of the functions and locations in a profile.
+#[derive(Default)]
+struct Ids<'a> {
+    /// Function IDs by symbol name and source file.
+    functions: HashMap<(&'a [u8], Option<&'a Path>), u64>,
+    /// Location IDs by function ID and line number.
+    locations: HashMap<(u64, u32), u64>,
 }
 
 impl Profile {
@@ -85,12 +100,21 @@ impl Profile {
         ValueType { kind: self.add_string(kind.to_owned()), unit: self.add_string(unit.to_owned()) }
     }
 
-    /// Adds a function and its only location, and returns the ID of both.
-    fn add_function(&mut self, name: String) -> u64 {
-        let (id, name) = (self.function.len() as u64 + 1, self.add_string(name));
-        self.function.push(Function { id, name });
-        self.location.push(Location { id, line: vec![Line { function_id: id }] });
-        id
+    /// Returns the ID of a symbol's location. Adds the location and its function if they are new.
+    fn location_id<'a>(&mut self, ids: &mut Ids<'a>, symbol: &'a Symbol) -> u64 {
+        let file = symbol.filename.as_deref();
+        let function_id = *ids.functions.entry((symbol.raw_name(), file)).or_insert_with(|| {
+            let (id, name) = (self.function.len() as u64 + 1, self.add_string(symbol.name()));
+            let filename = file.map_or(0, |file| self.add_string(file.display().to_string()));
+            self.function.push(Function { id, name, filename });
+            id
+        });
+        *ids.locations.entry((function_id, symbol.lineno())).or_insert_with(|| {
+            let id = self.location.len() as u64 + 1;
+            let line = Line { function_id, number: symbol.lineno().into() };
+            self.location.push(Location { id, line: vec![line] });
+            id
+        })
     }
 }
 
@@ -109,14 +133,11 @@ pub(super) fn encode(report: &Report) -> io::Result<Vec<u8>> {
     let cpu = profile.value_type("cpu", "nanoseconds");
     profile.sample_type = vec![profile.value_type("samples", "count"), cpu];
     profile.period_type = Some(cpu);
-    let mut ids = HashMap::new();
+    let mut ids = Ids::default();
     for (stack, count) in &report.data {
         let symbols = stack.frames.iter().flatten().skip_while(|symbol| is_profiler(symbol));
-        let id = |symbol: &Symbol| {
-            *ids.entry(symbol.raw_name().to_vec())
-                .or_insert_with(|| profile.add_function(symbol.name()))
-        };
-        let (location_id, count) = (symbols.map(id).collect(), *count as i64);
+        let location_id = symbols.map(|symbol| profile.location_id(&mut ids, symbol)).collect();
+        let count = *count as i64;
         profile.sample.push(Sample { location_id, value: vec![count, count * period] });
     }
     let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
@@ -129,4 +150,24 @@ pub(super) fn encode(report: &Report) -> io::Result<Vec<u8>> {
 fn is_profiler(symbol: &Symbol) -> bool {
     let name = symbol.name();
     name.contains("backtrace::") || name.contains("pprof::")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_of_a_function_has_one_location() {
+        let symbols = [("a.rs", 7), ("a.rs", 9), ("b.rs", 7), ("a.rs", 7)].map(|(file, line)| {
+            let (name, filename) = (Some(b"poll".to_vec()), Some(file.into()));
+            Symbol { name, addr: None, lineno: Some(line), filename }
+        });
+        let (mut profile, mut ids) = (Profile::default(), Ids::default());
+        assert_eq!(symbols.each_ref().map(|s| profile.location_id(&mut ids, s)), [1, 2, 3, 1]);
+
+        let lines = profile.location.iter().flat_map(|location| &location.line);
+        let lines: Vec<_> = lines.map(|line| (line.function_id, line.number)).collect();
+        assert_eq!(lines, [(1, 7), (1, 9), (2, 7)]);
+        assert_eq!(profile.string_table[profile.function[1].filename as usize], "b.rs");
+    }
 }
