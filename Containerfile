@@ -9,14 +9,16 @@
 FROM rust:1.95-trixie AS build
 WORKDIR /varve
 COPY . .
-# Pass the flag only to the binary, because procedural macros cannot be linked statically.
-RUN cargo rustc --release --locked -p varve --bin varve -- -C target-feature=+crt-static \
+# Pass the flag only to the binary, because procedural macros cannot be linked statically. The
+# binary keeps its symbol names. Only `make dist` saves the line tables.
+RUN cargo rustc --profile dist --locked -p varve --bin varve -- -C target-feature=+crt-static \
+ && objcopy --strip-debug target/dist/varve \
  && mkdir /empty /licenses \
  && cp LICENSE /licenses
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build /varve/target/release/varve /usr/local/bin/varve
+COPY --from=build /varve/target/dist/varve /usr/local/bin/varve
 COPY --from=build /licenses /licenses
 COPY --from=build --chown=10001:10001 /empty /data
 ENV PATH=/usr/local/bin

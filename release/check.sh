@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Verifies the artifacts in target/dist. Runs the image of each architecture with runc, writes a
+# Verifies the artifacts in target/artifacts. Runs the image of each architecture with runc, writes a
 # sample and queries it. arm64 runs under QEMU. Needs root or sudo, but no container engine.
 cd "$(dirname "$0")/.." || exit
 source release/common.sh
 
 require curl docker-compose file helm jq qemu-aarch64-static runc skopeo syft systemd-analyze umoci
+require {aarch64,x86_64}-linux-gnu-{addr2line,nm,readelf}
 work=$(mktemp -d)
 container=varve-check-$$
 clean_up() {
@@ -21,6 +22,22 @@ check_archive() { # DIRECTORY
   for file in LICENSE licenses/crates.txt completions/{varve.bash,_varve,varve.fish}; do
     [[ -s $dir/$file ]] || fail "$file is missing from the archive, or empty"
   done
+}
+
+check_debug_file() { # ARCH DIRECTORY
+  local arch=$1 program=$2/varve debug sections address location
+  debug=$(debug_name "$arch")
+  grep -qF "  $debug" "$artifacts/SHA256SUMS" || fail "SHA256SUMS does not list $debug"
+  sections=$(binutils "$arch" readelf --section-headers --wide "$program")
+  [[ $sections != *.debug_line* ]] || fail "the $arch binary contains line tables"
+  address=$(binutils "$arch" nm --demangle "$program" |
+    awk '$2 ~ /[tT]/ && $3 ~ /^varve::/ && !found++ { print $1 }')
+  [[ -n $address ]] || fail "the $arch binary has no symbol names"
+
+  # addr2line reads the debug file only if its name and checksum match the link in the binary.
+  ln -s "$artifacts/$debug" "$2"
+  location=$(binutils "$arch" addr2line --exe "$program" "$address")
+  [[ $location == *.rs:[1-9]* ]] || fail "$debug has no line number for address $address: $location"
 }
 
 check_sbom() { # FILE
@@ -89,14 +106,15 @@ check_image() { # ARCH DIRECTORY
   rm "$work/log"
 }
 
-(cd "$dist" && sha256sum --check --strict SHA256SUMS)
+(cd "$artifacts" && sha256sum --check --strict SHA256SUMS)
 for arch in "${architectures[@]}"; do
   name=$(archive_name "$arch")
-  tar --extract --file "$dist/$name.tar.gz" --directory "$work"
+  tar --extract --file "$artifacts/$name.tar.gz" --directory "$work"
   check_archive "$work/$name"
-  check_sbom "$dist/$name.cdx.json"
+  check_debug_file "$arch" "$work/$name"
+  check_sbom "$artifacts/$name.cdx.json"
   check_image "$arch" "$work/$name"
-  echo "$arch archive, SBOM and image: OK"
+  echo "$arch archive, debug file, SBOM and image: OK"
 done
 check_deployment_files "$work/$(archive_name amd64)"
 echo "systemd unit, Compose file and chart: OK"

@@ -4,8 +4,8 @@ cd "$(dirname "$0")/.." || exit
 source release/common.sh
 
 packages=(
-  buildah ca-certificates curl file gcc gcc-aarch64-linux-gnu jq libc6-dev libc6-dev-arm64-cross
-  python3 qemu-user-static runc skopeo systemd umoci
+  binutils binutils-aarch64-linux-gnu buildah ca-certificates curl file gcc gcc-aarch64-linux-gnu jq
+  libc6-dev libc6-dev-arm64-cross python3 qemu-user-static runc skopeo systemd umoci
 )
 missing=()
 for package in "${packages[@]}"; do

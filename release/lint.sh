@@ -4,10 +4,9 @@
 cd "$(dirname "$0")/.." || exit
 source release/common.sh
 
-install_from_conda actionlint=1.7.12 cargo-deny=0.19.0 shellcheck=0.11.0
-
-cargo-deny --locked --manifest-path services/varve/Cargo.toml check licenses bans sources
-actionlint
+install_linters
+check_dependencies licenses bans sources
+actionlint .github/workflows/*.yml
 shellcheck release/*.sh
 
 for key in version appVersion; do

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packages the binaries from compile.sh, and replaces target/dist with the release artifacts.
+# Packages the binaries from compile.sh, and replaces target/artifacts with the release artifacts.
 # docs/development/releases.md lists the artifacts.
 cd "$(dirname "$0")/.." || exit
 source release/common.sh
@@ -27,7 +27,7 @@ assemble_directory() { # ARCH DIRECTORY
   "$(binary amd64)" completions fish >"$dir/completions/varve.fish"
 
   python3 release/inventory.py "$version" "$(rust_target "$arch")" \
-    "$dir/licenses" "$dist/$(archive_name "$arch").cdx.json"
+    "$dir/licenses" "$artifacts/$(archive_name "$arch").cdx.json"
 
   # The bundle in /etc/ssl can include private authorities of this machine.
   awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$dir/deploy/ca-certificates.crt"
@@ -35,14 +35,15 @@ assemble_directory() { # ARCH DIRECTORY
     >"$dir/Containerfile"
 }
 
-rm -rf "$dist"
-mkdir -p "$dist"
+rm -rf "$artifacts"
+mkdir -p "$artifacts"
 builder manifest create varve >/dev/null
 for arch in "${architectures[@]}"; do
   name=$(archive_name "$arch")
   assemble_directory "$arch" "$work/$name"
-  tar --create --gzip --file "$dist/$name.tar.gz" --directory "$work" \
+  tar --create --gzip --file "$artifacts/$name.tar.gz" --directory "$work" \
     --sort=name --mtime="@$commit_time" --owner=0 --group=0 --numeric-owner "$name"
+  install -m 644 "$(debug_file "$arch")" "$artifacts"
   builder build --quiet --isolation chroot --platform "linux/$arch" --manifest varve \
     --timestamp "$commit_time" \
     --label "org.opencontainers.image.version=$version" \
@@ -51,7 +52,7 @@ for arch in "${architectures[@]}"; do
     "$work/$name" >/dev/null
 done
 builder manifest push --quiet --all --format oci varve "oci-archive:$image_archive:$version"
-as_root chown --reference "$dist" "$image_archive"
+as_root chown --reference "$artifacts" "$image_archive"
 
 chart=$work/$(archive_name amd64)/charts/varve
 cp LICENSE "$chart"
@@ -60,7 +61,7 @@ if [[ -n ${IMAGE_REPOSITORY:-} ]]; then
     -e "s|^  registry: .*|  registry: ${IMAGE_REPOSITORY%%/*}|" \
     -e "s|^  repository: .*|  repository: ${IMAGE_REPOSITORY#*/}|" "$chart/values.yaml"
 fi
-helm package "$chart" --destination "$dist" >/dev/null
+helm package "$chart" --destination "$artifacts" >/dev/null
 
-cd "$dist" || exit
+cd "$artifacts" || exit
 sha256sum varve-* | tee SHA256SUMS

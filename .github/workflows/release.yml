@@ -19,7 +19,7 @@ defaults:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
         with:
@@ -42,7 +42,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: dist
-          path: target/dist
+          path: target/artifacts
           if-no-files-found: error
 
   # Only this job has write access, and it runs no build script of a dependency.

@@ -56,7 +56,7 @@ def _create_image(reference):
 
 def _apply_containerfile(image):
     build_outputs = {
-        "/varve/target/release/varve": os.environ["VARVE"],
+        "/varve/target/dist/varve": os.environ["VARVE"],
         "/etc/ssl/certs/ca-certificates.crt": CA_CERT,
         "/empty": None,
         "/licenses": None,
