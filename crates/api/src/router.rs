@@ -72,7 +72,11 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     let (mut base, mut cluster_wide, mut permissions) =
         (Router::new(), Router::new(), HashMap::new());
     for route in routes() {
-        let check = DeletionCheck::for_route(&route, &services.tenant_registry);
+        let check = match route.endpoint {
+            // The distributor performs the check after it has received the body.
+            Endpoint::Distributor(_) => None,
+            _ => DeletionCheck::new(route.permission, &services.tenant_registry),
+        };
         let handler = match route.endpoint {
             Endpoint::Ui(handler) => Some(handler),
             Endpoint::Process(handler) => Some(handler.with_state(Arc::clone(&process_state))),

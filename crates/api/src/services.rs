@@ -10,7 +10,7 @@ use varve_service::{
     Admin, PushStore, Querier, Rules, Senders, ServiceSlot, TenantRegistry, Tenants, Writer,
 };
 
-use crate::TenantHeader;
+use crate::request::tenant::TenantHeader;
 
 /// The services and settings behind the HTTP API.
 ///

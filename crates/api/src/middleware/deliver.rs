@@ -20,14 +20,12 @@ use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use varve_promql::source::MemoryBudget;
 use varve_runtime::trace;
 
 use crate::metrics::Metrics;
 use crate::response::offload::offload;
+use crate::response::streaming::{MAX_SMALL_BODY, ResponseBudget};
 
-/// Maximum size of a body that is encoded and compressed on the connection's task, in bytes.
-pub(crate) const MAX_SMALL_BODY: usize = 64 << 10;
 /// Maximum size of a chunk, in bytes. The allocator serves buffers above 84 KiB from 4 MiB pages per
 /// thread, which would keep much more memory resident.
 const CHUNK_SIZE: usize = 64 << 10;
@@ -37,10 +35,6 @@ const MIN_READ_RATE: f64 = 1_048_576.0;
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// Interval between checks of a response that is waiting for its client.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Response extension with the budget from which the body has reserved memory.
-#[derive(Clone)]
-pub(crate) struct ResponseBudget(pub(crate) Arc<dyn MemoryBudget>);
 
 /// Request extension with a token that closes the request's connection.
 #[derive(Clone)]

@@ -51,13 +51,3 @@ pub(crate) fn record_response(span: Span, mut response: Response) -> Response {
     response.headers_mut().extend(HeaderValue::try_from(id).ok().map(|id| (TRACE_ID, id)));
     response.map(|body| Body::new(span.instrument(body)))
 }
-
-/// Records an error message in the request's span, and appends the trace ID to the message. Grafana
-/// and Prometheus show only the message of an error, not its headers.
-pub(crate) fn with_trace_id(message: String) -> String {
-    let span = Span::current();
-    let Some(id) = span.trace_id() else { return message };
-    span.set_text("varve.error", &message);
-    // The error of a federated cluster already has the ID.
-    if message.contains(&id) { message } else { format!("{} (trace ID {id})", message.trim_end()) }
-}

@@ -30,7 +30,6 @@ use varve_service::TenantRegistry;
 use crate::permission::Permission;
 use crate::request::identity::identity;
 use crate::response::envelope::ApiError;
-use crate::routes::{Endpoint, Route};
 
 /// The tenant header of Mimir and Cortex, which the web UI and federated clusters also send.
 const MIMIR_HEADER: &str = "X-Scope-OrgID";
@@ -100,13 +99,11 @@ pub(crate) struct DeletionCheck {
 }
 
 impl DeletionCheck {
-    /// Returns the check for a route. Administrative routes have none. Nor do the routes of the
-    /// distributor, which performs the check after it has received the body.
-    pub(crate) fn for_route(route: &Route, registry: &Arc<TenantRegistry>) -> Option<Self> {
-        let is_read = match (&route.endpoint, route.permission) {
-            (Endpoint::Distributor(_), _) => return None,
-            (_, Permission::Tenant(Right::Read) | Permission::AllSeries(Right::Read)) => true,
-            (_, Permission::Tenant(Right::Write) | Permission::RuleConfig) => false,
+    /// Returns the check for routes that require `permission`. Administrative routes have none.
+    pub(crate) fn new(permission: Permission, registry: &Arc<TenantRegistry>) -> Option<Self> {
+        let is_read = match permission {
+            Permission::Tenant(Right::Read) | Permission::AllSeries(Right::Read) => true,
+            Permission::Tenant(Right::Write) | Permission::RuleConfig => false,
             _ => return None,
         };
         Some(Self { registry: Arc::clone(registry), is_read })

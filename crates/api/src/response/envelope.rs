@@ -11,9 +11,9 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 use varve_model::{Error, ErrorKind};
+use varve_runtime::trace::Span;
 use varve_service::QueryResponse;
 
-use crate::middleware::trace::with_trace_id;
 use crate::response::json::{push_list, push_string};
 
 /// Header that reports the completeness of a result as one line of JSON.
@@ -104,6 +104,16 @@ impl IntoResponse for ApiError {
         }
         response
     }
+}
+
+/// Records an error message in the request's span, and appends the trace ID to the message. Grafana
+/// and Prometheus show only the message of an error, not its headers.
+fn with_trace_id(message: String) -> String {
+    let span = Span::current();
+    let Some(id) = span.trace_id() else { return message };
+    span.set_text("varve.error", &message);
+    // The error of a federated cluster already has the ID.
+    if message.contains(&id) { message } else { format!("{} (trace ID {id})", message.trim_end()) }
 }
 
 /// Sets `Retry-After`, rounded up to at least one second, because clients treat 0 as absent.

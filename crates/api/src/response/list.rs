@@ -14,9 +14,8 @@ use varve_model::Error;
 use varve_promql::source::Reservation;
 use varve_service::{Batches, QueryResponse};
 
-use crate::middleware::deliver::MAX_SMALL_BODY;
 use crate::response::envelope::{ApiError, SUCCESS_PREFIX, json, push_end, with_coverage};
-use crate::response::streaming::holding_memory;
+use crate::response::streaming::{MAX_SMALL_BODY, holding_memory};
 
 /// Warning for a result that was cut off at `limit`.
 pub(crate) const TRUNCATED: &str = "results truncated due to limit";

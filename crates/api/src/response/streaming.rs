@@ -12,7 +12,12 @@ use tokio::sync::mpsc;
 use varve_model::Error;
 use varve_promql::source::{MemoryBudget, Reservation};
 
-use crate::middleware::deliver::ResponseBudget;
+/// Maximum size of a body that is encoded and compressed on the connection's task, in bytes.
+pub(crate) const MAX_SMALL_BODY: usize = 64 << 10;
+
+/// Response extension with the budget from which the body has reserved memory.
+#[derive(Clone)]
+pub(crate) struct ResponseBudget(pub(crate) Arc<dyn MemoryBudget>);
 
 /// The sending half of a streamed body.
 pub(crate) struct BodySender(mpsc::Sender<(Bytes, Reservation)>);
