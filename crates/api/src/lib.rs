@@ -30,5 +30,6 @@ mod tests;
 pub use request::tenant::TenantHeader;
 pub use request::time::parse_time;
 pub use router::router;
+pub use server::request_line::RequestRewriter;
 pub use server::serve;
 pub use services::{BuildInfo, ProcessInfo, Services};

@@ -7,7 +7,7 @@
 mod connection;
 mod idle_timeout;
 mod reject;
-mod request_line;
+pub(crate) mod request_line;
 
 use std::net::SocketAddr;
 use std::pin::pin;

@@ -11,7 +11,7 @@
 
 use crate::request::form::REST_OF_QUERY;
 
-/// Number of bytes retained from each header line; enough to parse `Content-Length`.
+/// Number of bytes retained from each header line. A longer `Content-Length` ends the parsing.
 const MAX_HEADER_PREFIX: usize = 64;
 /// Maximum length of a request target that is passed on unchanged, in bytes. hyper allows 65,534
 /// bytes for the target and about 400 KB for the whole request head.
@@ -19,7 +19,7 @@ const MAX_TARGET: usize = 65_000;
 
 /// A streaming parser that tracks the requests of one connection and rewrites their request lines.
 #[derive(Debug, Default)]
-pub(crate) struct RequestRewriter {
+pub struct RequestRewriter {
     state: State,
     /// Whether a request head is partially received.
     pub(crate) in_head: bool,
@@ -111,7 +111,7 @@ impl RequestRewriter {
     }
 
     /// Processes `bytes` and appends the rewritten bytes to `out`.
-    pub(crate) fn feed(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) {
+    pub fn feed(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) {
         while let Some((&first, rest)) = bytes.split_first() {
             let passthrough_len =
                 usize::try_from(self.passthrough_len()).unwrap_or(usize::MAX).min(bytes.len());
@@ -136,7 +136,7 @@ impl RequestRewriter {
                 State::Headers(line) => {
                     if first == b'\n' {
                         let line = std::mem::take(line);
-                        self.header(line.trim_ascii());
+                        self.header(&line);
                     } else if line.len() < MAX_HEADER_PREFIX {
                         line.push(first);
                     }
@@ -147,15 +147,17 @@ impl RequestRewriter {
         }
     }
 
-    /// Processes a complete header line. An empty line ends the request head.
+    /// Processes the retained bytes of a header line. An empty line ends the request head.
     fn header(&mut self, line: &[u8]) {
+        let is_complete = line.len() < MAX_HEADER_PREFIX;
+        let line = line.trim_ascii();
         let (name, value) = match line.iter().position(|b| *b == b':') {
             Some(at) => (&line[..at], line[at + 1..].trim_ascii()),
             None => (line, &line[line.len()..]),
         };
         if name.eq_ignore_ascii_case(b"content-length") {
             let length = std::str::from_utf8(value).ok().and_then(|v| v.parse().ok());
-            match length {
+            match length.filter(|_| is_complete) {
                 Some(length) => self.body = length,
                 None => self.opaque = true,
             }
@@ -204,6 +206,18 @@ mod tests {
             // The result must not depend on where the input is split.
             for split in 0..=sent.len() {
                 check(sent, split, want);
+            }
+        }
+    }
+
+    #[test]
+    fn body_with_padded_content_length_is_not_changed() {
+        for padding in ["0", " "] {
+            for count in 40..70 {
+                let length = format!("{}10", padding.repeat(count));
+                let sent =
+                    format!("POST / HTTP/1.1\r\nContent-Length:{length}\r\n\r\nbody \"abc\"");
+                check(&sent, 0, &sent);
             }
         }
     }
