@@ -62,8 +62,10 @@ pub(crate) fn mark_points(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
             }
             b'{' | b'[' => path.push(Container { key, is_array: *byte == b'[' }),
             b'}' | b']' => {
-                let closed = path.pop();
-                if closed.is_some_and(|c| c.is_data_point()) && std::mem::take(&mut has_null) {
+                // An unknown field within a data point can have the key of a data point.
+                let closes_point = path.pop().is_some_and(|closed| closed.is_data_point())
+                    && !path.iter().any(Container::is_data_point);
+                if closes_point && std::mem::take(&mut has_null) {
                     replace(at, 0, MARK);
                 }
             }

@@ -20,6 +20,8 @@ fn null_number_rejects_only_its_data_point() {
     for (kind, point) in [
         ("gauge", json!({"asDouble": null})),
         ("gauge", json!({"as_double": null})),
+        ("gauge", json!({"asDouble": null, "dataPoints": [{}]})),
+        ("gauge", json!({"asDouble": null, "dataPoints": [{"a": 1}]})),
         ("sum", json!({"asInt": null})),
         ("gauge", attribute(json!({"doubleValue": null}))),
         ("gauge", attribute(json!({"arrayValue": {"values": [{"doubleValue": null}]}}))),
