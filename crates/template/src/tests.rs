@@ -135,6 +135,14 @@ fn common_alert_templates_expand() {
 }
 
 #[test]
+fn rounded_duration_saturates_as_in_go() {
+    for sign in ["", "-"] {
+        let template = format!("{{{{ ((toDuration {sign}1e10).Round 1000000000).Milliseconds }}}}");
+        assert_eq!(expand(&template, &labels(&[]), 0.0), Ok(format!("{sign}9223372036854")));
+    }
+}
+
+#[test]
 fn execution_time_and_memory_are_bounded() {
     let series = labels(&[]);
     let cases = [

@@ -148,7 +148,7 @@ impl Span {
             ("Round", [Value::Int(unit) | Value::Span(Self(unit))]) if *unit > 0 => {
                 let (rest, half) = (self.0 % unit, unit - unit / 2);
                 let round_up = if rest.abs() >= half { unit * rest.signum() } else { 0 };
-                Value::Span(Self(self.0 - rest + round_up))
+                Value::Span(Self((self.0 - rest).saturating_add(round_up)))
             }
             ("Truncate", [Value::Int(unit) | Value::Span(Self(unit))]) if *unit > 0 => {
                 Value::Span(Self(self.0 - self.0 % unit))
