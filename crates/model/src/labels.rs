@@ -403,8 +403,10 @@ pub struct LabelsBuilder {
 }
 
 impl LabelsBuilder {
-    /// Sets a label, or removes it when the value is empty.
+    /// Sets a label, or removes it when the value is empty. A string of 16 MiB or more is truncated
+    /// to the longest length that a label set can encode.
     pub fn set(&mut self, name: &str, value: &str) -> &mut Self {
+        let [name, value] = [name, value].map(|s| &s[..s.floor_char_boundary(MAX_STRING_LEN)]);
         if value.is_empty() {
             self.pairs.remove(name);
         } else {
@@ -438,6 +440,12 @@ mod tests {
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
         Labels::from_pairs(pairs.iter().copied()).expect("valid labels")
+    }
+
+    #[test]
+    fn builder_keeps_the_encoding_valid_for_oversized_values() {
+        let built = labels(&[("b", "2")]).builder().set("a", &"é".repeat(1 << 23)).build();
+        assert_eq!((built.get("a").len(), built.get("b")), (MAX_STRING_LEN - 1, "2"));
     }
 
     #[test]
