@@ -10,28 +10,29 @@ use object_store::memory::InMemory;
 use tokio::runtime::{Builder, Runtime};
 use varve_bucket::catalog::{Cause, CutKey, gc, rebuild::rebuild_catalog};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, Metrics, paths};
-use varve_model::{TenantId, TimeRange, WINDOW_MS};
+use varve_model::{TenantId, TimeRange};
 use varve_runtime::ManualClock;
 use varve_runtime::config::HumanDuration;
 use xxhash_rust::xxh3::xxh3_128;
 
-const NOW_MS: i64 = 238_889 * WINDOW_MS;
+use crate::seed::{NOW_MS, Seeds};
+
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
 
 /// A valid catalog manifest. The fuzzer mutates this object and the valid objects that follow.
 const MANIFEST: &str = concat!(
-    r#"{"format":2,"tenant":"t","version":1,"token":"a","created_ms":1720000800000,"#,
+    r#"{"format":3,"tenant":"t","version":1,"token":"a","created_ms":1720000800000,"#,
     r#""causes":[{"ship":{"partition":1,"window_end":1720000800000,"cut":3}}],"#,
-    r#""leaves":[],"fresh":[{"format":2,"window_end":1720000800000,"blocks":[],"#,
+    r#""leaves":[],"fresh":[{"format":3,"window_end":1720000800000,"blocks":[],"#,
     r#""cuts":[{"partition":1,"window_end":1720000800000,"cut":3}]}],"masks":[]}"#
 );
 const LEAF: &str = concat!(
-    r#"{"format":2,"window_end":1720000800000,"blocks":[],"#,
+    r#"{"format":3,"window_end":1720000800000,"blocks":[],"#,
     r#""cuts":[{"partition":1,"window_end":1720000800000,"cut":3}]}"#
 );
-const FLOOR: &str = r#"{"format":2,"version":1,"seen":2,"token":"b","created_ms":1720000800000}"#;
-const HINT: &str = r#"{"format":2,"version":1,"floor_sequence":0}"#;
-const GONE: &str = r#"{"format":2,"cuts":[{"partition":1,"window_end":1720000800000,"cut":3}]}"#;
+const FLOOR: &str = r#"{"format":3,"version":1,"seen":2,"token":"b","created_ms":1720000800000}"#;
+const HINT: &str = r#"{"format":3,"version":1,"floor_sequence":0}"#;
+const GONE: &str = r#"{"format":3,"cuts":[{"partition":1,"window_end":1720000800000,"cut":3}]}"#;
 const DELETION: &str = concat!(
     r#"{"format":3,"deletion":{"name":"01ARZ3NDEKTSV4RRFFQ69G5FAV","start":0,"end":1720000800000,"#,
     r#""version":1,"selectors":[[["__name__","=~","up|down"],["job","!=","a"]]]}}"#
@@ -39,7 +40,7 @@ const DELETION: &str = concat!(
 /// Returns a valid block entry as JSON, for insertion into the `blocks` list of `MANIFEST` or
 /// `LEAF`.
 fn entry() -> String {
-    let json = include_bytes!("../../crates/block/testdata/block-v1/block.json");
+    let json = include_bytes!("../../crates/block/testdata/block-v4-two-hours/block.json");
     let meta = varve_block::BlockMeta::from_json(json).expect("the golden block.json is valid");
     serde_json::to_string(&varve_block::BlockEntry::new(&meta)).expect("the block entry serializes")
 }
@@ -49,13 +50,13 @@ fn entry() -> String {
 /// The first input byte selects the object. If the second byte is odd, the remaining input is the
 /// object's content. Otherwise, it mutates a valid object: each group of three bytes is a
 /// little-endian offset and a new byte.
-pub fn objects(bytes: &[u8]) {
+pub(crate) fn objects(bytes: &[u8]) {
     let [choice, raw, rest @ ..] = bytes else { return };
     let choice = usize::from(*choice) % 7;
     static TEXTS: OnceLock<[String; 7]> = OnceLock::new();
     let texts = TEXTS.get_or_init(|| {
         let with = |text: &str| text.replace("\"blocks\":[]", &format!("\"blocks\":[{}]", entry()));
-        let block = include_str!("../../crates/block/testdata/block-v1/block.json");
+        let block = include_str!("../../crates/block/testdata/block-v4-two-hours/block.json");
         let other = [FLOOR, HINT, GONE, block, DELETION].map(str::to_owned);
         let [floor, hint, gone, block, deletion] = other;
         [with(MANIFEST), with(LEAF), floor, hint, gone, block, deletion]
@@ -102,7 +103,7 @@ async fn exercise_catalog(choice: usize, text: Vec<u8>) {
             let leaf: Option<serde_json::Value> = serde_json::from_slice(&text).ok();
             let blocks = leaf.and_then(|l| l["blocks"].as_array().map(Vec::len)).unwrap_or(0);
             manifest = format!(
-                r#"{{"format":2,"tenant":"t","version":1,"token":"a","created_ms":1,"causes":[],"leaves":[{{"window_end":1720000800000,"name":"{name}","size":{},"blocks":{blocks},"start":1719993600000,"changed_ms":1}}]}}"#,
+                r#"{{"format":3,"tenant":"t","version":1,"token":"a","created_ms":1,"causes":[],"leaves":[{{"window_end":1720000800000,"name":"{name}","size":{},"blocks":{blocks},"start":1719993600000,"changed_ms":1}}]}}"#,
                 text.len()
             )
             .into_bytes();
@@ -139,4 +140,9 @@ async fn exercise_catalog(choice: usize, text: Vec<u8>) {
     clock.advance(std::time::Duration::from_secs(3 * 86_400));
     let _ = gc::collect(&catalog, &tenant).await;
     let _ = rebuild_catalog(&catalog, &tenant).await;
+}
+
+/// Returns each valid object without changes.
+pub(crate) fn seeds() -> Seeds {
+    (0..7).map(|choice| vec![choice, 0]).collect()
 }

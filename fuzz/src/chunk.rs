@@ -6,13 +6,15 @@ use varve_block::chunk::{
     encode_floats, encode_histograms, encode_starts, encode_times,
 };
 
+use crate::seed::Seeds;
+
 /// Interprets the input as little-endian 64-bit values, to test the encoders too.
 fn raw(bytes: &[u8]) -> Vec<u64> {
     bytes.as_chunks::<8>().0.iter().map(|b| u64::from_le_bytes(*b)).collect()
 }
 
 /// Checks the codecs for timestamp and start timestamp columns.
-pub fn times(bytes: &[u8]) {
+pub(crate) fn times(bytes: &[u8]) {
     let check = |times: &[i64]| {
         let (mut encoded, mut decoded) = (Vec::new(), Vec::new());
         encode_times(times, &mut encoded);
@@ -40,7 +42,7 @@ pub fn times(bytes: &[u8]) {
 }
 
 /// Checks the codec for float columns.
-pub fn floats(bytes: &[u8]) {
+pub(crate) fn floats(bytes: &[u8]) {
     let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
     let check = |values: &[f64]| {
         let (mut encoded, mut decoded) = (Vec::new(), Vec::new());
@@ -57,7 +59,7 @@ pub fn floats(bytes: &[u8]) {
 
 /// Checks the codec for histogram columns. Reset hints are not compared, because the encoder
 /// recomputes them.
-pub fn histograms(bytes: &[u8]) {
+pub(crate) fn histograms(bytes: &[u8]) {
     let mut values = Vec::new();
     if decode_histograms(bytes, &mut values).is_err() {
         return;
@@ -71,4 +73,25 @@ pub fn histograms(bytes: &[u8]) {
         value.reset_hint = decoded.reset_hint;
         assert_eq!(decoded.as_ref(), &value);
     }
+}
+
+pub(crate) fn times_seeds() -> Seeds {
+    golden_chunks("times-")
+}
+
+pub(crate) fn floats_seeds() -> Seeds {
+    golden_chunks("floats-")
+}
+
+pub(crate) fn histograms_seeds() -> Seeds {
+    golden_chunks("histograms-")
+}
+
+fn golden_chunks(prefix: &str) -> Seeds {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/block/testdata/chunk");
+    let files = std::fs::read_dir(dir).expect("failed to list the golden chunks").flatten();
+    let files = files.filter(|file| {
+        file.file_name().to_str().is_some_and(|n| n.starts_with(prefix) && n.ends_with(".bin"))
+    });
+    files.map(|file| std::fs::read(file.path()).expect("failed to read the chunk")).collect()
 }

@@ -11,29 +11,21 @@ use std::sync::{Arc, OnceLock};
 use tokio::runtime::{Builder, Runtime};
 use varve_disk::{Disk, SimDisk, read_file};
 use varve_head::{AppendContext, AppendLimits, HeadConfig, Metrics, Partition};
-use varve_model::{
-    Counts, Exemplar, Histogram, Labels, PageBuilder, ResetHint, Span, TenantId, TimeRange,
-    WINDOW_MS,
-};
+use varve_model::{PageBuilder, TimeRange};
 use varve_runtime::ManualClock;
 use varve_wal::{SegmentLog, SegmentLogConfig};
-use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+
+use crate::seed::{self, NOW_MS, Seeds, tenant};
 
 const LOG: &str = "/data/log";
 const HEAD: &str = "/data/head";
 const SEGMENT: usize = 64 << 10;
-/// The current time in the checks, which is the end of a two-hour window.
-const NOW_MS: i64 = 238_889 * WINDOW_MS;
 
 fn runtime() -> &'static Runtime {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     RUNTIME.get_or_init(|| {
         Builder::new_multi_thread().worker_threads(1).build().expect("failed to build the runtime")
     })
-}
-
-fn tenant() -> TenantId {
-    TenantId::new("t").expect("valid tenant ID")
 }
 
 /// Opens the WAL and the partition. Returns `None` if either fails to open.
@@ -66,7 +58,7 @@ async fn exercise_partition(partition: &Partition) {
         }
     }
     let _ = partition
-        .append(sample(7).encode(), AppendLimits::default(), AppendContext::default())
+        .append(seed::batch(7).encode(), AppendLimits::default(), AppendContext::default())
         .await;
     for key in partition.uncut() {
         let _ = partition.cut(key.window_end, true).await;
@@ -85,7 +77,7 @@ fn put(disk: &SimDisk, path: &Path, bytes: &[u8]) {
 /// Each record in the input consists of three bytes and a payload. The bytes are the record kind,
 /// the payload length and a selector. Selectors up to 250 use the next log index, 251 to 254 use an
 /// unexpected index, and 255 assigns the record to partition 1.
-pub fn log(bytes: &[u8]) {
+pub(crate) fn log(bytes: &[u8]) {
     let (mut records, mut count, mut next) = (Vec::new(), 0u32, 1u64);
     let mut rest = bytes;
     while let [kind, len, shift, tail @ ..] = rest {
@@ -164,7 +156,7 @@ fn record(out: &mut Vec<u8>, (partition, kind, index): (u32, u8, u64), payload: 
 ///
 /// The first input byte selects the file. Each following group of three bytes is a 16-bit
 /// little-endian offset and a mask to XOR at that offset.
-pub fn seal(bytes: &[u8]) {
+pub(crate) fn seal(bytes: &[u8]) {
     static GOLDEN: OnceLock<Vec<(PathBuf, Vec<u8>)>> = OnceLock::new();
     let golden = GOLDEN.get_or_init(|| runtime().block_on(golden()));
     let Some((choice, changes)) = bytes.split_first() else { return };
@@ -222,7 +214,7 @@ async fn golden() -> Vec<(PathBuf, Vec<u8>)> {
     let partition = open(&disk).await.expect("failed to open the partition");
     for step in 0..3 {
         let appended = partition
-            .append(sample(step).encode(), AppendLimits::default(), AppendContext::default())
+            .append(seed::batch(step).encode(), AppendLimits::default(), AppendContext::default())
             .await;
         appended.expect("failed to append the batch");
         if step == 1 {
@@ -244,37 +236,16 @@ async fn golden() -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// Returns a batch with float series, a histogram series and exemplars.
-fn sample(step: i64) -> WriteBatch {
-    let mut batch = WriteBatch::new(tenant());
-    for n in 0..3_u8 {
-        let labels = [("__name__", "m".to_owned()), ("job", "j".to_owned()), ("n", n.to_string())];
-        let mut series =
-            BatchSeries::new(SeriesId::New(Labels::from_pairs(labels).expect("valid labels")));
-        for i in 0..4 {
-            let time = NOW_MS - 60_000 + step * 8000 + i * 1000;
-            if n == 2 {
-                series.histograms.push(time, Arc::new(histogram()), 0);
-            } else {
-                series.floats.push(time, f64::from(n) + i as f64 / 7.0, 0);
-            }
-        }
-        let labels = Labels::from_pairs([("trace", "a")]).expect("valid labels");
-        series.exemplars.push(Exemplar { labels, value: 1.5, timestamp: NOW_MS - step * 500 });
-        batch.series.push(series);
-    }
-    batch
+/// Returns one record of each kind, with a write batch as its payload.
+pub(crate) fn log_seeds() -> Seeds {
+    let mut batch = seed::batch(0);
+    batch.series.truncate(1);
+    let payload = batch.encode();
+    let len = u8::try_from(payload.len()).expect("the batch fits in a record");
+    (0..8).map(|kind| [&[kind, len, 0], &payload[..]].concat()).collect()
 }
 
-fn histogram() -> Histogram {
-    Histogram {
-        schema: 1,
-        zero_threshold: 0.5,
-        sum: 4.5,
-        reset_hint: ResetHint::Unknown,
-        positive_spans: vec![Span { offset: 0, length: 2 }],
-        negative_spans: Vec::new(),
-        custom_bounds: Vec::new(),
-        counts: Counts::Int { count: 5, zero: 2, positive: vec![1, 1], negative: Vec::new() },
-    }
+/// Returns the first seal files without changes.
+pub(crate) fn seal_seeds() -> Seeds {
+    (0..4).map(|choice| vec![choice]).collect()
 }

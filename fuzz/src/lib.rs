@@ -1,17 +1,27 @@
-//! The checks that the fuzz targets run, with one module per decoder.
+//! Fuzz targets for all decoders of untrusted input. `make fuzz` runs them with libFuzzer.
 //!
 //! To add a target:
 //!
-//! 1. Add a function to this crate that takes bytes and panics if an invariant is violated.
-//! 2. Add a file to `fuzz_targets/` that calls the function.
-//! 3. Add a `[[bin]]` entry to `Cargo.toml`.
+//! 1. Write a function that takes bytes and panics if an invariant is violated.
+//! 2. Write a function that returns a few valid inputs.
+//! 3. Add both functions to [`TARGETS`].
 
-pub mod block;
-pub mod catalog;
-pub mod chunk;
-pub mod cluster;
-pub mod head;
-pub mod promql;
-pub mod tsdb;
-pub mod tsdb_block;
-pub mod wire;
+mod block;
+mod catalog;
+mod chunk;
+mod cluster;
+mod head;
+mod http;
+mod otlp;
+mod promql;
+mod push;
+mod request_line;
+mod seed;
+mod targets;
+mod template;
+mod tsdb;
+mod tsdb_block;
+mod wire;
+mod yaml;
+
+pub use targets::{TARGETS, Target};

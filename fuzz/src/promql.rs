@@ -8,8 +8,15 @@ use varve_promql::parse::{
 };
 use varve_promql::print::{equivalent, pretty};
 
+use crate::seed::{Seeds, each};
+
+pub(crate) const KEYWORDS: &str = "
+    and or unless atan2 bool by without on ignoring group_left group_right offset @ start() end()
+    step() sum topk count_values quantile rate label_replace histogram_quantile =~ !~ Inf NaN 1h5m
+";
+
 /// Parses the input as a query, a selector, a metric and a series description.
-pub fn text(bytes: &[u8]) {
+pub(crate) fn text(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let options = Options::all();
     if let Ok(expr) = parse_expr(text, &options) {
@@ -28,7 +35,7 @@ pub fn text(bytes: &[u8]) {
 /// match.
 ///
 /// For any accepted pattern, `=~` and `!~` must give opposite results.
-pub fn regex(bytes: &[u8]) {
+pub(crate) fn regex(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (pattern, value) = text.split_once('\n').unwrap_or((text, ""));
     let make = |op| varve_model::Matcher::new(op, "a", pattern);
@@ -47,4 +54,16 @@ pub fn regex(bytes: &[u8]) {
         };
         assert_eq!(yes.matches(value), engine.is_match(value.as_bytes()));
     }
+}
+
+pub(crate) fn text_seeds() -> Seeds {
+    each([
+        r#"sum by (a) (rate(m{b=~"c.*", "d.e"!=""}[5m] offset -1h)) > bool 0x1f"#,
+        "max_over_time((a / on (b) group_left (c) -d @ end())[1h:1m]) ^ 2",
+        r#"m{a="b"} 1+2x3 _ stale {{schema:1 sum:2 count:3 buckets:[1 2]}}"#,
+    ])
+}
+
+pub(crate) fn regex_seeds() -> Seeds {
+    each(["a|b.*\nbc", "(?i:a+)[^b]{1,2}\\d\nAc1", ".*\\Qa.b\\E.+\na.bc"])
 }

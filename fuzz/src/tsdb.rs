@@ -4,8 +4,10 @@
 use varve_model::{FloatSamples, HistogramSamples, ResetHint};
 use varve_tsdb::{Chunk, DecodedChunk, Encoding, StartTimestamps, chunks};
 
+use crate::seed::{Seeds, series};
+
 /// Decodes the input as a chunk in every encoding.
-pub fn chunk(bytes: &[u8]) {
+pub(crate) fn chunk(bytes: &[u8]) {
     for encoding in Encoding::ALL {
         let chunk = Chunk { encoding, min_time: 0, max_time: 0, data: bytes.to_vec() };
         match chunk.decode() {
@@ -47,4 +49,11 @@ fn round_trip(
         }
     }
     (f, h)
+}
+
+pub(crate) fn seeds() -> Seeds {
+    let series = series();
+    let encode = |starts| chunks(&series.floats, &series.histograms, starts);
+    let all = [StartTimestamps::Kept, StartTimestamps::Dropped].into_iter().flat_map(encode);
+    all.map(|chunk| chunk.expect("valid samples encode").data).collect()
 }

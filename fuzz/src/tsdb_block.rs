@@ -8,6 +8,8 @@ use varve_model::TimeRange;
 use varve_model::varint::put_varint;
 use varve_tsdb::block::{BlockFiles, BlockReader};
 
+use crate::seed::{Seeds, each};
+
 /// The in-memory files of a block without chunks.
 struct Files {
     index: Vec<u8>,
@@ -39,7 +41,7 @@ impl BlockFiles for Files {
 ///
 /// The first input byte is the number of symbols, and the second is their total size in bytes. The
 /// input after the symbols is used both as a series entry and as the tombstones.
-pub fn block(bytes: &[u8]) {
+pub(crate) fn block(bytes: &[u8]) {
     let [count, len, rest @ ..] = bytes else { return };
     let (symbols, series) = rest.split_at(rest.len().min(usize::from(*len)));
     let mut index = vec![0xba, 0xaa, 0xd7, 0x00, 2];
@@ -66,4 +68,9 @@ pub fn block(bytes: &[u8]) {
 fn put_checked(out: &mut Vec<u8>, content: &[u8]) {
     out.extend(content);
     out.extend(crc32c::crc32c(content).to_be_bytes());
+}
+
+/// Returns a block with the symbols `a` and `b`, and the series `{a="b"}`.
+pub(crate) fn seeds() -> Seeds {
+    each([b"\x02\x04\x01a\x01b\x01\x00\x01\x00"])
 }

@@ -12,12 +12,14 @@ use varve_wire::remote_read::ReadRequest;
 use varve_wire::remote_write::TenantFingerprints;
 use varve_wire::remote_write::{Budget, DecodeError, Fingerprints, RawSeries, v1, v2};
 
+use crate::seed::{self, Seeds};
+
 /// Maximum decoded size of a request, in bytes. Exceeding it is an expected error.
 const BUDGET: usize = 16 << 20;
 
 /// Checks that any accepted write batch round-trips. The input is decoded both unchanged and with
 /// the header of an uncompressed batch prepended.
-pub fn batch(bytes: &[u8]) {
+pub(crate) fn batch(bytes: &[u8]) {
     let plain = [&[Data::Batch.write_version(), FORM_PLAIN], bytes].concat();
     for bytes in [bytes, &plain] {
         if let Ok(batch) = WriteBatch::decode(bytes) {
@@ -28,7 +30,7 @@ pub fn batch(bytes: &[u8]) {
 }
 
 /// Checks the decoder for a decompressed remote write 1.0 request.
-pub fn remote_write_v1(bytes: &[u8]) {
+pub(crate) fn remote_write_v1(bytes: &[u8]) {
     let handwritten = read_v1(bytes);
     if let (Ok(generated), Ok(handwritten)) = (prompb::v1::WriteRequest::decode(bytes), handwritten)
     {
@@ -38,7 +40,7 @@ pub fn remote_write_v1(bytes: &[u8]) {
 }
 
 /// Checks the decoder for a decompressed remote write 2.0 request.
-pub fn remote_write_v2(bytes: &[u8]) {
+pub(crate) fn remote_write_v2(bytes: &[u8]) {
     let handwritten = read_v2(bytes);
     if let (Ok(generated), Ok(handwritten)) = (prompb::v2::Request::decode(bytes), handwritten) {
         let samples = generated.timeseries.iter().map(|s| (s.samples.len(), s.histograms.len()));
@@ -63,7 +65,7 @@ fn read_v1(bytes: &[u8]) -> Result<Counts, DecodeError> {
     Ok(counts)
 }
 
-fn read_v2(bytes: &[u8]) -> Result<Counts, DecodeError> {
+pub(crate) fn read_v2(bytes: &[u8]) -> Result<Counts, DecodeError> {
     let (mut raw, mut budget, mut counts) = (RawSeries::default(), Budget::new(BUDGET), vec![]);
     let mut reader = v2::Reader::new(bytes, fingerprints(), &mut budget)?;
     while reader.next(&mut raw, &mut budget)? {
@@ -74,11 +76,32 @@ fn read_v2(bytes: &[u8]) -> Result<Counts, DecodeError> {
 }
 
 /// Checks the decoder for a decompressed remote read request.
-pub fn remote_read(bytes: &[u8]) {
+pub(crate) fn remote_read(bytes: &[u8]) {
     let handwritten = ReadRequest::decode(bytes);
     if let (Ok(generated), Ok(handwritten)) = (prompb::v1::ReadRequest::decode(bytes), handwritten)
     {
         let ends = generated.queries.iter().map(|q| q.end_timestamp_ms);
         assert!(handwritten.queries.iter().map(|q| q.range.end).eq(ends));
     }
+}
+
+pub(crate) fn batch_seeds() -> Seeds {
+    seed::each([seed::batch(0).encode()])
+}
+
+pub(crate) fn remote_write_v1_seeds() -> Seeds {
+    vec![prompb::request_v1(&[seed::series()]).encode_to_vec()]
+}
+
+pub(crate) fn remote_write_v2_seeds() -> Seeds {
+    let mut request = prompb::RequestV2::new();
+    request.push(&seed::series(), &[], None);
+    vec![request.finish().encode_to_vec()]
+}
+
+pub(crate) fn remote_read_seeds() -> Seeds {
+    let matcher = prompb::v1::LabelMatcher { r#type: 2, name: "a".into(), value: "b.*".into() };
+    let query =
+        prompb::v1::Query { end_timestamp_ms: 1000, matchers: vec![matcher], ..Default::default() };
+    vec![prompb::v1::ReadRequest { queries: vec![query], ..Default::default() }.encode_to_vec()]
 }

@@ -1,3 +1,0 @@
-//! Fuzzes the codec for timestamp columns. See `varve_fuzz::chunk`.
-#![no_main]
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| varve_fuzz::chunk::times(bytes));
