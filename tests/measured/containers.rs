@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use varve_testkit::Container;
 use varve_tests::background_writer::BackgroundWriter;
 use varve_tests::client::Client;
-use varve_tests::container::Container;
 use varve_tests::report::report;
 use varve_tests::traffic::T0;
 use varve_tests::varve::Varve;

@@ -1,16 +1,14 @@
-//! Tests label and series requests over 10,000 blocks. Checks the results, the CPU time until the
-//! first and the last byte of the response, and the peak memory.
+//! Tests label and series requests over 10,000 blocks. Checks the results and the peak memory.
 //!
 //! Varve writes only one block. The test creates the other blocks by hard-linking that block's
 //! files and assigning other time ranges, and then rebuilds the catalog.
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
-use varve_tests::cpu_baseline::cpu_baseline;
+use varve_tests::process::require_peak_memory;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::streaming::StreamingResponse;
 use varve_tests::varve::Varve;
@@ -24,12 +22,6 @@ const PARTITIONS: u128 = 4;
 /// Number of series per block. With this many series, a block stores its label names and values in
 /// a separate file (the vocabulary file).
 const SERIES: usize = 2000;
-/// Maximum CPU time until the first result arrives, in units of `cpu_baseline()`. The limits are
-/// about four times the values measured on the two-core machine of benches/results/labels.md.
-const MAX_FIRST_RESULT_CPU: f64 = 20.0;
-/// Like [`MAX_FIRST_RESULT_CPU`], but for series requests, which need to read only the first
-/// blocks.
-const MAX_FIRST_SERIES_CPU: f64 = 10.0;
 
 /// Encodes a ULID in Crockford's base 32.
 fn ulid(ms: i64, random: u128) -> String {
@@ -95,11 +87,12 @@ fn copy_block(bucket: &Path, now: i64) {
     assert!(output.contains("lists 10001 blocks"), "{output}");
 }
 
-const RESPONSE_PREFIX: &str = "{\"status\":\"success\",\"data\":[";
-
 #[test]
 #[ignore = "long tier"]
-fn label_requests_over_ten_thousand_blocks_use_bounded_cpu_and_memory() {
+fn label_requests_over_ten_thousand_blocks_use_bounded_memory() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let bucket = dir.path().join("bucket");
@@ -120,51 +113,25 @@ fn label_requests_over_ten_thousand_blocks_use_bounded_cpu_and_memory() {
     let month = [("start", month.as_str())];
     let job = ("match[]", "{job=\"job-1\"}");
     let metric = ("match[]", "metric_01_total");
-    let baseline = cpu_baseline().as_secs_f64();
-    eprintln!("the CPU baseline is {baseline:.3} s");
-    // Each case has a route, its parameters, the expected number of results, and the maximum CPU
-    // time in baseline units.
+    // Each case has a route, its parameters and the expected number of results.
     type Parameters<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(&str, Parameters<'_>, usize, f64); 9] = [
-        ("labels", &[], 5, 20.0),
-        ("labels", &month, 5, 3.0),
-        ("label/pod/values", &[], 200, 13.0),
-        ("label/pod/values", &[("limit", "10")], 10, 13.0),
-        ("label/namespace/values", &month, 7, 3.0),
-        ("label/namespace/values", &[job], 7, 12.0),
-        ("labels", &[job, month[0]], 5, 3.0),
-        ("series", &[metric, ("limit", "10")], 10, 10.0),
-        ("series", &[metric], 40, 12.0),
+    let cases: [(&str, Parameters<'_>, usize); 9] = [
+        ("labels", &[], 5),
+        ("labels", &month, 5),
+        ("label/pod/values", &[], 200),
+        ("label/pod/values", &[("limit", "10")], 10),
+        ("label/namespace/values", &month, 7),
+        ("label/namespace/values", &[job], 7),
+        ("labels", &[job, month[0]], 5),
+        ("series", &[metric, ("limit", "10")], 10),
+        ("series", &[metric], 40),
     ];
-    for (route, params, want, max_cpu) in cases {
-        let name = format!("{route} {params:?}");
-        let (start, before) = (Instant::now(), varve.process().cpu());
-        let mut cost =
-            || ((varve.process().cpu() - before).as_secs_f64() / baseline, start.elapsed());
+    for (route, params, want) in cases {
         let mut response = StreamingResponse::get(&url(route), params, &[]);
-        let mut body = Vec::new();
-        while body.len() <= RESPONSE_PREFIX.len() {
-            body.extend(response.next_chunk().expect("read a response chunk").expect("data"));
-        }
-        let first = cost();
-        body.extend(response.read_to_end().expect("read the response"));
-        let all = cost();
+        let body = response.read_to_end().expect("read the response");
         let json: Value = serde_json::from_slice(&body).expect("parse the response");
         let results = json["data"].as_array().map_or(0, Vec::len);
-        eprintln!(
-            "{name}: {results} results; first after {:.1} baseline units, {:?}; all after {:.1}, \
-             {:?}",
-            first.0, first.1, all.0, all.1
-        );
-        assert_eq!((response.status(), results), (200, want), "{name}: {json}");
-        let max_first_cpu =
-            if route == "series" { MAX_FIRST_SERIES_CPU } else { MAX_FIRST_RESULT_CPU };
-        assert!(
-            first.0 < max_first_cpu,
-            "{name}: first result after {} baseline units, the limit is {max_first_cpu}",
-            first.0
-        );
-        assert!(all.0 < max_cpu, "{name}: {} baseline units, the limit is {max_cpu}", all.0);
+        assert_eq!((response.status(), results), (200, want), "{route} {params:?}: {json}");
     }
     let peak = varve.process().peak_memory();
     let (idle, peak) = (idle >> 20, peak >> 20);

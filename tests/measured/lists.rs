@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
+use varve_testkit::Proxy;
 use varve_tests::client::Client;
-use varve_tests::process::{free_port, wait_for};
-use varve_tests::proxy::Proxy;
+use varve_tests::process::{free_port, require_peak_memory, wait_for};
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::report::report;
 use varve_tests::streaming::StreamingResponse;
@@ -151,6 +151,9 @@ fn read_list(fixture: &mut Fixture, path: &str, params: &[(&str, &str)]) -> Vec<
 #[test]
 #[ignore = "long tier"]
 fn long_lists_are_streamed_with_bounded_memory() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut fixture = Fixture::start(dir.path());

@@ -1,4 +1,4 @@
-//! System tests that measure CPU time, memory or latency.
+//! System tests that measure memory or overload a process. Speed is measured in `benches/`.
 //!
 //! Each test needs the machine to itself. Cargo runs test programs sequentially, and [`exclusive_machine`]
 //! serializes the tests in this program.
@@ -10,7 +10,6 @@ mod containers;
 mod label_scale;
 mod lists;
 mod overload;
-mod pauses;
 mod query_limits;
 
 /// Path of the Varve binary that Cargo built for this test program.

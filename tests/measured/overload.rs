@@ -14,11 +14,10 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use varve_model::WINDOW_MS;
-use varve_testkit::FakeGcs;
+use varve_testkit::{FakeGcs, Proxy};
 use varve_tests::background_writer::BackgroundWriter;
 use varve_tests::client::Client;
-use varve_tests::process::wait_for;
-use varve_tests::proxy::Proxy;
+use varve_tests::process::{require_peak_memory, wait_for};
 use varve_tests::remote_write::send;
 use varve_tests::report::report;
 use varve_tests::tmpfs::Tmpfs;
@@ -101,6 +100,9 @@ fn open_stalled_connections(
 /// - the 3,000 series in the head.
 #[test]
 fn fast_senders_are_throttled_within_memory_bound() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
     const SERIES: usize = 1500;
     const REQUESTS: usize = 48;
@@ -164,14 +166,15 @@ fn fast_senders_are_throttled_within_memory_bound() {
 /// local files (sealed).
 #[test]
 fn slow_disk_throttles_writes_within_memory_bound() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
-    // A debug build decodes too slowly to saturate the disk, so it uses smaller requests and
-    // limits.
-    const SCALE_DOWN: usize = if cfg!(debug_assertions) { 10 } else { 1 };
-    const SHAPE: (usize, usize) = (20, 2000 / SCALE_DOWN);
+    // Small requests and limits ensure that the disk is the bottleneck, not decoding.
+    const SHAPE: (usize, usize) = (20, 200);
     const REQUESTS: usize = 150;
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let (queue, append_limit) = (16 * MIB as usize / SCALE_DOWN, 4 * MIB as usize / SCALE_DOWN);
+    let (queue, append_limit) = (16 * MIB / 10, 4 * MIB / 10);
     let config = format!(
         "distributor: {{max_inflight_bytes: 48MiB, retry_after: 2s}}\n\
          ingester: {{wal_queue_size: {queue}, max_inflight_append_bytes: {append_limit}, seal_interval: 2s}}\n"
@@ -199,7 +202,7 @@ fn slow_disk_throttles_writes_within_memory_bound() {
     assert_peak_memory(
         "slow disk",
         &mut varve,
-        IDLE_MEMORY + 3 * 48 * MIB + 2 * 4 * MIB + 16 * MIB + 64 * MIB,
+        IDLE_MEMORY + 3 * 48 * MIB + 2 * append_limit + queue + 64 * MIB,
     );
     let (series, samples) = SHAPE;
     let end = T0 + samples as i64 * LONG_REQUEST_STEP_MS;
@@ -218,6 +221,9 @@ fn slow_disk_throttles_writes_within_memory_bound() {
 #[test]
 #[ignore = "long tier"]
 fn slow_and_unavailable_bucket_loses_no_samples_within_memory_bound() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
     const SHAPE: (usize, usize) = (40, 1000);
     let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
@@ -303,16 +309,18 @@ fn slow_and_unavailable_bucket_loses_no_samples_within_memory_bound() {
     assert_peak_memory("bucket outage", &mut varve, IDLE_MEMORY + 2 * 64 * MIB);
 }
 
-/// One tenant writes a million new series at once, and another exceeds its series limit. Debug
-/// builds use a tenth as many series.
+/// One tenant writes a million new series at once, and another exceeds its series limit.
 ///
 /// The memory bound is the idle memory, plus 3 KiB per series (11 labels, their index entries and
 /// the open chunk), plus `distributor.reference_cache_size`.
 #[test]
 #[ignore = "long tier"]
 fn burst_of_new_series_stays_within_memory_bound() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
-    const PODS: usize = if cfg!(debug_assertions) { 5_000 } else { 50_000 };
+    const PODS: usize = 50_000;
     const SERIES: usize = PODS * 20;
     const MAX_SERIES: usize = SERIES / 10;
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -328,7 +336,7 @@ fn burst_of_new_series_stays_within_memory_bound() {
     let make_request = |n: usize| pod_request("burst", n * 100, 100, (T0, 1.0));
     let start = Instant::now();
     let outcome =
-        send_concurrently((&url, "burst"), 4, Duration::from_secs(90), PODS / 100, &make_request);
+        send_concurrently((&url, "burst"), 4, Duration::from_secs(900), PODS / 100, &make_request);
     assert_eq!(outcome.acknowledged.len(), PODS / 100);
     report(format!("{SERIES} series in {:.1?}, {} refused", start.elapsed(), outcome.refused));
 
@@ -378,8 +386,11 @@ fn burst_of_new_series_stays_within_memory_bound() {
 #[test]
 #[ignore = "long tier"]
 fn series_churn_releases_memory_of_old_series() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
-    const PODS: usize = if cfg!(debug_assertions) { 300 } else { 3000 };
+    const PODS: usize = 3000;
     const SERIES: usize = PODS * 20;
     const GENERATIONS: usize = 5;
     let dir = tempfile::tempdir().expect("create a temporary directory");

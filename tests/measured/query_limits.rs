@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use varve_tests::client::{Client, V1};
-use varve_tests::cpu_baseline::cpu_baseline;
 use varve_tests::http::Response;
-use varve_tests::process::{process_cpu_time, wait_for};
+use varve_tests::process::{process_cpu_time, require_peak_memory, wait_for};
 use varve_tests::report::report;
 use varve_tests::traffic::T0;
 use varve_tests::varve::Varve;
@@ -149,9 +148,10 @@ fn overloading_tenant_does_not_starve_other_tenants() {
     report(format!("overloading tenant: {done} queries succeeded, {refused} refused"));
 }
 
-/// Maximum CPU time that the process may use after a query is canceled, in units of
-/// `cpu_baseline()`. Unlike wall time, CPU time does not depend on the load of the machine.
-const MAX_CPU_AFTER_CANCEL: u32 = 2;
+/// Timeout for a canceled query to stop. The queries would run much longer if they were not canceled.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Period in which a process without queries must be mostly idle.
+const IDLE_PERIOD: Duration = Duration::from_millis(400);
 /// Time after which the client disconnects or the query times out.
 const CANCEL_AFTER: Duration = Duration::from_millis(700);
 
@@ -161,72 +161,47 @@ fn canceled_query_stops_and_releases_memory() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
     let pid = varve.process().pid();
-    let max_cpu = MAX_CPU_AFTER_CANCEL * cpu_baseline();
     let varve = &varve;
     fill(varve, &["a"]);
     let response =
         client("wide").write(&varve.write_url(), V1, long_request("load", (10_000, 2), T0));
     assert_eq!(response.status / 100, 2, "{}", response.body);
-    // Waits until a query is running, and returns the time at which this was observed.
-    let wait_until_running = || loop {
-        if metric(varve, "varve_querier_inflight_queries") == 1.0 {
-            return Instant::now();
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    };
-    let assert_stopped = |case: &str, canceled_at: Instant, before: Duration| {
-        // Wait before polling, because serving `/metrics` also uses CPU.
-        std::thread::sleep(Duration::from_millis(200));
-        wait_for(case, TIMEOUT, || {
-            (metric(varve, "varve_querier_inflight_queries") == 0.0).then_some(())
+    let wait_for_queries = |count: f64, timeout: Duration| {
+        wait_for(&format!("{count} queries are running"), timeout, || {
+            (metric(varve, "varve_querier_inflight_queries") == count).then_some(())
         });
-        let elapsed = canceled_at.elapsed();
-        let reserved = metric(varve, "varve_query_memory_bytes");
-        assert_eq!(reserved, 0.0, "{case}: query memory was not released");
-        // Any worker thread that is still running would add CPU time here.
-        std::thread::sleep(Duration::from_millis(200));
-        let cpu_used = process_cpu_time(pid).saturating_sub(before);
-        report(format!(
-            "{case}: used {cpu_used:?} of CPU after cancellation, stopped within {elapsed:?}"
-        ));
-        assert!(
-            cpu_used < max_cpu,
-            "{case}: used {cpu_used:?} of CPU after cancellation, the limit is {max_cpu:?}"
-        );
+    };
+    let assert_stopped = |case: &str| {
+        wait_for(&format!("{case}: query memory is released"), STOP_TIMEOUT, || {
+            (metric(varve, "varve_query_memory_bytes") == 0.0).then_some(())
+        });
+        wait_for_queries(0.0, STOP_TIMEOUT);
+        // A worker thread that is still running would use the whole period.
+        wait_for(&format!("{case}: the process is idle"), STOP_TIMEOUT, || {
+            let before = process_cpu_time(pid);
+            std::thread::sleep(IDLE_PERIOD);
+            (process_cpu_time(pid) - before < IDLE_PERIOD / 4).then_some(())
+        });
     };
     let check = |tenant: &str, query: &str| {
         std::thread::scope(|scope| {
             let request =
                 scope.spawn(|| range(&Client::new(tenant, CANCEL_AFTER), varve, query, &[]));
-            wait_until_running();
+            wait_for_queries(1.0, TIMEOUT);
             assert_eq!(
                 request.join().expect("join the client").status,
                 0,
                 "{query} finished before the client disconnected"
             );
         });
-        assert_stopped(
-            &format!("{tenant}, client disconnected"),
-            Instant::now(),
-            process_cpu_time(pid),
-        );
+        assert_stopped(&format!("{tenant}, client disconnected"));
 
-        let (response, canceled_at, before) = std::thread::scope(|scope| {
-            let limit = format!("{}ms", CANCEL_AFTER.as_millis());
-            let request =
-                scope.spawn(move || range(&client(tenant), varve, query, &[("timeout", &limit)]));
-            let canceled_at = wait_until_running() + CANCEL_AFTER;
-            std::thread::sleep(canceled_at.saturating_duration_since(Instant::now()));
-            let before = process_cpu_time(pid);
-            (request.join().expect("join the client"), canceled_at, before)
-        });
+        let limit = format!("{}ms", CANCEL_AFTER.as_millis());
+        let client = Client::new(tenant, CANCEL_AFTER + STOP_TIMEOUT);
+        let response = range(&client, varve, query, &[("timeout", &limit)]);
         assert_eq!(response.status, 503, "{}", response.body);
         assert_eq!(response.json()["errorType"], "timeout");
-        report(format!(
-            "{tenant}, timeout: the response arrived {:?} later",
-            canceled_at.elapsed()
-        ));
-        assert_stopped(&format!("{tenant}, timeout"), canceled_at, before);
+        assert_stopped(&format!("{tenant}, timeout"));
     };
     // Cancel a query that spends its time on many range windows of each series.
     check("a", EXPENSIVE_QUERY);
@@ -240,6 +215,9 @@ fn canceled_query_stops_and_releases_memory() {
 /// GiB.
 #[test]
 fn thousand_concurrent_clients_stay_within_one_gib() {
+    if !require_peak_memory() {
+        return;
+    }
     let _guard = exclusive_machine();
     const CLIENTS: usize = 1000;
     const QUERIES_PER_CLIENT: usize = 3;

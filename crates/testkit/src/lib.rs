@@ -2,6 +2,8 @@
 //!
 //! - [`FakeGcs`] is an in-memory Google Cloud Storage server, and [`FaultyStore`] injects faults
 //!   into any object store. [`BucketProxy`] injects faults into the HTTP requests to a server.
+//! - [`Proxy`] delays or interrupts TCP connections, and [`Container`] limits a process' memory.
+//! - [`ProcessStats`] reports the memory and CPU time of a process.
 //! - [`servers`] starts the S3 and Azure emulators.
 //! - [`blocks`] and [`conformance`] provide test data produced by Prometheus and Thanos.
 //! - [`dependency`] locates external programs and reports skipped tests.
@@ -10,17 +12,23 @@
 pub mod blocks;
 mod bucket_proxy;
 pub mod conformance;
+mod container;
 pub mod dependency;
 mod faulty;
 mod gcs;
 mod port;
+mod process_stats;
+mod proxy;
 pub mod servers;
 mod tier;
 
 pub use bucket_proxy::{BucketProxy, BucketRequest, Fault};
+pub use container::Container;
 pub use faulty::{FaultyStore, Gate};
 pub use gcs::FakeGcs;
 pub use port::free_port;
+pub use process_stats::ProcessStats;
+pub use proxy::Proxy;
 pub use tier::{by_tier, cases};
 
 /// Prints the last 30 lines of a process' log to standard error.

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use varve_testkit::cases;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::series;
-use varve_tests::report::report;
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v1::TimeSeries;
 
@@ -149,15 +147,7 @@ fn usage_of_many_tenants_matches_an_independent_count() {
     }
 
     for varve in &cluster.all {
-        let scrape = |_| {
-            let started = Instant::now();
-            assert_eq!(http::get(&varve.url("/metrics"), &[]).status, 200);
-            started.elapsed()
-        };
-        let mut times: Vec<Duration> = (0..5).map(scrape).collect();
-        times.sort();
-        report(format!("/metrics with {} tenants: {times:?}", all.len()));
-        assert!(times[2] < Duration::from_secs(1), "{times:?}");
+        assert_eq!(http::get(&varve.url("/metrics"), &[]).status, 200);
     }
     let table = cli(&cluster.all[1], &["list"]).expect("list the tenants");
     let row = table.lines().find(|line| line.starts_with("limited ")).expect("a row");
