@@ -1,76 +1,63 @@
 #!/usr/bin/env bash
-# Runs all benchmarks on a release binary. docs/performance.md summarizes the results.
+# Runs all benchmarks on a binary of the `dist` profile. docs/performance.md summarizes the results.
 #
 # Usage: benches/release.sh VARVE_BINARY [BENCHMARK...]
 #
 # benches/README.md lists the prerequisites. Each benchmark writes its report to
 # benches/results/<version>/<benchmark>. If a benchmark fails, the remaining benchmarks still run.
 #
-#   BASELINE            The binary of the previous release, for comparisons of two builds.
+#   BASELINE            The binary of the previous release, which becomes another peer.
 #   VARVE_SCRAPE_DATA   A file of recorded scrapes for `bytes`, `chunk` and `rollup`.
 set -euo pipefail
 
 all=(
   write write-series write-connections ha-pair replicas freshness
   bytes memory memory-million
-  recent recent-shipped recent-million queries history history-builds rules clusters bucket
+  recent recent-shipped recent-million queries history rules clusters bucket labels cancellation
   restart outage consensus
-  fleet-writes fleet-queries fleet-compaction fleet-series fleet-series-victoria
+  fleet-writes fleet-queries fleet-compaction fleet-series
   tenants large-bucket dashboard containers
-  chunk rollup head labels pauses large-cluster
+  chunk rollup head large-cluster
 )
 
 run() { # BENCHMARK
-  local thanos=(--thanos "$peers/thanos") builds=("${baseline:--}" "$varve")
+  local thanos=(--thanos "$peers/thanos")
   case $1 in
     write) cost --rounds 3 write --series 20000 --samples 8000000 --request 100,1000 ;;
     write-series) cost write --series 100000,1000000 --samples 16000000 ;;
     write-connections) cost --servers varve,victoria --connections 16 write --series 20000,100000 --samples 16000000 ;;
     ha-pair) cost --servers varve write --ha-pair --series 100000 --samples 10000000 ;;
-    replicas) cost --servers varve replicas --scrapes 60 "${thanos[@]}" --cortex "$peers/cortex" ;;
+    replicas) cost replicas --scrapes 60 "${thanos[@]}" --cortex "$peers/cortex" ;;
     freshness) cost freshness --seconds 20 ;;
     bytes) cost bytes --series 4000 ${VARVE_SCRAPE_DATA:+--recorded "$VARVE_SCRAPE_DATA"} ;;
     memory) cost memory --series 100000 --interval 60 --rate 130000 ;;
     memory-million) cost memory --series 1000000 --interval 60 --rate 300000 --changes churn ;;
-    recent) cost recent ;;
     recent-shipped) cost recent --half-shipped ;;
     recent-million) cost recent --series 1000000 --interval 60 --repetitions 3 ;;
     queries) cost queries --series 20000 ;;
     history) cost history "${thanos[@]}" ;;
-    history-builds) cost history-builds --baseline "${baseline:-$varve}" "${thanos[@]}" ;;
-    rules) cost --servers varve,prometheus rules --minutes 2 --idle 1 ;;
-    clusters) cost --servers varve clusters --repetitions 1 "${thanos[@]}" ;;
-    restart) cost restart ;;
-    outage) cost outage ;;
-    bucket | consensus) record "benches/$1.py" "${builds[@]}" ;;
-    fleet-writes) record benches/fleet/writes.py "${builds[@]}" ;;
-    fleet-queries) record benches/fleet/queries.py "${builds[@]}" --fleet-series 20000 ;;
-    fleet-compaction) record benches/fleet/compaction.py "${builds[@]}" 150000 ;;
-    fleet-series) record benches/fleet/series.py varve "$varve" target/release/varve-load ;;
-    fleet-series-victoria) record benches/fleet/series.py victoria "$peers/victoria-metrics" target/release/varve-load ;;
-    tenants | large-bucket | dashboard | containers)
-      record benches/fleet/single_node.py "$1" "$varve" target/release/varve-load
-      ;;
+    rules) cost rules --minutes 2 --idle 1 ;;
+    clusters) cost clusters --repetitions 1 "${thanos[@]}" ;;
+    fleet-queries) cost fleet-queries --series 20000 ;;
+    fleet-series) cost --servers varve,victoria fleet-series ;;
+    dashboard) cost dashboard --browser ;;
     # Cargo builds these benchmarks from the working tree, so they do not use VARVE_BINARY.
-    chunk | rollup) record cargo bench -q --workspace --bench "$1" ;;
-    head) record cargo bench -q --workspace --bench head -- --series 1000000 ;;
-    labels) measured label_scale ;;
-    pauses) measured pauses ;;
+    chunk | rollup) record cargo bench -q --profile dist -p varve-benches --bench "$1" ;;
+    head) record cargo bench -q --profile dist -p varve-benches --bench head -- --series 1000000 ;;
     large-cluster) record large_cluster ;;
+    *) cost "$1" ;;
   esac
 }
 
 cost() { # ARGUMENT...
-  target/release/varve-cost --varve "$varve" --label "$version" --results "$results" --temp "$temp" \
+  target/release/varve-cost --varve "$varve" ${baseline:+--baseline "$baseline"} \
+    --label "$version" --results "$results" --temp "$temp" \
     --victoria "$peers/victoria-metrics" --prometheus "$peers/prometheus" "$@"
 }
 
-measured() { # TEST MODULE
-  record cargo test -q --release --workspace --test measured -- "$1::" --ignored --show-output
-}
-
+# This simulation counts messages in simulated time, so it does not need an optimized build.
 large_cluster() {
-  VARVE_CASES=1000 cargo test -q --release --workspace --lib -- large_cluster --show-output |
+  VARVE_CASES=1000 cargo test -q --lib -- large_cluster --show-output |
     sed -n '/^---- /,/^successes:$/p'
 }
 

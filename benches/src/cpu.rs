@@ -31,13 +31,25 @@ pub fn time(mut work: impl FnMut()) -> Duration {
     (0..5).map(|_| measure(calls)).min().unwrap_or_default() / calls
 }
 
+/// Returns the CPU time of a fixed workload. Targets that are multiples of this *baseline unit* are
+/// independent of the hardware.
+///
+/// The workload formats, parses and sorts label sets, which is typical work for a metrics server.
+pub fn baseline() -> Duration {
+    time(|| {
+        let label_set =
+            |i: u32| format!("{{\"pod\":\"pod-{:08x}\",\"n\":{i}}}", i.wrapping_mul(2_654_435_761));
+        let text = format!("[{}]", (0..40_000).map(label_set).collect::<Vec<_>>().join(","));
+        let parsed: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap_or_default();
+        let mut pods: Vec<&str> = parsed.iter().filter_map(|one| one["pod"].as_str()).collect();
+        pods.sort_unstable();
+        std::hint::black_box(pods);
+    })
+}
+
 /// Returns the user and system CPU time of a process, including threads that have exited.
 ///
 /// The resolution is 10 ms. Returns `None` if the process does not exist.
 pub fn process(pid: u32) -> Option<Duration> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command name in parentheses can contain any character, so parse the fields after it.
-    let mut fields = text.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
-    let mut ticks = || fields.next()?.parse::<u64>().ok();
-    Some(Duration::from_millis(10 * (ticks()? + ticks()?)))
+    varve_testkit::ProcessStats::of(pid).map(|stats| stats.cpu_time)
 }

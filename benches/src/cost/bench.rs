@@ -1,44 +1,68 @@
 //! Infrastructure shared by all cost benchmarks: binary paths, data directories, the load generator
 //! process, and the order of servers.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::path::PathBuf;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use varve_testkit::free_port;
 
 use super::machine;
 use super::process::{RssSampler, memory};
 use super::report::Report;
-use super::server::{Kind, Server, Setup};
+use super::server::Server;
+use super::setup::{Kind, Setup};
 
 /// Settings shared by all cost benchmarks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Bench {
     /// Path of the Varve binary.
+    #[arg(long, global = true, default_value = "target/dist/varve")]
     pub varve: PathBuf,
+    /// Path of another Varve binary to compare with. Adds `baseline` to --servers.
+    #[arg(long, global = true)]
+    pub baseline: Option<PathBuf>,
     /// Path of the VictoriaMetrics binary.
+    #[arg(long, global = true, default_value = "victoria-metrics")]
     pub victoria: PathBuf,
     /// Path of the Prometheus binary.
+    #[arg(long, global = true, default_value = "prometheus")]
     pub prometheus: PathBuf,
-    /// Path of the load generator binary.
-    pub load: PathBuf,
-    /// Servers to benchmark.
+    /// Path of a Thanos binary to compare with in `history`, `replicas` and `clusters`.
+    #[arg(long, global = true)]
+    pub thanos: Option<PathBuf>,
+    /// Path of a Cortex binary to compare with in `replicas`.
+    #[arg(long, global = true)]
+    pub cortex: Option<PathBuf>,
+    /// Path of the load generator. Defaults to varve-load in the directory of this binary.
+    #[arg(long, global = true)]
+    pub load: Option<PathBuf>,
+    /// Servers to benchmark. Each benchmark skips the servers that do not support its workload.
+    #[arg(long, global = true, value_delimiter = ',', default_value = "varve,victoria,prometheus")]
     pub servers: Vec<Kind>,
-    /// Directory for server data.
+    /// Directory for server data. The contents of its subdirectories are deleted.
+    #[arg(long, global = true, default_value = "target/cost")]
     pub temp: PathBuf,
-    /// Directory for reports.
+    /// Directory to write reports to.
+    #[arg(long, global = true, default_value = "target/cost-results")]
     pub results: PathBuf,
-    /// Name of this run, such as a commit hash.
+    /// Name of this run in the report, such as a commit hash.
+    #[arg(long, global = true, default_value = "unnamed")]
     pub label: String,
     /// Number of connections that the load generator opens.
+    #[arg(long, global = true, default_value_t = 4)]
     pub connections: usize,
-    /// Interval at which Varve writes in-memory samples to local files (`ingester.seal_interval`),
-    /// in seconds.
+    /// Interval between Varve's seals, in seconds. With Varve's default of ten minutes, a run that
+    /// sends hours of samples in one minute would never seal.
+    #[arg(long, global = true, default_value_t = 10)]
     pub seal_seconds: u64,
-    /// Number of rounds of the write benchmark.
-    pub rounds: usize,
+    /// Number of rounds, in the benchmarks that report medians of rounds.
+    #[arg(long, global = true, default_value_t = NonZeroUsize::MIN)]
+    pub rounds: NonZeroUsize,
 }
 
 /// The JSON summary that `varve-load` prints when it finishes.
@@ -74,26 +98,69 @@ pub struct WriteRun {
 }
 
 impl Bench {
-    /// Returns the default setup for a server. Its data directory is derived from `name`.
-    pub fn setup(&self, kind: Kind, name: &str) -> Setup {
-        let program = match kind {
+    /// Completes the parsed flags: puts Varve first, adds the baseline, and makes `temp` absolute.
+    ///
+    /// # Errors
+    /// Fails if `--servers` lists the baseline without its binary.
+    pub fn resolve(mut self) -> io::Result<Self> {
+        if self.servers.contains(&Kind::Baseline) && self.baseline.is_none() {
+            return Err(io::Error::other("--servers lists baseline, but --baseline is not set"));
+        }
+        self.servers.extend(self.baseline.as_ref().map(|_| Kind::Baseline));
+        self.servers.sort_unstable();
+        self.servers.dedup();
+        self.temp = std::path::absolute(self.temp)?;
+        Ok(self)
+    }
+
+    /// Returns a copy that compares only the servers for which `keep` returns true.
+    pub fn only(&self, keep: fn(Kind) -> bool) -> Self {
+        let servers = self.servers.iter().copied().filter(|kind| keep(*kind)).collect();
+        Self { servers, ..self.clone() }
+    }
+
+    fn program(&self, kind: Kind) -> &Path {
+        match kind {
             Kind::Varve => &self.varve,
+            Kind::Baseline => self.baseline.as_ref().unwrap_or(&self.varve),
             Kind::Victoria => &self.victoria,
             Kind::Prometheus => &self.prometheus,
-        };
+        }
+    }
+
+    /// Returns the setup of a server with default settings.
+    ///
+    /// The directory depends on `name` and on the binary, so that a build never reuses the data
+    /// that another build has loaded.
+    pub fn default_setup(&self, kind: Kind, name: &str) -> Setup {
+        let (program, mut build) = (self.program(kind), DefaultHasher::new());
+        program.metadata().ok().map(|file| (file.len(), file.modified().ok())).hash(&mut build);
+        let dir = format!("{name}-{}-{:08x}", kind.name().to_lowercase(), build.finish() as u32);
         Setup {
             kind,
-            program: program.clone(),
-            dir: self.temp.join(format!("{name}-{}", kind.name().to_lowercase())),
-            partitions: 1,
-            seal_seconds: self.seal_seconds,
-            shipped_retention_seconds: 300,
+            program: program.to_owned(),
+            dir: self.temp.join(dir),
+            http_port: free_port(),
+            grpc_port: free_port(),
             caches: true,
-            rollups: false,
-            port: 0,
-            config: String::new(),
+            varve_config: json!({"log": {"filter": "warn"}}),
+            prometheus_config: String::new(),
             flags: Vec::new(),
+            container: None,
         }
+    }
+
+    /// Returns the setup of a server that receives samples faster than real time.
+    ///
+    /// Varve has one partition, and builds blocks only on request. Otherwise, it would split the
+    /// samples into unrealistically small blocks.
+    pub fn setup(&self, kind: Kind, name: &str) -> Setup {
+        let config = json!({
+            "cluster": {"partitions": 1},
+            "ingester": {"cut_delay": "720h", "shipped_retention": "300s"},
+        });
+        let setup = self.default_setup(kind, name).with(config);
+        setup.with_seal_interval(self.seal_seconds).with_limits(json!({"partitions": 65536}))
     }
 
     /// Returns the list of servers, rotated by `rotation` positions. Benchmarks vary the rotation
@@ -110,13 +177,15 @@ impl Bench {
     /// # Errors
     /// Fails if the process cannot be started.
     pub fn start_load(&self, url: &str, flags: &[String]) -> io::Result<Child> {
-        let mut command = Command::new(&self.load);
+        let sibling = std::env::current_exe()?.with_file_name("varve-load");
+        let program = self.load.as_ref().unwrap_or(&sibling);
+        let mut command = Command::new(program);
         command.arg("--url").arg(url).args(flags);
         command.arg("--connections").arg(self.connections.to_string());
         command.stdout(Stdio::piped());
         command
             .spawn()
-            .map_err(|e| io::Error::other(format!("failed to start {}: {e}", self.load.display())))
+            .map_err(|e| io::Error::other(format!("failed to start {}: {e}", program.display())))
     }
 
     /// Waits for the load generator to exit and returns its summary.
@@ -159,8 +228,7 @@ impl Bench {
         let peak = memory(server.process.pid(), "VmHWM").unwrap_or(0).max(sampler.peak());
         drop(sampler);
         let bytes = server.stored_bytes();
-        server.process.kill();
-        std::fs::remove_dir_all(&server.setup.dir)?;
+        server.discard()?;
         Ok(WriteRun { kind, load, flush, cpu, others, wall, peak, bytes })
     }
 
@@ -173,9 +241,10 @@ impl Bench {
                 machine::describe()
             ),
         ];
-        for kind in &self.servers {
-            let version = machine::version(&self.setup(*kind, "").program);
-            environment.push(format!("{}: {version}", kind.name()));
+        let servers = self.servers.iter().map(|kind| (kind.name(), Some(self.program(*kind))));
+        let others = [("Thanos", self.thanos.as_deref()), ("Cortex", self.cortex.as_deref())];
+        for (name, program) in servers.chain(others) {
+            environment.extend(program.map(|path| format!("{name}: {}", machine::version(path))));
         }
         // Strip directories from absolute paths, so that reports do not reveal them.
         let args = std::env::args().map(|arg| match arg.starts_with('/') {
@@ -194,7 +263,18 @@ pub fn log_progress(line: &str) {
 }
 
 /// Returns the median of `values`, or NaN if there are none.
-pub fn median(mut values: Vec<f64>) -> f64 {
+pub fn median(values: Vec<f64>) -> f64 {
+    quantile(values, 0.5)
+}
+
+/// Returns the value that is nearest to the quantile `q`, or NaN if there are no values.
+pub fn quantile(mut values: Vec<f64>, q: f64) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    let index = (q * values.len().saturating_sub(1) as f64).round() as usize;
+    values.get(index).copied().unwrap_or(f64::NAN)
+}
+
+/// Returns the highest of `values`, or NaN if there are none.
+pub fn maximum(values: &[f64]) -> f64 {
+    values.iter().copied().fold(f64::NAN, f64::max)
 }

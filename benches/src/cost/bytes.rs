@@ -4,11 +4,13 @@
 //! window, which is the time range that Varve uploads as one block.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
 
 use super::bench::{Bench, log_progress};
 use super::plot;
-use super::server::Kind;
+use super::setup::Kind;
 use crate::clock::now_ms;
 use crate::load::recorded;
 use crate::scrape;
@@ -18,6 +20,20 @@ const WINDOW_MS: i64 = 2 * 3600 * 1000;
 /// Number of scrapes in one window at a 15 s interval.
 const SCRAPES: u64 = 480;
 
+/// Parameters of the bytes benchmark.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Params {
+    /// File of recorded scrapes (.bin.xz). If omitted, only synthetic data is used.
+    #[arg(long)]
+    pub recorded: Option<PathBuf>,
+    /// Number of synthetic series.
+    #[arg(long, default_value_t = 20_000)]
+    pub series: u32,
+    /// Varve partition counts to test.
+    #[arg(long, value_delimiter = ',', default_value = "1,16")]
+    pub partitions: Vec<u32>,
+}
+
 /// A named dataset, defined by load generator flags.
 struct Dataset {
     name: String,
@@ -26,11 +42,10 @@ struct Dataset {
 
 /// Measures each server on each dataset and writes the report.
 ///
-/// `file` names recorded scrapes. Without it, only synthetic data is used.
-///
 /// # Errors
 /// Fails if a run fails.
-pub fn run(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) -> io::Result<()> {
+pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    let Params { ref recorded, series, ref partitions } = *params;
     let mut report = bench.report("cost-bytes", "Stored bytes per sample");
     report.notes = vec![
         "For Varve, the size is the whole bucket after a forced ship, including the catalog. For \
@@ -41,31 +56,22 @@ pub fn run(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) 
          window."
             .to_owned(),
     ];
-    report.header = [
-        "Data",
-        "Server",
-        "Partitions",
-        "M samples",
-        "Bytes",
-        "B/sample",
-        "Ratio to VictoriaMetrics",
-        "Ratio to Prometheus",
-    ]
-    .map(str::to_owned)
-    .to_vec();
+    let header = ["Data", "Server", "Partitions", "M samples", "Bytes", "B/sample"];
+    report.header = header.map(str::to_owned).to_vec();
+    let peers = bench.servers.iter().filter(|kind| **kind != Kind::Varve);
+    report.header.extend(peers.clone().map(|kind| format!("Ratio to {}", kind.name())));
     let mut kinds = Vec::new();
     for kind in &bench.servers {
         match kind {
-            Kind::Varve => kinds.extend(partitions.iter().map(|n| (*kind, *n))),
+            Kind::Varve | Kind::Baseline => kinds.extend(partitions.iter().map(|n| (*kind, *n))),
             _ => kinds.push((*kind, 1)),
         }
     }
     let mut groups = Vec::new();
-    for dataset in datasets(file, series)? {
+    for dataset in datasets(recorded.as_deref(), series)? {
         let mut results = Vec::new();
         for (kind, count) in &kinds {
-            let mut setup = bench.setup(*kind, "bytes");
-            setup.partitions = *count;
+            let setup = bench.setup(*kind, "bytes").with(json!({"cluster": {"partitions": count}}));
             let run = bench.run_write(setup, &dataset.flags)?;
             let samples = run.load.number("acknowledged");
             log_progress(&format!(
@@ -77,27 +83,28 @@ pub fn run(bench: &Bench, file: Option<&Path>, series: u32, partitions: &[u32]) 
             results.push((run.bytes, samples));
         }
         let per_sample = |(bytes, samples): &(u64, f64)| *bytes as f64 / samples;
-        let ratio_to = |peer: Kind, value: f64| {
-            let index = kinds.iter().position(|(kind, _)| *kind == peer);
+        let ratio_to = |peer: Kind, count: u32, value: f64| {
+            let count = if peer.is_varve() { count } else { 1 };
+            let index = kinds.iter().position(|other| *other == (peer, count));
             let peer = index.and_then(|index| results.get(index)).map(per_sample);
             peer.map_or_else(String::new, |peer| format!("{:.2}", value / peer))
         };
         for ((kind, count), result) in kinds.iter().zip(&results) {
-            report.rows.push(vec![
+            let mut row = vec![
                 dataset.name.clone(),
                 kind.name().to_owned(),
-                if *kind == Kind::Varve { count.to_string() } else { String::new() },
+                if kind.is_varve() { count.to_string() } else { String::new() },
                 format!("{:.2}", result.1 / 1e6),
                 result.0.to_string(),
                 format!("{:.3}", per_sample(result)),
-                ratio_to(Kind::Victoria, per_sample(result)),
-                ratio_to(Kind::Prometheus, per_sample(result)),
-            ]);
+            ];
+            row.extend(peers.clone().map(|peer| ratio_to(*peer, *count, per_sample(result))));
+            report.rows.push(row);
         }
         groups.push((dataset.name, results.iter().map(|r| Some(per_sample(r))).collect()));
     }
     let name = |(kind, count): &(Kind, u32)| match kind {
-        Kind::Varve => format!("{} (partitions: {count})", kind.name()),
+        Kind::Varve | Kind::Baseline => format!("{} (partitions: {count})", kind.name()),
         _ => kind.name().to_owned(),
     };
     let names: Vec<String> = kinds.iter().map(name).collect();

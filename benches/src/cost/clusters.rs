@@ -4,17 +4,22 @@
 //! StoreAPI.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use varve_testkit::free_port;
-use varve_wire::prompb::{self, v1};
+use serde_json::json;
+use varve_testkit::{Proxy, free_port};
 
-use super::bench::{Bench, log_progress, median};
-use super::delay_proxy::DelayProxy;
+use super::bench::{Bench, median};
+use super::client::Client;
+use super::dashboards::{instant_path, range_path};
+use super::figures::{self, Figures};
 use super::process::Process;
-use crate::load::http::Connection;
+use super::server::{Server, loopback};
+use super::setup::{Kind, Setup};
+use crate::load::protobuf;
 
 /// Timestamp of the first sample, in Unix seconds.
 const START_SECONDS: i64 = 1_700_000_000;
@@ -24,7 +29,6 @@ const INTERVAL_SECONDS: i64 = 15;
 const SAMPLES_PER_SERIES: i64 = 41;
 /// Number of series per write request.
 const SERIES_PER_REQUEST: u32 = 2000;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The measured queries: name, expression, and whether it is a range query (five minutes at a 15 s
 /// step).
@@ -40,133 +44,37 @@ const QUERIES: [(&str, &str, bool); 4] = [
 ];
 
 /// Parameters of the federation benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of clusters.
+    #[arg(long, default_value_t = 10)]
     pub clusters: usize,
     /// Number of series per cluster.
+    #[arg(long, default_value_t = 100_000)]
     pub series: u32,
-    /// One-way network delay between clusters.
-    pub delay: Duration,
-    /// Number of measured repetitions of each query, after one warm-up.
+    /// One-way network delay between clusters, in milliseconds.
+    #[arg(long, default_value_t = 25)]
+    pub delay: u64,
+    /// Number of warm repetitions of each query.
+    #[arg(long, default_value_t = 5)]
     pub repetitions: usize,
-    /// Path of the Thanos binary.
-    pub thanos: PathBuf,
 }
 
-struct Cluster {
-    process: Process,
-    http: u16,
+/// Single-node clusters of one build. The first cluster federates the others.
+struct Federation {
+    clusters: Vec<Server>,
+    /// The proxies for the HTTP API and the StoreAPI of all clusters but the first.
+    proxies: Vec<Proxy>,
+    /// The StoreAPI addresses, as seen from the first cluster.
+    stores: Vec<SocketAddr>,
 }
 
-fn get(port: u16, path: &str) -> io::Result<String> {
-    let mut connection = Connection::new(&format!("127.0.0.1:{port}"), REQUEST_TIMEOUT);
-    let response = connection.send("GET", path, "", &[])?;
-    let text = || format!("GET {path} returned {}: {}", response.status, response.body);
-    if response.status == 200 { Ok(response.body) } else { Err(io::Error::other(text())) }
-}
-
-fn start(bench: &Bench, dir: &Path, config: &str, http: u16) -> io::Result<Cluster> {
-    std::fs::create_dir_all(dir)?;
-    std::fs::write(dir.join("varve.yaml"), config)?;
-    let mut command = Command::new(&bench.varve);
-    command.arg("run").arg("--config-file").arg(dir.join("varve.yaml"));
-    command.arg("--data-dir").arg(dir.join("data"));
-    command.args(["--http-listen", &format!("127.0.0.1:{http}"), "--grpc-listen", "127.0.0.1:0"]);
-    let mut process = Process::start(&mut command, &dir.join("log"))?;
-    process.wait_for(http, "/-/ready")?;
-    Ok(Cluster { process, http })
-}
-
-/// Writes ten minutes of samples to a cluster. The series are counters spread over 100 jobs.
-fn populate(http: u16, series: u32) -> io::Result<()> {
-    let mut connection = Connection::new(&format!("127.0.0.1:{http}"), REQUEST_TIMEOUT);
-    let label = |name: &str, value: String| v1::Label { name: name.to_owned(), value };
-    for first in (0..series).step_by(SERIES_PER_REQUEST as usize) {
-        let time_series = |number: u32| {
-            let labels = vec![
-                label("__name__", "x".to_owned()),
-                label("instance", format!("10.0.{}.{}:9090", number / 250, number % 250)),
-                label("job", format!("job-{}", number % 100)),
-            ];
-            let sample = |index: i64| v1::Sample {
-                timestamp: (START_SECONDS + index * INTERVAL_SECONDS) * 1000,
-                value: (index * i64::from(number % 977)) as f64,
-            };
-            let samples = (0..SAMPLES_PER_SERIES).map(sample).collect();
-            v1::TimeSeries { labels, samples, ..v1::TimeSeries::default() }
-        };
-        let timeseries = (first..series.min(first + SERIES_PER_REQUEST)).map(time_series).collect();
-        let body = prompb::compress(&v1::WriteRequest { timeseries, metadata: Vec::new() });
-        let headers = "Content-Type: application/x-protobuf\r\nContent-Encoding: snappy\r\n";
-        let response = connection.send("POST", "/api/v1/write", headers, &body)?;
-        if response.status / 100 != 2 {
-            return Err(io::Error::other(format!(
-                "write returned {}: {}",
-                response.status, response.body
-            )));
-        }
-    }
-    Ok(())
-}
-
-fn path(query: &str, is_range: bool) -> String {
-    let escaped: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
-    let end = START_SECONDS + (SAMPLES_PER_SERIES - 1) * INTERVAL_SECONDS;
-    match is_range {
-        true => {
-            format!("/api/v1/query_range?query={escaped}&start={}&end={end}&step=15", end - 300)
-        }
-        false => format!("/api/v1/query?query={escaped}&time={end}"),
-    }
-}
-
-/// Starts the clusters and the Thanos querier, runs the queries, and writes the report.
+/// Measures the federation of each build and the Thanos querier, and writes the report.
 ///
 /// # Errors
 /// Fails if a server or a request fails.
-pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
-    let root = bench.temp.join("clusters");
-    let ports: Vec<_> = (0..params.clusters).map(|_| (free_port(), free_port())).collect();
-    let proxies = ports[1..].iter().map(|(http, store)| {
-        Ok((DelayProxy::start(*http, params.delay)?, DelayProxy::start(*store, params.delay)?))
-    });
-    let proxies = proxies.collect::<io::Result<Vec<(DelayProxy, DelayProxy)>>>()?;
-    let mut clusters = Vec::new();
-    for (number, (http, store)) in ports.iter().enumerate() {
-        let remote_config = |(index, (proxy, _)): (usize, &(DelayProxy, DelayProxy))| {
-            format!(
-                "{{label_value: r{}, url: 'http://127.0.0.1:{}', timeout: 5m}}",
-                index + 1,
-                proxy.port()
-            )
-        };
-        let remotes: Vec<String> = match number {
-            0 => proxies.iter().enumerate().map(remote_config).collect(),
-            _ => Vec::new(),
-        };
-        let config = format!(
-            "federation: {{label: region, label_value: r{number}, clusters: [{}], \
-             store_api: {{listen: '127.0.0.1:{store}'}}}}\nquerier: {{timeout: 5m}}\n",
-            remotes.join(", ")
-        );
-        clusters.push(start(bench, &root.join(format!("r{number}")), &config, *http)?);
-        populate(*http, params.series)?;
-        log_progress(&format!("loaded cluster r{number}"));
-    }
-    let mut thanos = Command::new(&params.thanos);
-    let (http, grpc) = (free_port(), free_port());
-    thanos.args(["query", "--no-query.partial-response", "--query.timeout=5m"]);
-    thanos.arg(format!("--http-address=127.0.0.1:{http}"));
-    thanos.arg(format!("--grpc-address=127.0.0.1:{grpc}"));
-    let remote_ports = proxies.iter().map(|(_, proxy)| proxy.port());
-    for port in std::iter::once(ports[0].1).chain(remote_ports) {
-        thanos.arg(format!("--endpoint=127.0.0.1:{port}"));
-    }
-    let mut thanos = Process::start(&mut thanos, &root.join("thanos.log"))?;
-    thanos.wait_for(http, "/-/ready")?;
-
-    let mut report = bench.report("clusters", "Cost of federated queries over ten clusters");
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
+    let mut report = bench.report("clusters", "Cost of federated queries over several clusters");
     report.notes = vec![format!(
         "{} single-node Varve clusters run on this machine, with a one-way delay of {delay_ms} \
          ms between them. Each has {} series of `x`, covering ten minutes at 15 s. The first \
@@ -177,53 +85,129 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
         params.clusters,
         params.series,
         params.repetitions,
-        delay_ms = params.delay.as_millis(),
+        delay_ms = params.delay,
     )];
-    report.header = [
-        "Query",
-        "Querier",
-        "Latency (ms)",
-        "Bytes",
-        "CPU (s)",
-        "Varve / Thanos: latency, bytes, CPU",
-    ]
-    .map(str::to_owned)
-    .to_vec();
-    let bytes = || proxies.iter().map(|(http, store)| http.bytes() + store.bytes()).sum::<u64>();
-    for (name, query, is_range) in QUERIES {
-        let path = path(query, is_range);
-        let mut measured = Vec::new();
-        for (querier, port) in [("Varve", clusters[0].http), ("Thanos", http)] {
-            let cpu = || {
-                let all = clusters.iter().map(|cluster| cluster.process.cpu()).sum::<Duration>();
-                (all + thanos.cpu()).as_secs_f64()
+    let mut columns = Vec::new();
+    for kind in &bench.servers {
+        let federation = Federation::start(bench, *kind, params)?;
+        let entry = &federation.clusters[0];
+        columns.push((kind.name(), federation.measure(entry.client(), None, params)?));
+        if let (Kind::Varve, Some(program)) = (kind, &bench.thanos) {
+            let (thanos, client) = start_thanos(program, &federation.stores, &entry.setup.dir)?;
+            columns.push(("Thanos", federation.measure(client, Some(&thanos), params)?));
+        }
+    }
+    figures::write(bench, report, &columns)
+}
+
+impl Federation {
+    fn start(bench: &Bench, kind: Kind, params: Params) -> io::Result<Self> {
+        let (mut clusters, mut proxies, mut stores) = (Vec::new(), Vec::new(), Vec::new());
+        let mut delayed = |target: SocketAddr| -> io::Result<SocketAddr> {
+            let proxy = Proxy::start(target)?;
+            proxy.set_delay(Duration::from_millis(params.delay));
+            let address = proxy.address();
+            proxies.push(proxy);
+            Ok(address)
+        };
+        let mut remotes = Vec::new();
+        // The first cluster starts last, because its configuration lists the others.
+        for number in (0..params.clusters).rev() {
+            let (region, store) = (format!("r{number}"), loopback(free_port()));
+            let setup = bench.default_setup(kind, &format!("clusters-{region}")).with(json!({
+                "federation": {"label": "region", "label_value": region, "store_api": {"listen": store}},
+                "querier": {"timeout": "5m"},
+            }));
+            let setup = if number == 0 {
+                stores.push(store);
+                setup.with(json!({"federation": {"clusters": remotes}}))
+            } else {
+                let url = format!("http://{}", delayed(loopback(setup.http_port))?);
+                remotes.push(json!({"label_value": region, "url": url, "timeout": "5m"}));
+                stores.push(delayed(store)?);
+                setup
             };
-            get(port, &path)?;
+            clusters.insert(0, start_and_populate(setup, params.series)?);
+        }
+        Ok(Self { clusters, proxies, stores })
+    }
+
+    /// Runs all queries through `client`. The CPU time includes the separate `querier`, if any.
+    fn measure(
+        &self,
+        mut client: Client,
+        querier: Option<&Process>,
+        params: Params,
+    ) -> io::Result<Figures> {
+        let processes = || self.clusters.iter().map(|cluster| &cluster.process).chain(querier);
+        let cpu = || processes().map(Process::cpu).sum::<Duration>().as_secs_f64();
+        let bytes = || self.proxies.iter().map(Proxy::bytes).sum::<u64>() as f64;
+        let mut figures = Figures::default();
+        for (name, query, is_range) in QUERIES {
+            let path = path(query, is_range);
+            client.get(&path)?;
             let (bytes_before, cpu_before, mut times) = (bytes(), cpu(), Vec::new());
             for _ in 0..params.repetitions {
                 let started = Instant::now();
-                get(port, &path)?;
+                client.get(&path)?;
                 times.push(started.elapsed().as_secs_f64() * 1e3);
             }
-            let repetition_count = params.repetitions.max(1) as f64;
-            let row = [
-                median(times),
-                (bytes() - bytes_before) as f64 / repetition_count,
-                (cpu() - cpu_before) / repetition_count,
-            ];
-            log_progress(&format!("{name}, {querier}: {row:?}"));
-            measured.push((querier, row));
+            let count = params.repetitions as f64;
+            figures.add(format!("{name}: latency (ms) of `{query}`"), median(times));
+            figures.add(format!("{name}: bytes"), (bytes() - bytes_before) / count);
+            figures.add(format!("{name}: CPU (s)"), (cpu() - cpu_before) / count);
         }
-        let ratio = |index: usize| measured[0].1[index] / measured[1].1[index].max(1e-9);
-        let ratios = format!("{:.3}, {:.5}, {:.3}", ratio(0), ratio(1), ratio(2));
-        for (querier, [latency, bytes, cpu]) in &measured {
-            let ratios = if *querier == "Varve" { ratios.clone() } else { String::new() };
-            let figures = [format!("{latency:.0}"), format!("{bytes:.0}"), format!("{cpu:.2}")];
-            let names = [format!("{name}: `{query}`"), (*querier).to_owned()];
-            report.rows.push(names.into_iter().chain(figures).chain([ratios]).collect());
-        }
+        Ok(figures)
     }
-    report.write(&bench.results)?;
-    drop((clusters, thanos));
-    std::fs::remove_dir_all(&root)
+}
+
+/// Starts a cluster and writes ten minutes of samples. The series are counters of 100 jobs.
+fn start_and_populate(setup: Setup, series: u32) -> io::Result<Server> {
+    let server = Server::start(setup)?;
+    let (mut client, steps) = (server.client(), 0..SAMPLES_PER_SERIES);
+    let time = |step: i64| (START_SECONDS + step * INTERVAL_SECONDS) * 1000;
+    let times: Vec<i64> = steps.clone().map(time).collect();
+    for first in (0..series).step_by(SERIES_PER_REQUEST as usize) {
+        let mut request = Vec::new();
+        for number in first..series.min(first + SERIES_PER_REQUEST) {
+            let instance = format!("10.0.{}.{}:9090", number / 250, number % 250);
+            let (job, mut labels) = (format!("job-{}", number % 100), Vec::new());
+            protobuf::labels(
+                vec![("__name__", "x"), ("instance", &instance), ("job", &job)],
+                &mut labels,
+            );
+            let value = |step: i64| (step * i64::from(number % 977)) as f64;
+            let values: Vec<f64> = steps.clone().map(value).collect();
+            protobuf::column(&labels, &times, &values, &mut request);
+        }
+        client.write(&request)?;
+    }
+    Ok(server)
+}
+
+fn start_thanos(
+    program: &Path,
+    stores: &[SocketAddr],
+    dir: &Path,
+) -> io::Result<(Process, Client)> {
+    let http = loopback(free_port());
+    let mut command = Command::new(program);
+    command.args(["query", "--no-query.partial-response", "--query.timeout=5m"]);
+    command.arg(format!("--http-address={http}"));
+    command.arg(format!("--grpc-address={}", loopback(free_port())));
+    command.args(stores.iter().map(|store| format!("--endpoint={store}")));
+    let mut process = Process::start(&mut command, &dir.join("thanos.log"))?;
+    process.wait_for(http.port(), "/-/ready")?;
+    // The querier is ready before it has connected to its stores.
+    std::thread::sleep(Duration::from_secs(10));
+    Ok((process, Client::new(&http.to_string())))
+}
+
+fn path(query: &str, is_range: bool) -> String {
+    let end_ms = (START_SECONDS + (SAMPLES_PER_SERIES - 1) * INTERVAL_SECONDS) * 1000;
+    if is_range {
+        range_path(query, end_ms - 300_000, end_ms, 15)
+    } else {
+        instant_path(query, end_ms)
+    }
 }

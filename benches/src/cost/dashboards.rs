@@ -130,16 +130,15 @@ impl Panel {
     /// Returns the path and query string of the panel's request. The server has `hours` of data
     /// that end at `end_ms`, and the query range is limited to that data.
     pub fn path(&self, end_ms: i64, hours: u32) -> String {
-        let (end, query) = (end_ms / 1000, escape(self.expr));
         match self.hours {
-            0 => format!("/api/v1/query?query={query}&time={end}"),
+            0 => instant_path(self.expr, end_ms),
             panel_hours => {
                 // Skip the first step, because its lookback window is incomplete. Round the range
                 // down to whole steps.
                 let range_seconds = i64::from(panel_hours.min(hours)) * 3600;
                 let step = i64::from(self.step);
-                let start = end - (range_seconds / step - 1).max(1) * step;
-                format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}")
+                let start_ms = end_ms - (range_seconds / step - 1).max(1) * step * 1000;
+                range_path(self.expr, start_ms, end_ms, self.step)
             }
         }
     }
@@ -152,6 +151,17 @@ impl Panel {
             (hours, step) => format!("{hours} h / {step} s"),
         }
     }
+}
+
+/// Returns the path and query string of an instant query. The time is rounded down to seconds.
+pub(super) fn instant_path(expr: &str, time_ms: i64) -> String {
+    format!("/api/v1/query?query={}&time={}", escape(expr), time_ms / 1000)
+}
+
+/// Returns the path and query string of a range query with a step in seconds.
+pub(super) fn range_path(expr: &str, start_ms: i64, end_ms: i64, step: u32) -> String {
+    let (query, start, end) = (escape(expr), start_ms / 1000, end_ms / 1000);
+    format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}")
 }
 
 /// Percent-encodes text for use in a query string.

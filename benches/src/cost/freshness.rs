@@ -6,16 +6,29 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::bench::{Bench, log_progress};
+use super::bench::{Bench, log_progress, quantile};
 use super::plot;
 use super::server::Server;
 use crate::clock::now_ms;
-use crate::load::http::Connection;
 use crate::load::protobuf;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum time to wait for a sample to become visible.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Parameters of the freshness benchmark.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Params {
+    /// Number of series in the background load.
+    #[arg(long, default_value_t = 20_000)]
+    pub series: u32,
+    /// Samples per second of the background load.
+    #[arg(long, default_value_t = 50_000.0)]
+    pub rate: f64,
+    /// Duration of the background load, in seconds.
+    #[arg(long, default_value_t = 60.0)]
+    pub seconds: f64,
+}
 
 /// The timings of one probe sample, in milliseconds since it was sent.
 struct Probe {
@@ -28,7 +41,8 @@ struct Probe {
 ///
 /// # Errors
 /// Fails if a run fails or a sample does not become visible within a minute.
-pub fn run(bench: &Bench, series: u32, rate: f64, seconds: f64) -> io::Result<()> {
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
+    let Params { series, rate, seconds } = params;
     let mut report = bench.report("cost-freshness", "Time until a written sample is queryable");
     report.notes = vec![format!(
         "The background load writes {series} series at {rate:.0} samples per second for \
@@ -72,12 +86,8 @@ pub fn run(bench: &Bench, series: u32, rate: f64, seconds: f64) -> io::Result<()
         }
         Bench::wait_for_load(load)?;
         server.process.check_running()?;
-        let quantile = |q: f64, field: fn(&Probe) -> f64| {
-            let mut all: Vec<f64> = probes.iter().map(field).collect();
-            all.sort_unstable_by(f64::total_cmp);
-            let index = (q * all.len().saturating_sub(1) as f64).round() as usize;
-            all.get(index).copied().unwrap_or(f64::NAN)
-        };
+        let quantile =
+            |q: f64, field: fn(&Probe) -> f64| quantile(probes.iter().map(field).collect(), q);
         let visible_immediately = probes.iter().filter(|p| p.queries == 1).count();
         let row = vec![
             kind.name().to_owned(),
@@ -93,8 +103,7 @@ pub fn run(bench: &Bench, series: u32, rate: f64, seconds: f64) -> io::Result<()
         report.rows.push(row);
         let bars = [0.5, 0.99].map(|q| Some(quantile(q, |p| p.visible)));
         groups.push((kind.name().to_owned(), bars.to_vec()));
-        server.process.kill();
-        std::fs::remove_dir_all(&server.setup.dir)?;
+        server.discard()?;
     }
     let names = ["p50".to_owned(), "p99".to_owned()];
     let bars = plot::bars("Time from write to visibility (ms)", &names, &groups);
@@ -103,37 +112,26 @@ pub fn run(bench: &Bench, series: u32, rate: f64, seconds: f64) -> io::Result<()
 }
 
 fn probe(server: &Server, number: usize) -> io::Result<Probe> {
-    let mut connection = Connection::new(server.address(), VISIBILITY_TIMEOUT);
+    let mut client = server.client();
     let (mut labels, mut plain) = (Vec::new(), Vec::new());
     protobuf::labels(vec![("__name__", "bench_probe"), ("job", "bench")], &mut labels);
     let time = now_ms();
     protobuf::series(&labels, number as f64, time, &mut plain);
-    let body = snap::raw::Encoder::new().compress_vec(&plain).map_err(io::Error::other)?;
-    let headers = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
-        X-Prometheus-Remote-Write-Version: 0.1.0\r\n";
     let started = Instant::now();
-    let response = connection.send("POST", "/api/v1/write", headers, &body)?;
-    if response.status / 100 != 2 {
-        return Err(io::Error::other(format!(
-            "probe write returned {}: {}",
-            response.status, response.body
-        )));
-    }
+    client.write(&plain)?;
     let elapsed_ms = || started.elapsed().as_secs_f64() * 1000.0;
     let acknowledged = elapsed_ms();
     let (seconds, millis) = (time / 1000, time % 1000);
     let path = format!("/api/v1/query?query=bench_probe&time={seconds}.{millis:03}&nocache=1");
     let expected = format!("\"{number}\"]");
     for queries in 1.. {
-        let response = connection.send("GET", &path, "", b"")?;
-        if response.body.contains(&expected) {
+        let response = client.get(&path)?;
+        if response.contains(&expected) {
             return Ok(Probe { acknowledged, visible: elapsed_ms(), queries });
         }
         if started.elapsed() > VISIBILITY_TIMEOUT {
-            let message = format!(
-                "timed out waiting for probe sample {number}; last response: {}",
-                response.body
-            );
+            let message =
+                format!("timed out waiting for probe sample {number}; last response: {}", response);
             return Err(io::Error::other(message));
         }
     }

@@ -10,11 +10,14 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use serde_json::json;
+
 use super::bench::{Bench, log_progress};
 use super::plot;
 use super::process::{self, RssSampler};
 use super::report::Report;
-use super::server::{Kind, Server};
+use super::server::Server;
+use super::setup::Kind;
 
 /// Length of a run, in simulated seconds. `ROLLOUT_AT_SECONDS` and `SHIP_AT_SECONDS` are also in
 /// simulated seconds.
@@ -23,15 +26,20 @@ const ROLLOUT_AT_SECONDS: u64 = 22 * 60;
 const SHIP_AT_SECONDS: u64 = 32 * 60;
 
 /// Parameters of the memory benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Params {
     /// Number of active series.
+    #[arg(long, default_value_t = 100_000)]
     pub series: u32,
-    /// Scrape interval, in simulated seconds.
+    /// Scrape interval, in seconds of simulated time.
+    #[arg(long, default_value_t = 15)]
     pub interval: u64,
-    /// Samples sent per second.
+    /// Samples sent per second. The 45 simulated minutes take 2700 / interval × series / rate
+    /// seconds.
+    #[arg(long, default_value_t = 130_000.0)]
     pub rate: f64,
     /// Series churn patterns to test, one run each.
+    #[arg(long, value_delimiter = ',', default_value = "steady,churn,rollout")]
     pub changes: Vec<Change>,
 }
 
@@ -151,9 +159,10 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
 
 fn measure(bench: &Bench, kind: Kind, change: Change, params: &Params) -> io::Result<MemoryUsage> {
     let speed = params.speed();
-    let mut setup = bench.setup(kind, "memory");
-    setup.seal_seconds = ((600.0 / speed) as u64).max(1);
-    setup.shipped_retention_seconds = ((300.0 / speed) as u64).max(1);
+    let real_seconds = |simulated: f64| ((simulated / speed) as u64).max(1);
+    let setup = bench.setup(kind, "memory").with_seal_interval(real_seconds(600.0));
+    let retention = format!("{}s", real_seconds(300.0));
+    let setup = setup.with(json!({"ingester": {"shipped_retention": retention}}));
     let mut server = Server::start(setup)?;
     let pid = server.process.pid();
     let before = process::memory(pid, "VmRSS").unwrap_or(0);
@@ -169,7 +178,7 @@ fn measure(bench: &Bench, kind: Kind, change: Change, params: &Params) -> io::Re
         flags.extend([flag.to_owned(), value]);
     }
     let load = bench.start_load(&server.write_url(), &flags)?;
-    if kind == Kind::Varve {
+    if kind.is_varve() {
         let due = Duration::from_secs_f64(SHIP_AT_SECONDS as f64 / speed);
         std::thread::sleep(due.saturating_sub(started.elapsed()));
         server.flush()?;
@@ -189,8 +198,7 @@ fn measure(bench: &Bench, kind: Kind, change: Change, params: &Params) -> io::Re
     let last = samples.last().map_or(ended, |(at, _)| *at);
     let points = samples.iter().map(|(at, rss)| (at.as_secs_f64(), *rss as f64 / 1e6)).collect();
     let usage = MemoryUsage { before, peak, loaded: mean(ended), settled: mean(last), points };
-    server.process.kill();
-    std::fs::remove_dir_all(&server.setup.dir)?;
+    server.discard()?;
     Ok(usage)
 }
 

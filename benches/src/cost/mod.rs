@@ -1,38 +1,49 @@
-//! Cost benchmarks, which compare Varve with similar systems on the same machine and load.
+//! Cost benchmarks, which compare Varve with its other builds and with similar systems, on the same
+//! machine and load.
 //!
-//! Each benchmark has its own module. In this diagram, arrows lead from shared modules to the
-//! modules that use them:
+//! Each benchmark has its own module. The benchmarks share these modules:
 //!
-//! ```text
-//! bench, server, process ─▶ write | memory | bytes | restart | freshness | replicas
-//! query_result, timing ───▶ queries (dashboards) | recent | history | rules
-//! bucket_server ──────────▶ history
-//! delay_proxy ────────────▶ clusters
-//! scrape_target ──────────▶ outage
-//! machine, plot ──────────▶ report ─▶ results/
-//! ```
+//! | Purpose | Modules |
+//! |---|---|
+//! | Run processes | [`mod@bench`], [`setup`], [`server`], [`nodes`], [`process`] |
+//! | Provide data | [`block_copies`], [`bucket_server`], [`scrape_target`] |
+//! | Send requests | [`client`], [`dashboards`], [`timing`], [`query_result`] |
+//! | Write reports | [`figures`], [`report`], [`plot`], [`machine`] |
 
 pub mod bench;
+pub mod block_copies;
+pub mod bucket;
 pub mod bucket_server;
 pub mod bytes;
+pub mod cancellation;
+pub mod client;
 pub mod clusters;
+pub mod consensus;
+pub mod containers;
 pub mod dashboards;
-pub mod delay_proxy;
+pub mod figures;
+pub mod fleet;
 pub mod freshness;
 pub mod history;
+pub mod labels;
+pub mod large_bucket;
 pub mod machine;
 pub mod memory;
+pub mod nodes;
 pub mod outage;
 pub mod plot;
 pub mod process;
 pub mod queries;
 pub mod query_result;
 pub mod recent;
+pub mod refresh;
 pub mod replicas;
 pub mod report;
 pub mod restart;
 pub mod rules;
 pub mod scrape_target;
 pub mod server;
+pub mod setup;
+pub mod tenants;
 pub mod timing;
 pub mod write;

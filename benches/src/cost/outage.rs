@@ -8,12 +8,13 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use varve_testkit::free_port;
 
 use super::bench::{Bench, log_progress};
 use super::dashboards::{escape, instant};
+use super::figures::{self, Figures};
 use super::scrape_target;
-use super::server::{Kind, Server, Setup};
+use super::server::Server;
+use super::setup::{Kind, Setup};
 use crate::clock::now_ms;
 
 /// Maximum age of a sender's latest sample for the sender to count as caught up, in milliseconds.
@@ -22,13 +23,16 @@ const CAUGHT_UP_WITHIN_MS: i64 = 60_000;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Parameters of the outage benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of senders.
+    #[arg(long, default_value_t = 40)]
     pub senders: usize,
     /// Number of series per sender.
+    #[arg(long, default_value_t = 2_500)]
     pub series: u32,
     /// Duration of the outage, in minutes.
+    #[arg(long, default_value_t = 30)]
     pub minutes: u64,
 }
 
@@ -38,11 +42,24 @@ pub struct Params {
 /// Fails if a server fails, or if the senders do not catch up within an hour.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let Params { senders, series, minutes } = params;
-    let port = free_port();
-    let setup = Setup { port, seal_seconds: 600, ..bench.setup(Kind::Varve, "outage") };
+    let mut report = bench.report("outage", "Catch-up time of senders after an outage");
+    report.notes = vec![format!(
+        "{senders} senders use Prometheus' default queue settings. Each has {series} series, \
+         scraped every 30 s. Varve is killed and restarted after {minutes} minutes. The senders \
+         are `remote_write` entries of one Prometheus server. Each has its own `cluster` label \
+         and its own queue, which reads the WAL independently. A sender has caught up once it \
+         has delivered a sample from the last minute. Lost samples are the difference between \
+         the sample counts of Prometheus and Varve over the whole run."
+    )];
+    figures::compare(bench, report, |kind| measure(bench, kind, params))
+}
+
+fn measure(bench: &Bench, kind: Kind, params: Params) -> io::Result<Figures> {
+    let Params { senders, series, minutes } = params;
+    let setup = bench.setup(kind, "outage").with_seal_interval(600);
     let mut varve = Server::start(setup.clone())?;
     let prometheus_setup = Setup {
-        config: config(scrape_target::serve(series)?, &varve.write_url(), senders),
+        prometheus_config: config(scrape_target::serve(series)?, &varve.write_url(), senders),
         ..bench.setup(Kind::Prometheus, "outage")
     };
     let prometheus = Server::start(prometheus_setup)?;
@@ -68,38 +85,15 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     };
     let varve_counts = counts(&varve, end)?;
     let lost: f64 = varve_counts.iter().map(|count| (scraped - count).abs()).sum();
-    let missing = senders - varve_counts.len();
 
-    let mut report = bench.report("outage", "Catch-up time of senders after an outage");
-    report.notes = vec![format!(
-        "{senders} senders use Prometheus' default queue settings. Each has {series} series, \
-         scraped every 30 s. Varve is killed and restarted after {minutes} minutes. The senders \
-         are `remote_write` entries of one Prometheus server. Each has its own `cluster` label \
-         and its own queue, which reads the WAL independently. A sender has caught up once it \
-         has delivered a sample from the last minute. Lost samples are the difference between \
-         the sample counts of Prometheus and Varve over the whole run."
-    )];
-    report.header = [
-        "Ready after (s)",
-        "Caught up after (s)",
-        "Samples per sender",
-        "Missing senders",
-        "Lost samples",
-        "Varve CPU until caught up (s)",
-    ]
-    .map(str::to_owned)
-    .to_vec();
-    let row = [
-        format!("{:.1}", ready as f64 / 1e3),
-        format!("{:.0}", catch_up_time.as_secs_f64() + ready as f64 / 1e3),
-        scraped.to_string(),
-        missing.to_string(),
-        lost.to_string(),
-        format!("{:.1}", cpu.as_secs_f64()),
-    ];
-    log_progress(&row.join(" | "));
-    report.rows.push(row.to_vec());
-    report.write(&bench.results)
+    let mut figures = Figures::default();
+    figures.add("Ready after (s)", ready as f64 / 1e3);
+    figures.add("Caught up after (s)", catch_up_time.as_secs_f64() + ready as f64 / 1e3);
+    figures.add("CPU until caught up (s)", cpu.as_secs_f64());
+    figures.add("Samples per sender", scraped);
+    figures.add("Missing senders", (senders - varve_counts.len()) as f64);
+    figures.add("Lost samples", lost);
+    Ok(figures)
 }
 
 /// Returns a Prometheus configuration with one scrape target and one remote write queue per sender.

@@ -46,6 +46,11 @@ impl Process {
         cpu::process(self.pid()).unwrap_or_default()
     }
 
+    /// Returns the peak resident memory so far, in megabytes.
+    pub fn peak_megabytes(&self) -> f64 {
+        memory(self.pid(), "VmHWM").unwrap_or(0) as f64 / 1e6
+    }
+
     /// Checks that the process is still running.
     ///
     /// # Errors
@@ -156,6 +161,48 @@ impl Drop for RssSampler {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
+}
+
+/// Runs a command to its end, and returns its standard output.
+///
+/// # Errors
+/// Fails if the command cannot be started or does not succeed.
+pub fn output(command: &mut Command) -> io::Result<String> {
+    let fail =
+        |command: &Command, cause| io::Error::other(format!("failed to run {command:?}: {cause}"));
+    let output = command.output().map_err(|error| fail(command, error.to_string()))?;
+    if !output.status.success() {
+        return Err(fail(command, String::from_utf8_lossy(&output.stderr).into_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Creates `dir`, or removes its contents.
+///
+/// # Errors
+/// Fails if the directory cannot be removed or created.
+pub fn empty_dir(dir: &Path) -> io::Result<()> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir)?;
+    }
+    std::fs::create_dir_all(dir)
+}
+
+/// Hard-links all files under `from` into the directory `into`.
+///
+/// # Errors
+/// Fails if the directories are on different file systems.
+pub fn link(from: &Path, into: &Path) -> io::Result<()> {
+    std::fs::create_dir_all(into)?;
+    for entry in std::fs::read_dir(from)? {
+        let entry = entry?;
+        let into = into.join(entry.file_name());
+        match entry.file_type()?.is_dir() {
+            true => link(&entry.path(), &into)?,
+            false => std::fs::hard_link(entry.path(), into)?,
+        }
+    }
+    Ok(())
 }
 
 /// Evicts all files under a directory from the page cache.

@@ -13,7 +13,8 @@ use super::dashboards::{PANELS, Panel};
 use super::plot;
 use super::process;
 use super::query_result::{Difference, QueryResult};
-use super::server::{Kind, Server, Setup};
+use super::server::Server;
+use super::setup::{Kind, Setup};
 use super::timing::{Timing, geometric_mean};
 use crate::clock::now_ms;
 
@@ -21,15 +22,19 @@ use crate::clock::now_ms;
 const INTERVAL_SECONDS: u64 = 60;
 
 /// Parameters of the dashboard benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of series.
+    #[arg(long, default_value_t = 100_000)]
     pub series: u32,
     /// Hours of data to load.
+    #[arg(long, default_value_t = 24)]
     pub hours: u32,
     /// Number of warm repetitions of each query.
+    #[arg(long, default_value_t = 5)]
     pub repetitions: usize,
-    /// Number of the only panel to query, or 0 for all panels.
+    /// Query only the panel with this number. 0 queries all panels.
+    #[arg(long, default_value_t = 0)]
     pub only: usize,
 }
 
@@ -142,7 +147,7 @@ fn load(bench: &Bench, params: Params, setup: Setup, end_ms: i64) -> io::Result<
     };
     let older = params.scrapes() - params.head_hours() * 3600 / INTERVAL_SECONDS;
     let mut samples = send_scrapes(older, 0)?;
-    if kind == Kind::Varve {
+    if kind.is_varve() {
         server.flush()?;
     }
     samples += send_scrapes(params.scrapes(), older)?;
@@ -181,8 +186,8 @@ fn run_query(
     Ok(())
 }
 
-/// Checks that Varve's result for a panel matches Prometheus' result. If `full_day` is set, also
-/// checks that no result is empty.
+/// Checks that Varve's result for a panel matches the results of the baseline and Prometheus. If
+/// `full_day` is set, also checks that no result is empty.
 fn compare(all: &[MeasuredServer], panel: usize, full_day: bool) -> io::Result<()> {
     let expr = PANELS[panel].expr;
     let fail =
@@ -192,12 +197,12 @@ fn compare(all: &[MeasuredServer], panel: usize, full_day: bool) -> io::Result<(
             return fail(format!("{} returned no series", measured.server.setup.kind.name()));
         }
     }
-    match difference(all, Kind::Prometheus, panel) {
-        Some(d) if d.series > 0 || d.median > 0.01 => {
-            fail(format!("result differs from Prometheus: {d:?}"))
+    for peer in [Kind::Baseline, Kind::Prometheus] {
+        if let Some(d) = difference(all, peer, panel).filter(|d| d.series > 0 || d.median > 0.01) {
+            return fail(format!("result differs from {}: {d:?}", peer.name()));
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 /// Returns the difference between the results of Varve and another server for one panel.

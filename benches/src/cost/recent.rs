@@ -14,25 +14,31 @@ use std::time::Duration;
 use super::bench::{Bench, log_progress};
 use super::dashboards::{PANELS, Panel};
 use super::query_result::QueryResult;
-use super::server::{Kind, Server, Setup};
+use super::server::Server;
+use super::setup::{Kind, Setup};
 use super::timing::{Timing, geometric_mean};
-use crate::clock::now_ms;
+use crate::clock::{HOUR_MS, now_ms};
 
-const HOUR_MS: i64 = 3_600_000;
 /// The time range of the samples that Varve writes to local files in one step (a seal), in seconds.
 const SEAL_PERIOD_SECONDS: u32 = 600;
+/// Interval between seals while the first five periods are loaded.
+const SEAL_SECONDS: u64 = 3;
 const LABEL_ENDPOINTS: [&str; 3] = ["labels", "label/__name__/values", "label/pod/values"];
 
 /// Parameters of the last-hour benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of series.
+    #[arg(long, default_value_t = 20_000)]
     pub series: u32,
-    /// Scrape interval and query step, in seconds.
+    /// Scrape interval and query step, in seconds. Must divide ten minutes evenly.
+    #[arg(long, default_value_t = 15)]
     pub interval: u32,
-    /// Whether Varve uploads the first half of the hour to its bucket before the queries run.
+    /// Make Varve ship the first half of the hour before it is queried.
+    #[arg(long)]
     pub half_shipped: bool,
     /// Number of warm repetitions of each query.
+    #[arg(long, default_value_t = 9)]
     pub repetitions: usize,
 }
 
@@ -41,9 +47,7 @@ pub struct Params {
 /// # Errors
 /// Fails if a server fails, or if Varve's results differ from Prometheus' results.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
-    let setups: Vec<Setup> =
-        bench.servers.iter().map(|kind| bench.setup(*kind, "recent")).collect();
-    let (timings, step) = (measure(bench, params, &setups)?, params.interval);
+    let (timings, step) = (measure(bench, params)?, params.interval);
     let name = if params.half_shipped { "cost-recent-half-shipped" } else { "cost-recent" };
     let mut report = bench.report(name, "Query cost for the last hour");
     report.notes.push(format!(
@@ -76,13 +80,9 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
 
 /// Starts and loads the servers, and returns the timings of each: first the [`PANELS`], and then
 /// the label requests.
-pub(super) fn measure(
-    bench: &Bench,
-    params: Params,
-    setups: &[Setup],
-) -> io::Result<Vec<Vec<Timing>>> {
+fn measure(bench: &Bench, params: Params) -> io::Result<Vec<Vec<Timing>>> {
     let end_ms = now_ms() / 60_000 * 60_000;
-    let servers = setups.iter().map(|setup| start_and_load(bench, params, setup, end_ms));
+    let servers = bench.servers.iter().map(|kind| start_and_load(bench, params, *kind, end_ms));
     let servers = servers.collect::<io::Result<Vec<Server>>>()?;
     let (start, end) = ((end_ms - HOUR_MS) / 1000, end_ms / 1000);
     let step = params.interval;
@@ -102,13 +102,14 @@ pub(super) fn measure(
     Ok(timings)
 }
 
-fn start_and_load(bench: &Bench, params: Params, setup: &Setup, end_ms: i64) -> io::Result<Server> {
-    let (kind, setup) = (setup.kind, Setup { caches: false, seal_seconds: 3, ..setup.clone() });
+fn start_and_load(bench: &Bench, params: Params, kind: Kind, end_ms: i64) -> io::Result<Server> {
+    let setup =
+        Setup { caches: false, ..bench.setup(kind, "recent") }.with_seal_interval(SEAL_SECONDS);
     let mut server = Server::start(setup.clone())?;
     for period in 0..6 {
-        if kind == Kind::Varve && period == 5 {
+        if kind.is_varve() && period == 5 {
             server.stop()?;
-            server = Server::open(Setup { seal_seconds: 3600, ..setup.clone() })?;
+            server = Server::open(setup.clone().with_seal_interval(3600))?;
         }
         let flags = [
             format!("--series={}", params.series),
@@ -119,8 +120,8 @@ fn start_and_load(bench: &Bench, params: Params, setup: &Setup, end_ms: i64) -> 
         ];
         Bench::wait_for_load(bench.start_load(&server.write_url(), &flags)?)?;
         match (kind, period) {
-            (Kind::Varve, 2) if params.half_shipped => server.flush()?,
-            (Kind::Varve, ..5) => sleep(Duration::from_secs(setup.seal_seconds)),
+            (Kind::Varve | Kind::Baseline, 2) if params.half_shipped => server.flush()?,
+            (Kind::Varve | Kind::Baseline, ..5) => sleep(Duration::from_secs(SEAL_SECONDS)),
             (Kind::Victoria, 5) => server.flush()?,
             _ => {}
         }
@@ -129,25 +130,24 @@ fn start_and_load(bench: &Bench, params: Params, setup: &Setup, end_ms: i64) -> 
     Ok(server)
 }
 
-/// Checks that the two servers other than VictoriaMetrics return the same result.
+/// Checks that all servers other than VictoriaMetrics return the same result.
 fn compare(servers: &[Server], expr: &str, path: &str) -> io::Result<()> {
     let exact = servers.iter().filter(|server| server.setup.kind != Kind::Victoria);
     let results = exact.map(|server| QueryResult::parse(&server.get(path)?.body));
-    let [ours, theirs] = &results.collect::<io::Result<Vec<QueryResult>>>()?[..] else {
-        return Ok(());
-    };
-    let difference = ours.difference(theirs);
-    // `topk` may break ties either way.
-    if (difference.series > 0 || difference.points > 0.0) && !expr.starts_with("topk") {
-        return Err(io::Error::other(format!(
-            "{expr}: the servers returned different results: {difference:?}"
-        )));
+    for pair in results.collect::<io::Result<Vec<QueryResult>>>()?.windows(2) {
+        let difference = pair[0].difference(&pair[1]);
+        // `topk` may break ties either way.
+        if (difference.series > 0 || difference.points > 0.0) && !expr.starts_with("topk") {
+            return Err(io::Error::other(format!(
+                "{expr}: the servers returned different results: {difference:?}"
+            )));
+        }
     }
     Ok(())
 }
 
 /// Describes the latency and CPU time of one server relative to another.
-pub(super) fn ratios(ours: &[Timing], theirs: &[Timing]) -> String {
+fn ratios(ours: &[Timing], theirs: &[Timing]) -> String {
     let latency_ratios: Vec<f64> =
         ours.iter().zip(theirs).map(|(a, b)| a.warm() / b.warm()).collect();
     let (panels, label_requests) = latency_ratios.split_at(PANELS.len());

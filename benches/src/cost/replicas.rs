@@ -2,39 +2,36 @@
 //! Receive and Cortex.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use serde_json::json;
 use varve_testkit::free_port;
 
-use super::bench::{Bench, log_progress};
-use super::machine;
-use super::process::{Process, memory};
+use super::bench::Bench;
+use super::figures::{self, Figures};
+use super::nodes::Nodes;
+use super::process::{Process, empty_dir, memory};
+use super::setup::{Kind, Setup};
 
 /// Time for ready nodes to discover each other before the load starts.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(8);
 
 /// Parameters of the replication benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of series.
+    #[arg(long, default_value_t = 100_000)]
     pub series: u32,
     /// Number of samples per series.
+    #[arg(long, default_value_t = 120)]
     pub scrapes: u32,
-    /// Path of the Thanos binary.
-    pub thanos: PathBuf,
-    /// Path of the Cortex binary.
-    pub cortex: PathBuf,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Product {
-    Varve,
-    Thanos,
-    Cortex,
-}
+/// Returns the command for one node of a peer, given its binary, its ports and all nodes' ports.
+type PeerCommand = fn(&Path, &Ports, &[Ports]) -> io::Result<Command>;
 
 /// The listen ports of a node. Thanos uses `extra` for remote write, and Cortex uses it for gossip.
 struct Ports {
@@ -47,12 +44,8 @@ struct Ports {
 ///
 /// # Errors
 /// Fails if a server fails or refuses samples.
-pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let mut report = bench.report("cost-replicas", "Cost of three replicas");
-    let versions = [("Thanos", &params.thanos), ("Cortex", &params.cortex)];
-    let versions =
-        versions.map(|(name, command_for)| format!("{name}: {}", machine::version(command_for)));
-    report.environment.extend(versions);
     report.notes = vec![format!(
         "The load is {} scrapes of {} Kubernetes-like series, sent to the first node as fast as \
          it accepts them. Every node has a replica of every series. CPU time and memory (RSS at \
@@ -62,69 +55,71 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
          acknowledge before they sync.",
         params.scrapes, params.series, bench.seal_seconds
     )];
-    let header = [
-        "Product",
-        "Nodes",
-        "CPU (s/M samples)",
-        "Memory (B/series)",
-        "Traffic between nodes (B/sample)",
-    ];
-    report.header = header.map(str::to_owned).to_vec();
-    for (product, nodes) in
-        [(Product::Varve, 1), (Product::Varve, 3), (Product::Thanos, 3), (Product::Cortex, 3)]
-    {
-        let row = measure(bench, params, product, nodes)?;
-        log_progress(&row.join(" | "));
-        report.rows.push(row);
+    let mut columns = Vec::new();
+    for kind in &bench.servers {
+        columns
+            .push((kind.name(), measure_varve(bench, params, bench.setup(*kind, "replicas"), 3)?));
     }
-    report.write(&bench.results)
+    let single = bench.setup(Kind::Varve, "replicas");
+    columns.push(("Varve, one node", measure_varve(bench, params, single, 1)?));
+    if let Some(program) = &bench.thanos {
+        let (nodes, all) = start_peer(bench, program, thanos, "/-/ready")?;
+        let url = format!("http://127.0.0.1:{}/api/v1/receive", all[0].extra);
+        columns.push(("Thanos", measure(bench, params, &Vec::from_iter(&nodes), &url)?));
+    }
+    if let Some(program) = &bench.cortex {
+        let (nodes, all) = start_peer(bench, program, cortex, "/ready")?;
+        let url = format!("http://127.0.0.1:{}/api/v1/push", all[0].http);
+        columns.push(("Cortex", measure(bench, params, &Vec::from_iter(&nodes), &url)?));
+    }
+    figures::write(bench, report, &columns)
 }
 
-fn measure(
+fn measure_varve(bench: &Bench, params: Params, setup: Setup, count: usize) -> io::Result<Figures> {
+    let partitions = json!({"cluster": null, "limits": null});
+    let nodes = Nodes::start(&setup.with(partitions), count)?;
+    let processes: Vec<&Process> = nodes.all.iter().map(|node| &node.process).collect();
+    measure(bench, params, &processes, &nodes.all[0].write_url())
+}
+
+/// Starts three nodes of a peer, and waits until `ready_path` returns 200 on each.
+fn start_peer(
     bench: &Bench,
-    params: &Params,
-    product: Product,
-    nodes: usize,
-) -> io::Result<Vec<String>> {
+    program: &Path,
+    command: PeerCommand,
+    ready_path: &str,
+) -> io::Result<(Vec<Process>, [Ports; 3])> {
     let root = bench.temp.join("replicas");
-    let _ = std::fs::remove_dir_all(&root);
-    let ports = |_| Ports { http: free_port(), grpc: free_port(), extra: free_port() };
-    let all: Vec<Ports> = (0..nodes).map(ports).collect();
+    empty_dir(&root)?;
+    let all = [(); 3].map(|()| Ports { http: free_port(), grpc: free_port(), extra: free_port() });
     let mut processes = Vec::new();
     for node_ports in &all {
         let dir = root.join(node_ports.http.to_string());
-        std::fs::create_dir_all(&dir)?;
-        let (mut command, ready) = match product {
-            Product::Varve => (varve(bench, &dir, node_ports)?, "/-/ready"),
-            Product::Thanos => (thanos(params, node_ports, &all)?, "/-/ready"),
-            Product::Cortex => (cortex(params, node_ports, &all)?, "/ready"),
-        };
+        std::fs::create_dir(&dir)?;
+        let mut command = command(program, node_ports, &all)?;
         let mut process = Process::start(command.current_dir(&dir), &dir.join("log"))?;
-        process.wait_for(node_ports.http, ready)?;
+        process.wait_for(node_ports.http, ready_path)?;
         processes.push(process);
     }
     sleep(DISCOVERY_DELAY);
-    let url = match product {
-        Product::Thanos => format!("http://127.0.0.1:{}/api/v1/receive", all[0].extra),
-        _ => format!("http://127.0.0.1:{}/api/v1/push", all[0].http),
-    };
-    let cpu = || processes.iter().map(Process::cpu).sum::<Duration>().as_secs_f64();
+    Ok((processes, all))
+}
+
+fn measure(bench: &Bench, params: Params, nodes: &[&Process], url: &str) -> io::Result<Figures> {
+    let cpu = || nodes.iter().map(|node| node.cpu().as_secs_f64()).sum::<f64>();
     let (cpu_before, bytes_before) = (cpu(), loopback_bytes()?);
     let flags = [format!("--series={}", params.series), format!("--scrapes={}", params.scrapes)];
-    let load = Bench::wait_for_load(bench.start_load(&url, &flags)?)?;
+    let load = Bench::wait_for_load(bench.start_load(url, &flags)?)?;
     // Let the third replica catch up.
     sleep(Duration::from_secs(1));
     let samples = load.number("acknowledged");
-    let resident: u64 = processes.iter().filter_map(|node| memory(node.pid(), "VmRSS")).sum();
-    let row = vec![
-        format!("{product:?}"),
-        nodes.to_string(),
-        format!("{:.2}", (cpu() - cpu_before) / samples * 1e6),
-        (resident / u64::from(params.series)).to_string(),
-        format!("{:.1}", (loopback_bytes()? - bytes_before - load.number("bytes")) / samples),
-    ];
-    drop(processes);
-    std::fs::remove_dir_all(&root).map(|()| row)
+    let resident: u64 = nodes.iter().filter_map(|node| memory(node.pid(), "VmRSS")).sum();
+    let traffic = loopback_bytes()? - bytes_before - load.number("bytes");
+    let mut figures = Figures::default();
+    figures.add("CPU per million samples (s)", (cpu() - cpu_before) / samples * 1e6);
+    figures.add("Memory per series (B)", resident as f64 / f64::from(params.series));
+    figures.add("Traffic between nodes per sample (B)", traffic / samples);
+    Ok(figures)
 }
 
 fn loopback_bytes() -> io::Result<f64> {
@@ -138,22 +133,10 @@ fn command_for(path: &Path) -> io::Result<Command> {
     Ok(Command::new(if path.exists() { std::path::absolute(path)? } else { path.to_owned() }))
 }
 
-fn varve(bench: &Bench, dir: &Path, node_ports: &Ports) -> io::Result<Command> {
-    let config = format!("ingester: {{seal_interval: {}s, cut_delay: 720h}}", bench.seal_seconds);
-    std::fs::write(dir.join("varve.yaml"), config)?;
-    let mut command = command_for(&bench.varve)?;
-    command
-        .args(["run", "--config-file=varve.yaml", "--bucket-url"])
-        .arg(dir.with_file_name("bucket"));
-    command.arg(format!("--http-listen=127.0.0.1:{}", node_ports.http));
-    command.arg(format!("--grpc-listen=127.0.0.1:{}", node_ports.grpc));
-    Ok(command)
-}
-
-fn thanos(params: &Params, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
+fn thanos(program: &Path, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
     let endpoints: Vec<String> =
         all.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect();
-    let mut command = command_for(&params.thanos)?;
+    let mut command = command_for(program)?;
     command.args([
         "receive",
         "--receive.replication-factor=3",
@@ -165,13 +148,13 @@ fn thanos(params: &Params, node_ports: &Ports, all: &[Ports]) -> io::Result<Comm
         format!("--grpc-address=127.0.0.1:{}", node_ports.grpc),
         format!("--remote-write.address=127.0.0.1:{}", node_ports.extra),
         format!("--receive.local-endpoint=127.0.0.1:{}", node_ports.grpc),
-        format!("--receive.hashrings={}", serde_json::json!([{"endpoints": endpoints}])),
+        format!("--receive.hashrings={}", json!([{"endpoints": endpoints}])),
     ]);
     Ok(command)
 }
 
-fn cortex(params: &Params, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
-    let mut command = command_for(&params.cortex)?;
+fn cortex(program: &Path, node_ports: &Ports, all: &[Ports]) -> io::Result<Command> {
+    let mut command = command_for(program)?;
     command.args([
         "-target=distributor,ingester",
         "-auth.enabled=false",

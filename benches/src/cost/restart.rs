@@ -10,16 +10,29 @@ use std::time::{Duration, Instant};
 use super::bench::{Bench, log_progress};
 use super::plot;
 use super::process::{self, dir_allocated_size};
-use super::server::{Kind, Server};
+use super::server::Server;
+use super::setup::Kind;
 use crate::load::kube::POD_SERIES;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Parameters of the restart benchmark.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Params {
+    /// Number of series.
+    #[arg(long, default_value_t = 1_000_000)]
+    pub series: u32,
+    /// Number of scrapes sent before the kill. 40 scrapes cover ten minutes.
+    #[arg(long, default_value_t = 40)]
+    pub scrapes: u64,
+}
 
 /// Measures each server and writes the report.
 ///
 /// # Errors
 /// Fails if a run fails or the query result is still incomplete after ten minutes.
-pub fn run(bench: &Bench, series: u32, scrapes: u64) -> io::Result<()> {
+pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
+    let Params { series, scrapes } = params;
     let mut report = bench.report("cost-restart", "Recovery time after kill -9");
     report.notes = vec![format!(
         "The load is {series} series with {scrapes} scrapes at 15 s, sent as fast as the server \
@@ -42,19 +55,13 @@ pub fn run(bench: &Bench, series: u32, scrapes: u64) -> io::Result<()> {
     .to_vec();
     let mut groups = Vec::new();
     for kind in bench.rotated_servers(0) {
-        let mut setup = bench.setup(kind, "restart");
-        setup.seal_seconds = 24 * 3600;
+        let setup = bench.setup(kind, "restart").with_seal_interval(24 * 3600);
         let mut server = Server::start(setup)?;
         let flags = ["--series", &series.to_string(), "--scrapes", &scrapes.to_string()];
         let load = bench.start_load(&server.write_url(), &flags.map(str::to_owned))?;
         let load = Bench::wait_for_load(load)?;
-        server.process.kill();
-        let setup = server.setup.clone();
-        drop(server);
-        let started = Instant::now();
-        let mut server = Server::spawn(setup)?;
-        server.wait_ready(RECOVERY_TIMEOUT)?;
-        let ready = started.elapsed();
+        let ready = server.restart()?;
+        let started = Instant::now() - ready;
         let end = (load.number("first_ms") as i64 + scrapes as i64 * 15_000) / 1000;
         let path = format!("/api/v1/query?query=count(up)&time={end}");
         let targets = series.div_ceil(POD_SERIES as u32);
@@ -92,8 +99,7 @@ pub fn run(bench: &Bench, series: u32, scrapes: u64) -> io::Result<()> {
             kind.name().to_owned(),
             vec![Some(ready.as_secs_f64()), Some(queryable.as_secs_f64())],
         ));
-        server.process.kill();
-        std::fs::remove_dir_all(&server.setup.dir)?;
+        server.discard()?;
     }
     let names = ["Ready".to_owned(), "Queryable".to_owned()];
     let bars = plot::bars("Time after a restart (s)", &names, &groups);

@@ -9,74 +9,22 @@
 //! acknowledges before it syncs its WAL.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use varve_testkit::free_port;
-
-use super::process::{Process, dir_size};
+use super::client::Client;
+use super::process::{Process, dir_size, empty_dir};
+use super::setup::{Kind, Setup};
 use crate::load::http::{Connection, Response};
-
-/// A server product that can be benchmarked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Kind {
-    /// Varve.
-    Varve,
-    /// Single-node VictoriaMetrics, such as Debian's `victoria-metrics` package.
-    Victoria,
-    /// Prometheus, such as Debian's `prometheus` package.
-    Prometheus,
-}
-
-impl Kind {
-    /// Returns the product name used in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Varve => "Varve",
-            Self::Victoria => "VictoriaMetrics",
-            Self::Prometheus => "Prometheus",
-        }
-    }
-}
-
-/// The settings that a server is started with.
-#[derive(Clone, Debug)]
-pub struct Setup {
-    /// The server product.
-    pub kind: Kind,
-    /// Path of the server binary.
-    pub program: PathBuf,
-    /// Directory for the server's data, configuration and log. [`Server::start`] empties it.
-    pub dir: PathBuf,
-    /// Number of partitions (Varve only).
-    pub partitions: u32,
-    /// Interval at which in-memory samples are written to local files (`ingester.seal_interval`),
-    /// in seconds (Varve only).
-    pub seal_seconds: u64,
-    /// Time that samples stay in memory after they are uploaded to the bucket, in seconds (Varve
-    /// only).
-    pub shipped_retention_seconds: u64,
-    /// Whether results caches are enabled.
-    pub caches: bool,
-    /// Whether to build rollups for each day (Varve only). Five-minute rollups require a scrape
-    /// interval of 30 s or less.
-    pub rollups: bool,
-    /// HTTP port on the loopback interface, or 0 to choose a free port.
-    pub port: u16,
-    /// Additional lines for the configuration file. VictoriaMetrics ignores them.
-    pub config: String,
-    /// Additional command-line flags.
-    pub flags: Vec<String>,
-}
 
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
+    /// The server process. It is dropped first, so that its container can be removed.
+    pub process: Process,
     /// The settings that the server was started with.
     pub setup: Setup,
-    /// The server process.
-    pub process: Process,
     address: String,
 }
 
@@ -86,10 +34,7 @@ impl Server {
     /// # Errors
     /// Fails if the server cannot be started or is not ready within a minute.
     pub fn start(setup: Setup) -> io::Result<Self> {
-        if setup.dir.exists() {
-            std::fs::remove_dir_all(&setup.dir)?;
-        }
-        std::fs::create_dir_all(&setup.dir)?;
+        empty_dir(&setup.dir)?;
         let mut server = Self::spawn(setup)?;
         server.wait_ready(Duration::from_secs(60))?;
         Ok(server)
@@ -105,21 +50,21 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a server on its existing data directory without waiting for it.
-    ///
-    /// # Errors
-    /// Fails if the server cannot be started.
-    pub fn spawn(setup: Setup) -> io::Result<Self> {
-        let grpc = free_port();
-        let http = if setup.port == 0 { free_port() } else { setup.port };
-        let address = format!("127.0.0.1:{http}");
-        let mut command = Command::new(&setup.program);
+    fn spawn(setup: Setup) -> io::Result<Self> {
+        let address = loopback(setup.http_port).to_string();
+        let mut command = match &setup.container {
+            Some(container) => container.command(&setup.program),
+            None => Command::new(&setup.program),
+        };
         let dir = &setup.dir;
         match setup.kind {
-            Kind::Varve => {
+            Kind::Varve | Kind::Baseline => {
                 let config = dir.join("varve.yaml");
-                std::fs::write(&config, varve_yaml(&setup, http, grpc))?;
+                std::fs::write(&config, setup.varve_config.to_string())?;
                 command.arg("run").arg("--config-file").arg(config);
+                command.arg("--data-dir").arg(dir.join("data"));
+                command.arg(format!("--http-listen={address}"));
+                command.arg(format!("--grpc-listen={}", loopback(setup.grpc_port)));
             }
             Kind::Victoria => {
                 command.arg(format!("-storageDataPath={}", dir.join("data").display()));
@@ -133,7 +78,7 @@ impl Server {
                 let config = dir.join("prometheus.yml");
                 std::fs::write(
                     &config,
-                    format!("global: {{scrape_interval: 1h}}\n{}", setup.config),
+                    format!("global: {{scrape_interval: 1h}}\n{}", setup.prometheus_config),
                 )?;
                 command.arg(format!("--config.file={}", config.display()));
                 command.arg(format!("--storage.tsdb.path={}", dir.join("data").display()));
@@ -156,17 +101,30 @@ impl Server {
         &self.address
     }
 
-    /// Waits until the readiness endpoint returns 200, and returns the elapsed time.
+    /// Returns a client for the default tenant.
+    pub fn client(&self) -> Client {
+        Client::new(&self.address)
+    }
+
+    /// Returns the sum of all series on the server's `/metrics` page that match `selector`, which
+    /// is a metric name, optionally with a complete label set.
     ///
     /// # Errors
-    /// Fails if the server exits or is not ready within `timeout`.
-    pub fn wait_ready(&mut self, timeout: Duration) -> io::Result<Duration> {
+    /// Fails if the request fails.
+    pub fn metric(&self, selector: &str) -> io::Result<f64> {
+        let page = self.client().get("/metrics")?;
+        let matching = page.lines().filter_map(|line| line.strip_prefix(selector));
+        let matching = matching.filter(|rest| rest.starts_with([' ', '{']));
+        Ok(matching.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+    }
+
+    fn wait_ready(&mut self, timeout: Duration) -> io::Result<()> {
         let started = Instant::now();
         let path = if self.setup.kind == Kind::Victoria { "/health" } else { "/-/ready" };
         loop {
             self.process.check_running()?;
             if self.get(path).is_ok_and(|a| a.status == 200) {
-                return Ok(started.elapsed());
+                return Ok(());
             }
             if started.elapsed() > timeout {
                 let name = self.setup.kind.name();
@@ -185,6 +143,27 @@ impl Server {
             let idle = self.process.cpu() - before < Duration::from_millis(30);
             idle_polls = if idle { idle_polls + 1 } else { 0 };
         }
+    }
+
+    /// Kills the server and starts it again on the same data. Returns the time from the start until
+    /// the server is ready.
+    ///
+    /// # Errors
+    /// Fails for the reasons of [`Server::open`].
+    pub fn restart(&mut self) -> io::Result<Duration> {
+        self.process.kill();
+        let started = Instant::now();
+        *self = Self::open(self.setup.clone())?;
+        Ok(started.elapsed())
+    }
+
+    /// Kills the server and deletes its directory.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be deleted.
+    pub fn discard(mut self) -> io::Result<()> {
+        self.process.kill();
+        std::fs::remove_dir_all(&self.setup.dir)
     }
 
     /// Sends SIGTERM and waits up to two minutes for the server to exit, then kills it.
@@ -210,7 +189,7 @@ impl Server {
     /// Fails if a request fails or returns a status other than 2xx.
     pub fn flush(&self) -> io::Result<()> {
         match self.setup.kind {
-            Kind::Varve => self.post("/api/v1/admin/ship").map(|_| ()),
+            Kind::Varve | Kind::Baseline => self.post("/api/v1/admin/ship").map(|_| ()),
             Kind::Prometheus => self.post("/api/v1/admin/tsdb/snapshot").map(|_| ()),
             Kind::Victoria => {
                 self.check_status(self.get("/internal/force_flush")?)?;
@@ -226,12 +205,8 @@ impl Server {
         while idle_polls < 5 {
             let before = self.process.cpu();
             std::thread::sleep(Duration::from_millis(200));
-            let metrics = self.get("/metrics")?.body;
-            let active = |name: &str| {
-                let lines = metrics.lines().filter(|l| l.starts_with(name));
-                lines.filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>()
-            };
-            let merging = active("vm_active_merges") + active("vm_active_force_merges");
+            let merging =
+                self.metric("vm_active_merges")? + self.metric("vm_active_force_merges")?;
             let idle = self.process.cpu() - before < Duration::from_millis(40);
             idle_polls = if merging == 0.0 && idle { idle_polls + 1 } else { 0 };
         }
@@ -242,7 +217,7 @@ impl Server {
     pub fn stored_bytes(&self) -> u64 {
         let data = self.setup.dir.join("data");
         match self.setup.kind {
-            Kind::Varve => dir_size(&data.join("bucket")),
+            Kind::Varve | Kind::Baseline => dir_size(&self.setup.bucket_dir()),
             Kind::Prometheus => dir_size(&data.join("snapshots")),
             Kind::Victoria => dir_size(&data.join("data")) + dir_size(&data.join("indexdb")),
         }
@@ -275,25 +250,7 @@ impl Server {
     }
 }
 
-/// Returns Varve's configuration file.
-///
-/// The long `ingester.cut_delay` ensures that Varve builds blocks only when the benchmark requests
-/// it. Otherwise, samples that are sent faster than real time would be split into unrealistically
-/// small blocks.
-fn varve_yaml(setup: &Setup, http: u16, grpc: u16) -> String {
-    let data: &Path = &setup.dir.join("data");
-    format!(
-        "data_dir: {data}\n\
-         server: {{http_listen: '127.0.0.1:{http}', grpc_listen: '127.0.0.1:{grpc}'}}\n\
-         log: {{filter: warn}}\n\
-         cluster: {{partitions: {partitions}}}\n\
-         ingester: {{seal_interval: {seal}s, cut_delay: 720h, shipped_retention: {retention}s}}\n\
-         limits: {{inline: {{defaults: {{partitions: 65536{rollups}}}}}}}\n{extra}",
-        data = data.display(),
-        partitions = setup.partitions,
-        seal = setup.seal_seconds,
-        retention = setup.shipped_retention_seconds,
-        extra = setup.config,
-        rollups = if setup.rollups { ", rollups_after: 1d, rollups_5m_min_samples: 8" } else { "" },
-    )
+/// Returns the address of a port on the loopback interface.
+pub fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
 }

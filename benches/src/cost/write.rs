@@ -7,20 +7,33 @@
 use std::io;
 
 use super::bench::{Bench, WriteRun, log_progress, median};
+use super::figures::{self, Figures};
 use super::plot;
-use super::server::Kind;
+use super::setup::Kind;
+
+/// Parameters of the write benchmark.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Params {
+    /// Series counts to test.
+    #[arg(long, value_delimiter = ',', default_value = "20000,100000,1000000")]
+    pub series: Vec<u32>,
+    /// Number of samples per run.
+    #[arg(long, default_value_t = 30_000_000)]
+    pub samples: u64,
+    /// Request sizes to test, in samples.
+    #[arg(long, value_delimiter = ',', default_value = "2000")]
+    pub request: Vec<u64>,
+    /// Send every sample twice, like an HA pair. Both count as written samples.
+    #[arg(long)]
+    pub ha_pair: bool,
+}
 
 /// Measures each server at each series count and request size, and writes the report.
 ///
 /// # Errors
 /// Fails if a run fails.
-pub fn run(
-    bench: &Bench,
-    series: &[u32],
-    samples: u64,
-    requests: &[u64],
-    ha_pair: bool,
-) -> io::Result<()> {
+pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    let Params { ref series, samples, request: ref requests, ha_pair } = *params;
     let mut report = bench.report("cost-write", "Write cost");
     report.notes = vec![
         format!(
@@ -69,7 +82,7 @@ pub fn run(
             flags.iter().flat_map(|(flag, n)| [(*flag).to_owned(), n.to_string()]).collect();
         flags.extend(ha_pair.then(|| "--ha-pair".to_owned()));
         let mut runs: Vec<WriteRun> = Vec::new();
-        for round in 0..bench.rounds {
+        for round in 0..bench.rounds.get() {
             for kind in bench.rotated_servers(case_index + round) {
                 let run = bench.run_write(bench.setup(kind, "write"), &flags)?;
                 log_progress(&format!(
@@ -89,6 +102,13 @@ pub fn run(
             let values = bench.servers.iter().map(|kind| Some(median(values_of(kind)))).collect();
             (format!("{count} series, {request}/request"), values)
         };
+        let columns: Vec<_> =
+            bench.servers.iter().map(|kind| (kind.name(), costs(&runs_of(*kind)))).collect();
+        let table = figures::markdown(&columns);
+        log_progress(&table);
+        report
+            .sections
+            .push(format!("## {count} series, {request} samples per request\n\n{table}"));
         cpu.push(group(cpu_per_million));
         speed.push(group(|r| r.load.number("samples_per_second") / 1e6));
     }
@@ -112,6 +132,17 @@ fn millions(run: &WriteRun) -> f64 {
 
 fn cpu_per_million(run: &WriteRun) -> f64 {
     run.cpu.as_secs_f64() / millions(run)
+}
+
+/// Returns the medians that the report compares between servers. Lower is better.
+fn costs(runs: &[&WriteRun]) -> Figures {
+    let median_of = |value: fn(&WriteRun) -> f64| median(runs.iter().map(|r| value(r)).collect());
+    let mut figures = Figures::default();
+    figures.add("CPU per million samples (s)", median_of(cpu_per_million));
+    figures
+        .add("Time per million samples (s)", median_of(|r| r.load.number("seconds") / millions(r)));
+    figures.add("Peak RSS (MB)", median_of(|r| r.peak as f64 / 1e6));
+    figures
 }
 
 fn row((series, request): (u32, u64), kind: Kind, runs: &[&WriteRun]) -> Vec<String> {

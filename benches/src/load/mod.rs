@@ -9,7 +9,8 @@
 //! scrape (recorded) ──────────────────────────────────── recorded (feeds) ┘
 //! ```
 //!
-//! To write months of data for the same pods directly to files, see [`blocks`].
+//! To write months of data for the same pods directly to files, see [`blocks`]. For simple
+//! series with exact timestamps, see [`series_set`].
 
 pub mod blocks;
 pub mod cluster;
@@ -22,5 +23,6 @@ pub mod protobuf;
 pub mod random;
 pub mod recorded;
 pub mod send;
+pub mod series_set;
 pub mod template;
 pub mod values;

@@ -13,7 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+
 use self::s3::{Objects, Request};
+use crate::load::random::Random;
 
 /// The name of the server's only bucket.
 pub const BUCKET: &str = "bench";
@@ -35,6 +38,9 @@ struct State {
     prefix: String,
     /// The latency of recorded reads. Other requests take [`TYPICAL_LATENCY`].
     latency: Duration,
+    /// The fraction of recorded reads that never get a response.
+    hanging: f64,
+    random: Random,
     reads: Vec<RecordedRead>,
 }
 
@@ -70,6 +76,8 @@ impl BucketServer {
             objects: initial.clone(),
             prefix: prefix.to_owned(),
             latency: TYPICAL_LATENCY,
+            hanging: 0.0,
+            random: Random::new(1, 0),
             reads: Vec::new(),
         }));
         let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -89,16 +97,34 @@ impl BucketServer {
         self.port
     }
 
-    /// Discards all writes and recorded reads, and restores the typical latency.
+    /// Returns the section of Varve's configuration that selects this bucket.
+    pub fn varve_config(&self) -> Value {
+        let options = json!({
+            "aws_endpoint": format!("http://127.0.0.1:{}", self.port),
+            "allow_http": "true",
+            "aws_region": "us-east-1",
+            "aws_access_key_id": "a",
+            "aws_secret_access_key": "b",
+        });
+        json!({"bucket": {"url": format!("s3://{BUCKET}"), "client": {"options": options}}})
+    }
+
+    /// Discards all writes and recorded reads, and restores the typical latency for all reads.
     pub fn reset(&self) {
         let mut state = lock(&self.state);
-        (state.objects, state.latency) = (self.initial.clone(), TYPICAL_LATENCY);
+        (state.objects, state.latency, state.hanging) =
+            (self.initial.clone(), TYPICAL_LATENCY, 0.0);
         state.reads.clear();
     }
 
     /// Sets the latency of the reads to record.
     pub fn set_latency(&self, latency: Duration) {
         lock(&self.state).latency = latency;
+    }
+
+    /// Sets the fraction of the reads to record that never get a response.
+    pub fn set_hanging(&self, fraction: f64) {
+        lock(&self.state).hanging = fraction;
     }
 
     /// Returns the reads that began since the previous call or the last reset.
@@ -123,6 +149,9 @@ fn serve(client: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
             let end = start + if recorded { state.latency } else { TYPICAL_LATENCY };
             if recorded {
                 state.reads.push(RecordedRead { start, end, bytes: response.body().len() });
+                if state.random.unit() < state.hanging {
+                    continue;
+                }
             }
             (response, end)
         };

@@ -7,15 +7,18 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use varve_tsdb::block::{BlockMeta, META_JSON};
 
 use super::dataset::{Blocks, Dataset};
 use super::populate::{populate, setup};
-use super::report::{Section, cells};
+use super::report::Section;
 use super::{Params, thanos};
-use crate::cost::bench::{Bench, log_progress};
+use crate::cost::bench::Bench;
+use crate::cost::figures::Figures;
 use crate::cost::process::{Process, memory};
-use crate::cost::server::{Kind, Server, Setup};
+use crate::cost::server::Server;
+use crate::cost::setup::{Kind, Setup};
 use crate::cpu;
 
 /// Interval between samples of a process' memory and CPU time.
@@ -32,71 +35,54 @@ struct ResourceUsage {
 }
 
 impl ResourceUsage {
-    fn describe(&self) -> String {
-        let [wall, cpu] = [self.wall, self.cpu].map(|time| time.as_secs_f64());
-        format!("{wall:.0} s, {cpu:.1} CPU s, peak {:.0} MB", self.peak as f64 / 1e6)
+    fn figures(&self) -> Figures {
+        let mut figures = Figures::default();
+        figures.add("Duration (s)", self.wall.as_secs_f64());
+        figures.add("CPU (s)", self.cpu.as_secs_f64());
+        figures.add("Peak memory (MB)", self.peak as f64 / 1e6);
+        figures.add("Peak memory without mapped files (MB)", self.anonymous as f64 / 1e6);
+        figures
     }
 }
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
     let data = params.shipped();
     let blocks = data.blocks(bench)?;
-    invalidate(&setup(bench, Kind::Varve, &compacted_name(&data)))?;
-    let (_, ours) = compact(bench, &data)?;
-    let (theirs, output) = run_thanos(bench, &params.thanos, &data, &blocks)?;
-    let row = |name: &str, usage: &ResourceUsage| {
-        let megabytes = |bytes: u64| format!("{:.0}", bytes as f64 / 1e6);
-        vec![
-            name.to_owned(),
-            format!("{:.1}", usage.wall.as_secs_f64()),
-            format!("{:.1}", usage.cpu.as_secs_f64()),
-            megabytes(usage.peak),
-            megabytes(usage.anonymous),
-        ]
-    };
-    let notes = vec![
-        format!(
-            "The input is {:.0} M samples in {} two-hour blocks. Varve compacts them \
-             and builds rollups at both resolutions. Thanos compacts them into blocks of up to \
-             two weeks and downsamples to both resolutions. Each process runs only its \
-             compactor, with default settings, on a local directory.",
-            blocks.samples() as f64 / 1e6,
-            blocks.metas.len()
-        ),
-        format!(
-            "Varve uses **{:.2}×** the CPU time and **{:.2}×** the peak memory of Thanos ({:.2}× \
-             without mapped files).",
-            ours.cpu.as_secs_f64() / theirs.cpu.as_secs_f64(),
-            ours.peak as f64 / theirs.peak as f64,
-            ours.anonymous as f64 / theirs.anonymous as f64
-        ),
-        format!("Thanos produced {output}."),
-    ];
-    notes.iter().for_each(|note| log_progress(note));
-    let header = cells([
-        "Compactor",
-        "Duration (s)",
-        "CPU (s)",
-        "Peak memory (MB)",
-        "Without mapped files (MB)",
-    ]);
-    let rows = vec![row("Varve", &ours), row("Thanos", &theirs)];
-    Ok(vec![Section { title: format!("Compactors: {}", data.describe()), notes, header, rows }])
+    let mut columns = Vec::new();
+    for kind in &bench.servers {
+        let setup = rollup_setup(bench, &data, *kind);
+        columns.push((kind.name(), compact(bench, &data, &setup)?.figures()));
+    }
+    let mut note = format!(
+        "The input is {:.0} M samples in {} two-hour blocks. Varve compacts them and builds \
+         rollups at both resolutions. Each process runs only its compactor, with default \
+         settings, on a local directory.",
+        blocks.samples() as f64 / 1e6,
+        blocks.metas.len()
+    );
+    if let Some(program) = &bench.thanos {
+        let (usage, output) = run_thanos(bench, program, &data, &blocks)?;
+        columns.push(("Thanos", usage.figures()));
+        note += &format!(" Thanos produced {output}.");
+    }
+    Ok(vec![Section::comparison(format!("Compactors: {}", data.describe()), note, &columns)])
 }
 
 /// Returns the setup of a Varve server whose bucket has this dataset, already compacted and
 /// downsampled. Reuses the data of an earlier run if it exists.
-pub(super) fn compacted_setup(bench: &Bench, data: &Dataset) -> io::Result<Setup> {
-    let setup = setup(bench, Kind::Varve, &compacted_name(data));
-    if setup.dir.with_extension("rolled").exists() {
-        return Ok(Setup { rollups: true, ..setup });
+pub(super) fn compacted_setup(bench: &Bench, data: &Dataset, kind: Kind) -> io::Result<Setup> {
+    let setup = rollup_setup(bench, data, kind);
+    if !setup.dir.with_extension("rolled").exists() {
+        compact(bench, data, &setup)?;
     }
-    invalidate(&setup)?;
-    compact(bench, data).map(|(setup, _)| setup)
+    Ok(setup)
 }
 
-fn compacted_name(data: &Dataset) -> String {
-    format!("{}-rolled", data.name())
+/// Returns a setup with rollups for each day. Five-minute rollups require a scrape interval of
+/// 30 s or less.
+fn rollup_setup(bench: &Bench, data: &Dataset, kind: Kind) -> Setup {
+    let limits = json!({"rollups_after": "1d", "rollups_5m_min_samples": 8});
+    setup(bench, kind, &format!("{}-rolled", data.name())).with_limits(limits)
 }
 
 /// Removes the marker files that record that the data directory is already populated and compacted.
@@ -110,18 +96,16 @@ fn invalidate(setup: &Setup) -> io::Result<()> {
     Ok(())
 }
 
-fn compact(bench: &Bench, data: &Dataset) -> io::Result<(Setup, ResourceUsage)> {
-    let setup = populate(bench, data, setup(bench, Kind::Varve, &compacted_name(data)))?;
-    let setup = Setup { rollups: true, ..setup };
+fn compact(bench: &Bench, data: &Dataset, setup: &Setup) -> io::Result<ResourceUsage> {
+    invalidate(setup)?;
+    let compactor = populate(bench, data, setup.clone())?.with_roles("compactor");
     let started = Instant::now();
-    let flags = ["--roles", "compactor"].map(str::to_owned).to_vec();
-    let server = Server::open(Setup { flags, ..setup.clone() })?;
+    let server = Server::open(compactor)?;
     let work = || server.post("/api/v1/admin/compact").map(|_| ());
     let usage = measure_usage(server.process.pid(), started, work)?;
     server.stop()?;
-    log_progress(&format!("{}: Varve compacted in {}", data.describe(), usage.describe()));
     std::fs::write(setup.dir.with_extension("rolled"), "")?;
-    Ok((setup, usage))
+    Ok(usage)
 }
 
 /// Runs the Thanos compactor once. Returns its resource usage and a description of its output.
@@ -136,7 +120,6 @@ fn run_thanos(
     let started = Instant::now();
     let mut process = Process::start(&mut command, &dir.join("thanos.log"))?;
     let usage = measure_usage(process.pid(), started, || process.wait())?;
-    log_progress(&format!("{}: Thanos compacted in {}", data.describe(), usage.describe()));
     let output = describe_blocks(&dir.join("bucket"))?;
     std::fs::remove_dir_all(&dir)?;
     Ok((usage, output))

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 
 use varve_tsdb::block::{BlockMeta, META_JSON};
 
-use crate::clock::now_ms;
+use crate::clock::{DAY_MS, HOUR_MS, now_ms};
 use crate::cost::bench::{Bench, log_progress};
+use crate::cost::process::link;
 use crate::load::blocks;
 use crate::load::kube::{ClusterSpec, POD_SERIES, Pod};
 
-const HOUR_MS: i64 = 3_600_000;
-pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 /// Two weeks, in milliseconds. Datasets start at a multiple of this duration since the Unix epoch.
 ///
 /// Thanos aligns its two-week blocks in the same way, and downsamples only these blocks to one-hour
@@ -144,18 +143,4 @@ impl Blocks {
     pub(super) fn link(&self, into: &Path) -> io::Result<()> {
         link(&self.dir, into)
     }
-}
-
-/// Hard-links all files under `from` into the directory `into`.
-pub(super) fn link(from: &Path, into: &Path) -> io::Result<()> {
-    std::fs::create_dir_all(into)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let into = into.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => link(&entry.path(), &into)?,
-            false => std::fs::hard_link(entry.path(), into)?,
-        }
-    }
-    Ok(())
 }

@@ -7,13 +7,12 @@
 //! ```text
 //! dataset ─▶ populate ─┬▶ months ──┬─ runner ◀─ queries ─┐
 //!                      ├▶ rollups ─┘                     ├▶ report
-//!                      └▶ compactors ─▶ bytes ───────────┘
+//!                      ├▶ compactors ─▶ bytes ───────────┤
+//!                      └▶ cold ──────────────────────────┘
 //! ```
-//!
-//! [`builds`] uses the same modules to compare two builds of Varve.
 
-pub mod builds;
 mod bytes;
+mod cold;
 mod compactors;
 mod dataset;
 mod months;
@@ -25,28 +24,40 @@ mod runner;
 mod thanos;
 
 use std::io;
-use std::path::PathBuf;
 
 use self::dataset::Dataset;
 use super::bench::{Bench, log_progress};
+use super::setup::Kind;
 
 /// Parameters of the history benchmark.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Params {
-    /// Parts to measure in this run.
+    /// Parts to measure. The report keeps earlier results of the other parts.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "compactors,months,rollups,bytes,cold-month,cold-year"
+    )]
     pub parts: Vec<Part>,
-    /// Series counts to test. The rollups and compactors parts use the first count.
+    /// Series counts to test. The parts other than months and bytes use the first count.
+    #[arg(long, value_delimiter = ',', default_value = "1000,10000")]
     pub series: Vec<u32>,
-    /// Length of the history, in days.
+    /// Length of the history, in days. Thanos needs at least 14 to downsample to one hour.
+    #[arg(long, default_value_t = 30)]
     pub days: u32,
-    /// Number of series in the long history, which is queried only from rollups.
+    /// Number of series in the long history, which is queried only from one-hour rollups.
+    #[arg(long, default_value_t = 10_000)]
     pub long_series: u32,
     /// Length of the long history, in days.
+    #[arg(long, default_value_t = 364)]
     pub long_days: u32,
-    /// Number of warm repetitions of each query.
+    /// Number of active series in the long history whose pods are replaced daily.
+    #[arg(long, default_value_t = 400)]
+    pub churning_series: u32,
+    /// Number of warm repetitions of each query. Queries slower than about one second are
+    /// repeated fewer times.
+    #[arg(long, default_value_t = 5)]
     pub repetitions: usize,
-    /// Path of the Thanos binary.
-    pub thanos: PathBuf,
 }
 
 /// A part of the benchmark that can run separately. The report keeps earlier results of the other
@@ -61,11 +72,22 @@ pub enum Part {
     Rollups,
     /// Stored size of raw samples and rollups.
     Bytes,
+    /// First queries over a month on a bucket with latency, compared with Thanos.
+    ColdMonth,
+    /// First queries over a year on a bucket with latency, compared with Thanos.
+    ColdYear,
 }
 
 impl Part {
     /// All parts, in report order.
-    const ALL: [Self; 4] = [Self::Months, Self::Rollups, Self::Compactors, Self::Bytes];
+    const ALL: [Self; 6] = [
+        Self::Months,
+        Self::Rollups,
+        Self::ColdMonth,
+        Self::ColdYear,
+        Self::Compactors,
+        Self::Bytes,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -73,6 +95,8 @@ impl Part {
             Self::Months => "months",
             Self::Rollups => "rollups",
             Self::Bytes => "bytes",
+            Self::ColdMonth => "cold-month",
+            Self::ColdYear => "cold-year",
         }
     }
 }
@@ -82,6 +106,22 @@ impl Params {
     /// after compaction in Prometheus.
     fn month(&self, series: u32) -> Dataset {
         Dataset { series, interval: 60, days: self.days, block_hours: 24, daily_churn: false }
+    }
+
+    /// Returns a month with the first series count, whose pods are replaced daily.
+    fn churning_month(&self) -> Dataset {
+        Dataset { daily_churn: true, ..self.month(self.shipped().series) }
+    }
+
+    /// Returns a month for each series count, and the month with daily churn.
+    fn months(&self) -> impl Iterator<Item = Dataset> {
+        self.series.iter().map(|series| self.month(*series)).chain([self.churning_month()])
+    }
+
+    /// Returns a dataset of about one year whose pods are replaced daily.
+    fn churning_year(&self) -> Dataset {
+        let series = self.churning_series;
+        Dataset { series, interval: 120, days: self.long_days, ..self.churning_month() }
     }
 
     /// Returns a dataset of one month with a 30 s scrape interval. Each block covers two hours,
@@ -111,15 +151,18 @@ impl Params {
 /// # Errors
 /// Fails if a process fails, or if Varve's results differ from Prometheus' results.
 pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
+    let builds = &bench.only(Kind::is_varve);
     for part in &params.parts {
         log_progress(&format!("{}: started", part.name()));
         let sections = match part {
-            Part::Compactors => compactors::run(bench, params),
+            Part::Compactors => compactors::run(builds, params),
             Part::Months => months::run(bench, params),
-            Part::Rollups => rollups::run(bench, params),
+            Part::Rollups => rollups::run(builds, params),
             Part::Bytes => bytes::run(bench, params),
+            Part::ColdMonth => cold::run(builds, &params.churning_month()),
+            Part::ColdYear => cold::run(builds, &params.churning_year()),
         }?;
-        report::write(bench, params, *part, &sections)?;
+        report::write(bench, *part, &sections)?;
         log_progress(&format!("{}: report written", part.name()));
     }
     Ok(())

@@ -5,24 +5,23 @@ use std::time::Duration;
 
 use super::Params;
 use super::dataset::Dataset;
-use super::populate::{populate, populate_and_compact, setup};
+use super::populate::prepared;
 use super::queries::{QUERIES, QueryScope};
 use super::report::{Section, cells};
 use super::runner::{self, Measurements, QueryTarget};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::process;
-use crate::cost::server::{Kind, Server};
+use crate::cost::server::Server;
+use crate::cost::setup::Kind;
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
-    params.series.iter().map(|series| month(bench, params, &params.month(*series))).collect()
+    params.months().map(|data| month(bench, params, &data)).collect()
 }
 
 fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> {
     let mut servers = Vec::new();
     for kind in bench.rotated_servers(0) {
-        let name = format!("{}-filled", data.name());
-        let populate = if kind == Kind::Varve { populate_and_compact } else { populate };
-        let setup = populate(bench, data, setup(bench, kind, &name))?;
+        let setup = prepared(bench, data, kind)?;
         process::evict(&setup.dir)?;
         let server = Server::open(setup)?;
         server.wait_idle(Duration::from_secs(60));
@@ -40,10 +39,10 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     let section = section(data, blocks.samples(), &servers, &all);
     let measurements_of =
         |kind: Kind| all.iter().find(|measurements| measurements.name == kind.name());
-    if let Some((ours, oracle)) =
-        measurements_of(Kind::Varve).zip(measurements_of(Kind::Prometheus))
-    {
-        ours.check_equal(oracle)?;
+    for peer in [Kind::Baseline, Kind::Prometheus] {
+        if let Some((ours, theirs)) = measurements_of(Kind::Varve).zip(measurements_of(peer)) {
+            ours.check_equal(theirs)?;
+        }
     }
     servers.into_iter().try_for_each(Server::stop)?;
     Ok(section)
@@ -93,8 +92,7 @@ fn section(data: &Dataset, samples: u64, servers: &[Server], all: &[Measurements
 
 /// Returns notes that compare Varve with each other server.
 fn ratios(servers: &[Server], all: &[Measurements]) -> Vec<String> {
-    let peak =
-        |i: usize| process::memory(servers[i].process.pid(), "VmHWM").unwrap_or(0) as f64 / 1e6;
+    let peak = |i: usize| servers[i].process.peak_megabytes();
     let Some(varve_index) =
         all.iter().position(|measurements| measurements.name == Kind::Varve.name())
     else {

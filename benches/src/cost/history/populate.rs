@@ -6,16 +6,17 @@
 use std::io;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use varve_model::TimeRange;
 use varve_tsdb::block::{BlockReader, LocalFiles};
 
 use super::dataset::{Blocks, Dataset};
 use crate::cost::bench::{Bench, log_progress};
-use crate::cost::process::Process;
-use crate::cost::server::{Kind, Server, Setup};
-use crate::load::http::Connection;
+use crate::cost::client::{Client, concurrently};
+use crate::cost::process::{Process, empty_dir};
+use crate::cost::server::Server;
+use crate::cost::setup::{Kind, Setup};
 use crate::load::protobuf;
 
 /// Number of remote write connections to VictoriaMetrics.
@@ -28,7 +29,7 @@ const MAX_COMPACTOR_RUNS: usize = 10;
 /// Returns a setup in which the server retains and serves data of any age, without results caches.
 pub(super) fn setup(bench: &Bench, kind: Kind, name: &str) -> Setup {
     let flags: &[&str] = match kind {
-        Kind::Varve => &[],
+        Kind::Varve | Kind::Baseline => &[],
         Kind::Victoria => &["-retentionPeriod=100y"],
         // Disable compaction, so that each day remains one block. Prometheus would otherwise
         // merge the blocks, because the retention is long.
@@ -52,13 +53,10 @@ pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resul
         return Ok(setup);
     }
     let blocks = data.blocks(bench)?;
-    if setup.dir.exists() {
-        std::fs::remove_dir_all(&setup.dir)?;
-    }
-    std::fs::create_dir_all(&setup.dir)?;
+    empty_dir(&setup.dir)?;
     let started = Instant::now();
     match setup.kind {
-        Kind::Varve => import(&blocks, &setup)?,
+        Kind::Varve | Kind::Baseline => import(&blocks, &setup)?,
         Kind::Prometheus => blocks.link(&setup.dir.join("data"))?,
         Kind::Victoria => {
             let server = Server::start(setup.clone())?;
@@ -75,19 +73,14 @@ pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resul
 
 /// Returns the setup of a Varve server whose bucket has the dataset, after all compaction that its
 /// settings require. Reuses the data of an earlier run if it exists.
-pub(super) fn populate_and_compact(
-    bench: &Bench,
-    data: &Dataset,
-    setup: Setup,
-) -> io::Result<Setup> {
+fn populate_and_compact(bench: &Bench, data: &Dataset, setup: Setup) -> io::Result<Setup> {
     let setup = populate(bench, data, setup)?;
     let marker = setup.dir.with_extension("compacted");
     if marker.exists() {
         return Ok(setup);
     }
     let started = Instant::now();
-    let flags = vec!["--roles=compactor".to_owned()];
-    let server = Server::open(Setup { flags, ..setup.clone() })?;
+    let server = Server::open(setup.clone().with_roles("compactor"))?;
     // A run can leave work for the next run, such as merging the blocks that it created.
     for _ in 0..MAX_COMPACTOR_RUNS {
         if !server.post("/api/v1/admin/compact")?.body.contains("\"created\":[\"") {
@@ -101,6 +94,16 @@ pub(super) fn populate_and_compact(
     Err(io::Error::other(format!("{name}: compaction continues after {MAX_COMPACTOR_RUNS} runs")))
 }
 
+/// Returns the setup of a server that is ready to serve the dataset. Varve has compacted it.
+pub(super) fn prepared(bench: &Bench, data: &Dataset, kind: Kind) -> io::Result<Setup> {
+    let setup = setup(bench, kind, &format!("{}-filled", data.name()));
+    if kind.is_varve() {
+        populate_and_compact(bench, data, setup)
+    } else {
+        populate(bench, data, setup)
+    }
+}
+
 fn import(blocks: &Blocks, setup: &Setup) -> io::Result<()> {
     let data = setup.dir.join("data");
     let mut command = Command::new(&setup.program);
@@ -112,24 +115,15 @@ fn import(blocks: &Blocks, setup: &Setup) -> io::Result<()> {
 
 /// Sends all blocks through remote write, one series at a time.
 fn send(blocks: &Blocks, address: &str) -> io::Result<()> {
-    std::thread::scope(|scope| {
-        let spawn_sender = |first: usize| {
-            let assigned = blocks.metas.iter().skip(first).step_by(SENDERS);
-            let mut connection = Connection::new(address, Duration::from_secs(600));
-            scope.spawn(move || {
-                for meta in assigned {
-                    send_block(&blocks.dir.join(&meta.ulid), &mut connection)?;
-                }
-                Ok(())
-            })
-        };
-        let handles: Vec<_> = (0..SENDERS).map(spawn_sender).collect();
-        let panicked = |_| Err(io::Error::other("sender thread panicked"));
-        handles.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(panicked))
-    })
+    let sender = |first: usize| {
+        let mut client = Client::new(address);
+        let mut assigned = blocks.metas.iter().skip(first).step_by(SENDERS);
+        assigned.try_for_each(|meta| send_block(&blocks.dir.join(&meta.ulid), &mut client))
+    };
+    concurrently(SENDERS, sender).map(drop)
 }
 
-fn send_block(dir: &Path, connection: &mut Connection) -> io::Result<()> {
+fn send_block(dir: &Path, client: &mut Client) -> io::Result<()> {
     let files = LocalFiles::new(dir);
     let reader = BlockReader::open(&files).map_err(io::Error::other)?;
     let (mut labels, mut plain) = (Vec::new(), Vec::new());
@@ -140,22 +134,9 @@ fn send_block(dir: &Path, connection: &mut Connection) -> io::Result<()> {
         protobuf::labels(series.labels.iter().collect(), &mut labels);
         protobuf::column(&labels, &floats.times, &floats.values, &mut plain);
         if plain.len() >= REQUEST_BYTES {
-            write(&mut plain, connection)?;
+            client.write(&plain)?;
+            plain.clear();
         }
     }
-    write(&mut plain, connection)
-}
-
-fn write(plain: &mut Vec<u8>, connection: &mut Connection) -> io::Result<()> {
-    let headers = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
-        X-Prometheus-Remote-Write-Version: 0.1.0\r\n";
-    let body = snap::raw::Encoder::new().compress_vec(plain).map_err(io::Error::other)?;
-    plain.clear();
-    let response = connection.send("POST", "/api/v1/write", headers, &body)?;
-    match response.status / 100 {
-        2 => Ok(()),
-        _ => {
-            Err(io::Error::other(format!("write returned {}: {}", response.status, response.body)))
-        }
-    }
+    client.write(&plain).map(drop)
 }

@@ -4,7 +4,8 @@
 //! multiples of five minutes, and most are multiples of an hour. Grafana panels use such values
 //! when the data source is configured with the rollup resolution.
 
-use super::dataset::{Blocks, DAY_MS, Dataset};
+use super::dataset::{Blocks, Dataset};
+use crate::clock::DAY_MS;
 use crate::cost::dashboards::escape;
 
 /// A range query over a whole dataset.

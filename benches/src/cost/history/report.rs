@@ -5,8 +5,9 @@
 use std::fmt::Write;
 use std::io;
 
-use super::{Params, Part};
-use crate::cost::bench::Bench;
+use super::Part;
+use crate::cost::bench::{Bench, log_progress};
+use crate::cost::figures::{self, Figures};
 use crate::cost::machine;
 use crate::cost::report::table;
 
@@ -18,26 +19,30 @@ pub(super) struct Section {
     pub(super) rows: Vec<Vec<String>>,
 }
 
+impl Section {
+    /// Creates a section whose table compares the figures of several servers.
+    pub(super) fn comparison(title: String, note: String, columns: &[(&str, Figures)]) -> Self {
+        log_progress(&format!("{title}\n{}", figures::markdown(columns)));
+        let (header, rows) = figures::cells(columns);
+        Self { title, notes: vec![note], header, rows }
+    }
+}
+
 /// Converts strings to table cells.
 pub(super) fn cells<const N: usize>(texts: [&str; N]) -> Vec<String> {
     texts.map(str::to_owned).to_vec()
 }
 
 /// Saves the sections of one part, and rewrites the report from all saved parts.
-pub(super) fn write(
-    bench: &Bench,
-    params: &Params,
-    part: Part,
-    sections: &[Section],
-) -> io::Result<()> {
+pub(super) fn write(bench: &Bench, part: Part, sections: &[Section]) -> io::Result<()> {
     let part_path = |part: Part| bench.temp.join(format!("history-{}.md", part.name()));
     std::fs::write(part_path(part), markdown(bench, sections))?;
     let title = "Storage and query cost of a long history";
     let mut report = bench.report("cost-history", title);
-    report.environment.push(format!("Thanos: {}", machine::version(&params.thanos)));
     report.notes = vec![
-        "The data is Kubernetes-like (11 labels), and one third of the pods are replaced per \
-         month. It is generated once as Prometheus blocks. Varve imports them with `varve tools \
+        "The data is Kubernetes-like (11 labels). Unless pods are replaced daily, a third of them \
+         are replaced per month. The data is generated once as Prometheus blocks. \
+         Varve imports them with `varve tools \
          import`, Prometheus uses them directly, and VictoriaMetrics receives their samples \
          through remote write. Results caches are disabled. CPU time covers the whole process, \
          at the kernel's 10 ms resolution."
@@ -53,7 +58,7 @@ pub(super) fn write(
 }
 
 /// Renders sections as Markdown, each with the date and the run label.
-pub(super) fn markdown(bench: &Bench, sections: &[Section]) -> String {
+fn markdown(bench: &Bench, sections: &[Section]) -> String {
     let mut out = String::new();
     for section in sections {
         let _ = writeln!(out, "## {}\n", section.title);

@@ -11,7 +11,9 @@ use super::queries::{QUERIES, Query, QueryScope, hourly};
 use super::report::{Section, cells};
 use super::runner::{self, Measurements, QueryTarget};
 use crate::cost::bench::{Bench, log_progress};
+use crate::cost::figures::Figures;
 use crate::cost::server::Server;
+use crate::cost::setup::Kind;
 
 const RAW: (&str, &str) = ("raw", "&max_source_resolution=0s");
 const FIVE_MINUTES: (&str, &str) = ("5 min", "&max_source_resolution=5m");
@@ -21,18 +23,23 @@ const ONE_HOUR: (&str, &str) = ("1 h", "&max_source_resolution=1h");
 const ONE_HOUR_SPARSE: (&str, &str) = ("1 h", "&max_source_resolution=1h&lookback_delta=21m");
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
-    let month = month(bench, params, &params.shipped())?;
-    Ok(vec![month, year(bench, params, &params.long())?])
+    let (month_data, year_data, mut sections) = (params.shipped(), params.long(), Vec::new());
+    for kind in &bench.servers {
+        sections.push(month(bench, params, &month_data, *kind)?);
+    }
+    sections.push(year(bench, params, &year_data)?);
+    Ok(sections)
 }
 
 fn measure_resolutions(
     bench: &Bench,
     params: &Params,
     data: &Dataset,
+    kind: Kind,
     targets: &[(&str, &'static str)],
     queries: &[Query],
 ) -> io::Result<Vec<Measurements>> {
-    let server = Server::open(compacted_setup(bench, data)?)?;
+    let server = Server::open(compacted_setup(bench, data, kind)?)?;
     server.wait_idle(Duration::from_secs(60));
     let target = |(name, parameters): &(&str, &'static str)| QueryTarget {
         name: (*name).to_owned(),
@@ -47,9 +54,9 @@ fn measure_resolutions(
     Ok(all)
 }
 
-fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> {
-    let minutes = measure_resolutions(bench, params, data, &[RAW, FIVE_MINUTES], &QUERIES)?;
-    let hours = measure_resolutions(bench, params, data, &[RAW, ONE_HOUR], &hourly())?;
+fn month(bench: &Bench, params: &Params, data: &Dataset, kind: Kind) -> io::Result<Section> {
+    let minutes = measure_resolutions(bench, params, data, kind, &[RAW, FIVE_MINUTES], &QUERIES)?;
+    let hours = measure_resolutions(bench, params, data, kind, &[RAW, ONE_HOUR], &hourly())?;
     let ms = |value: f64| format!("{value:.1}");
     let mut rows = Vec::new();
     let mut hourly_queries = hourly().into_iter().enumerate().peekable();
@@ -75,25 +82,23 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     notes.iter().for_each(|note| log_progress(note));
     let header =
         cells(["Query", "Step", "Raw (ms)", "5 min (ms)", "Speedup", "1 h (ms)", "Speedup"]);
-    Ok(Section { title: format!("Rollup queries: {}", data.describe()), notes, header, rows })
+    let title = format!("Rollup queries of {}: {}", kind.name(), data.describe());
+    Ok(Section { title, notes, header, rows })
 }
 
 fn year(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> {
-    let queries = hourly();
-    let all = measure_resolutions(bench, params, data, &[ONE_HOUR_SPARSE], &queries)?;
-    let measurements = &all[0];
-    let rows = queries.iter().zip(&measurements.timings).map(|(query, timing)| {
-        let times = [timing.cold(), timing.warm(), timing.cpu()].map(|s| format!("{:.1}", 1e3 * s));
-        query.cells().into_iter().chain(times).collect()
-    });
-    let notes = vec![format!(
-        "The queries read only one-hour rollups. The slowest takes {:.0} ms, and the geometric \
-         mean is {:.0} ms.",
-        measurements.slowest_ms(),
-        measurements.mean_ms()
-    )];
-    notes.iter().for_each(|note| log_progress(note));
-    let header = cells(["Query", "Step", "Cold (ms)", "Warm (ms)", "CPU (ms)"]);
-    let title = format!("Rollup queries: {}", data.describe());
-    Ok(Section { title, notes, header, rows: rows.collect() })
+    let (queries, mut columns) = (hourly(), Vec::new());
+    for kind in &bench.servers {
+        let all = measure_resolutions(bench, params, data, *kind, &[ONE_HOUR_SPARSE], &queries)?;
+        let mut figures = Figures::default();
+        for (i, query) in queries.iter().enumerate() {
+            figures.add(format!("Warm (ms): {}", query.cells().join(", step ")), all[0].ms(i));
+        }
+        figures.add("Warm, geometric mean (ms)", all[0].mean_ms());
+        figures.add("Cold, geometric mean (ms)", all[0].cold_ms());
+        figures.add("CPU of all queries (ms)", all[0].cpu_ms());
+        columns.push((kind.name(), figures));
+    }
+    let note = "The queries read only one-hour rollups.".to_owned();
+    Ok(Section::comparison(format!("Rollup queries: {}", data.describe()), note, &columns))
 }

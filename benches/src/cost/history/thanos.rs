@@ -12,7 +12,7 @@ use varve_tsdb::block::{BlockMeta, Downsample, META_JSON, ThanosMeta};
 use super::dataset::{Blocks, Dataset};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::bucket_server::BUCKET;
-use crate::cost::process::Process;
+use crate::cost::process::{Process, empty_dir};
 use crate::load::http::Connection;
 
 /// Maximum time for a querier to connect to its store gateway.
@@ -25,9 +25,7 @@ pub(super) fn prepare_compaction(
     blocks: &Blocks,
     dir: &Path,
 ) -> io::Result<Command> {
-    if dir.exists() {
-        std::fs::remove_dir_all(dir)?;
-    }
+    empty_dir(dir)?;
     let bucket = dir.join("bucket");
     blocks.link(&bucket)?;
     for meta in &blocks.metas {

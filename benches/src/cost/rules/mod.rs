@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use varve_model::date::days_since_epoch;
 
 use self::groups::EVALUATED;
@@ -19,7 +19,8 @@ use super::bench::{Bench, log_progress, median};
 use super::dashboards::instant;
 use super::machine;
 use super::query_result::QueryResult;
-use super::server::{Kind, Server, Setup};
+use super::server::Server;
+use super::setup::Kind;
 use crate::clock::now_ms;
 
 /// Evaluation interval of each group.
@@ -32,13 +33,17 @@ const HISTORY_MINUTES: i64 = 35;
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Parameters of the rules benchmark.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Params {
     /// Number of series.
+    #[arg(long, default_value_t = 100_000)]
     pub series: u32,
     /// Duration of the measurement with rules, in minutes.
+    #[arg(long, default_value_t = 5)]
     pub minutes: u64,
-    /// Duration of the baseline without rules, in minutes.
+    /// Duration of the baseline without rules, in minutes. The baseline measures the cost of
+    /// writes.
+    #[arg(long, default_value_t = 2)]
     pub idle: u64,
 }
 
@@ -59,22 +64,20 @@ struct MeasuredServer {
 /// # Errors
 /// Fails if a server or a request fails.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
-    let kinds: Vec<Kind> =
-        bench.servers.iter().copied().filter(|kind| *kind != Kind::Victoria).collect();
     std::fs::create_dir_all(&bench.temp)?;
     let file = bench.temp.join("rules.yml");
     std::fs::write(&file, "groups: []\n")?;
     let start = |kind: &Kind| {
-        let files = format!("rule_files: [{}]", file.display());
-        let (config, flags) = match kind {
-            Kind::Prometheus => (files, vec!["--web.enable-lifecycle".to_owned()]),
-            _ => (format!("ruler: {{{files}}}"), Vec::new()),
-        };
-        let setup = Setup { config, flags, seal_seconds: 600, ..bench.setup(*kind, "rules") };
+        let ruler = json!({"ruler": {"rule_files": [file]}});
+        let mut setup = bench.setup(*kind, "rules").with_seal_interval(600).with(ruler);
+        if *kind == Kind::Prometheus {
+            setup.prometheus_config = format!("rule_files: [{}]", file.display());
+            setup.flags.push("--web.enable-lifecycle".to_owned());
+        }
         let server = Server::start(setup)?;
         Ok(MeasuredServer { server, write_cpu: 0.0, total_cpu: 0.0, evaluations: BTreeMap::new() })
     };
-    let mut all = kinds.iter().map(start).collect::<io::Result<Vec<MeasuredServer>>>()?;
+    let mut all = bench.servers.iter().map(start).collect::<io::Result<Vec<MeasuredServer>>>()?;
 
     // Past samples are sent immediately, and the rest in real time.
     let first = now_ms() - HISTORY_MINUTES * 60_000;
@@ -203,7 +206,7 @@ impl MeasuredServer {
             values.fold(0.0, |sum, value| sum + value)
         };
         Ok(match self.server.setup.kind {
-            Kind::Varve => [
+            Kind::Varve | Kind::Baseline => [
                 "varve_ruler_evaluations_total{outcome=\"failed\"}",
                 "varve_ruler_missed_evaluations_total",
             ],
@@ -283,7 +286,8 @@ fn write_report(
         log_progress(&row.join(" | "));
         report.rows.push(row);
     }
-    if let ([ours, theirs], [a, b]) = (&figures[..], recorded) {
+    for peer in 1..all.len() {
+        let (ours, theirs, a, b) = (figures[0], figures[peer], &recorded[0], &recorded[peer]);
         let difference = a.difference(b);
         report.notes.push(format!(
             "{} uses {:.2}× the CPU time of {} ({:.2}× excluding writes) and has {:.2}× its p99 \
@@ -291,14 +295,14 @@ fn write_report(
              server, and {:.2}% have values that differ by more than 1e-9.",
             all[0].server.setup.kind.name(),
             ours.0 / theirs.0,
-            all[1].server.setup.kind.name(),
+            all[peer].server.setup.kind.name(),
             ours.1 / theirs.1,
             ours.2 / theirs.2,
             a.series(),
             difference.series,
             100.0 * difference.points,
         ));
-        log_progress(&report.notes[1]);
+        log_progress(&report.notes[peer]);
     }
     report.write(&bench.results)
 }

@@ -4,7 +4,7 @@
 //
 // The output is a JSON array with the seconds of each page load.
 
-import { run, session } from "../../tests/pages/browser.mjs";
+import { run, session } from "../tests/pages/browser.mjs";
 
 const QUERIES = [
   "sum by (namespace) (rate(container_cpu_usage_seconds_total[5m]))",
