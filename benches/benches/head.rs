@@ -3,7 +3,7 @@
 //!
 //! `cargo bench -p varve-benches --bench head -- --series 1000000` fills one partition. It then
 //! sends a small append every few milliseconds during each operation, and prints the latencies.
-//! Results are in `results/head.md`.
+//! Results are in `results/0.1.0/head`.
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -215,7 +215,5 @@ fn labels(reference: u64) -> Labels {
 
 /// Returns the resident memory of this process in bytes.
 fn resident_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages: u64 = text.split(' ').nth(1).and_then(|n| n.parse().ok()).unwrap_or(0);
-    pages * 4096
+    varve_runtime::os::resident_memory().unwrap_or(0)
 }
