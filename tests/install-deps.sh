@@ -13,6 +13,7 @@
 #
 # By default, all groups are installed, in parallel. A group is skipped with a message if its
 # installer is missing. A package is installed again only if its pinned version has changed.
+# shellcheck disable=SC2329 # The functions are called by name.
 set -euo pipefail
 
 tests=$(cd "$(dirname "$0")" && pwd)
