@@ -1,7 +1,6 @@
 //! Tests for configuration loading, mostly through `varve config check`.
 
 mod checks;
-mod deprecated_keys;
 mod variables;
 
 use std::path::Path;
@@ -73,6 +72,8 @@ fn errors_name_the_setting() {
     for (yaml, expected) in [
         ("sever: {}", "did you mean `server`"),
         ("server: {http_listn: 1}", "did you mean `server.http_listen`"),
+        ("catalog: {fresh_ms: 100}", "unknown key `catalog.fresh_ms`"),
+        ("cluster: {replication: 3}", "did you mean `cluster.replication_factor`"),
         ("roles: []", "roles"),
         ("auth: {inline: {users: [{name: a, matchers: }]}}", "matchers: expected a selector"),
         ("cluster: {store_gateways: ['a:1']}", "store_gateways"),

@@ -10,13 +10,13 @@ mod units;
 mod variables;
 mod yaml;
 
-pub use deprecation::{Conversion, DeprecatedKey};
+pub use deprecation::DeprecatedKey;
 pub use environment::environment;
 pub use listen_address::ListenAddress;
 pub use suggestion::nearest;
 pub use units::{ByteSize, HumanDuration};
 pub use variables::Variables;
 pub use yaml::{
-    ConfigError, Settings, from_yaml, parse, parse_expanded_settings, parse_first_document,
-    parse_settings, to_yaml,
+    ConfigError, Settings, parse, parse_expanded_settings, parse_first_document, parse_settings,
+    to_yaml,
 };

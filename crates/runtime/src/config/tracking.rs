@@ -8,10 +8,9 @@ use serde::de::value::StrDeserializer;
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, Visitor,
 };
-use serde_json::Value;
 
+use super::DeprecatedKey;
 use super::suggestion::join;
-use super::{Conversion, DeprecatedKey};
 
 /// The state shared by all levels of one document.
 pub(super) struct Tracker<'a> {
@@ -159,7 +158,6 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for TrackedVisitor<'_, V> {
             is_map,
             seen: BTreeMap::new(),
             current: KeyPath::default(),
-            deprecated: None,
         };
         inner.visit_map(TrackedMap { inner: map, keys })
     }
@@ -201,19 +199,22 @@ struct Keys<'a> {
     seen: BTreeMap<String, String>,
     /// The path of the most recent key.
     current: KeyPath,
-    /// The table entry of the most recent key, if that key is deprecated.
-    deprecated: Option<&'a DeprecatedKey>,
 }
 
 impl Keys<'_> {
-    /// Records a key and returns its current name.
+    /// Records a key and returns its current name. Records a warning if the key is deprecated.
     ///
     /// Fails if the mapping contains both a deprecated key and its replacement.
     fn translate(&mut self, written: &str) -> Result<String, String> {
         let KeyPath { concrete, pattern } = &self.section;
         let mut table = self.tracker.deprecated_keys.iter();
-        self.deprecated = table.find(|key| key.section == pattern.as_str() && key.old == written);
-        let name = self.deprecated.map_or(written, |key| key.new);
+        let deprecated = table.find(|key| key.section == pattern.as_str() && key.old == written);
+        let name = deprecated.map_or(written, |key| key.new);
+        if deprecated.is_some() {
+            let (old, new) = (join(concrete, written), join(concrete, name));
+            let warning = format!("`{old}` is deprecated; use `{new}` instead");
+            self.tracker.warnings.borrow_mut().push(warning);
+        }
         self.current = KeyPath {
             concrete: join(concrete, written),
             pattern: join(pattern, if self.is_map { "*" } else { name }),
@@ -256,38 +257,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for TrackedMap<'_, A> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        let (tracker, path) = (self.keys.tracker, std::mem::take(&mut self.keys.current));
-        let Some(key) = self.keys.deprecated.take() else {
-            return self.inner.next_value_seed(tracker.track(seed, path));
-        };
-        let converted = read_converted(&mut self.inner, key.conversion)
-            .inspect_err(|_| tracker.record_failure(&path))?;
-        let mut replacement = join(&self.keys.section.concrete, key.new);
-        if let Some(value) = &converted {
-            replacement = format!("{replacement}: {}", value.to_string().trim_matches('"'));
-        }
-        let warning = format!("`{}` is deprecated; use `{replacement}` instead", path.concrete);
-        tracker.warnings.borrow_mut().push(warning);
-        let seed = tracker.track(seed, path);
-        match converted {
-            Some(value) => seed.deserialize(value).map_err(A::Error::custom),
-            None => self.inner.next_value_seed(seed),
-        }
+        let path = std::mem::take(&mut self.keys.current);
+        self.inner.next_value_seed(self.keys.tracker.track(seed, path))
     }
-}
-
-/// Reads and converts the next value of `map`. Returns `None`, without reading the value, if it
-/// needs no conversion.
-fn read_converted<'de, A: MapAccess<'de>>(
-    map: &mut A,
-    conversion: Conversion,
-) -> Result<Option<Value>, A::Error> {
-    Ok(match conversion {
-        Conversion::Unchanged => None,
-        Conversion::AppendUnit(unit) => Some(format!("{}{unit}", map.next_value::<u64>()?).into()),
-        Conversion::BoolToNumber { if_true, if_false } => {
-            let flag = map.next_value::<Option<bool>>()?;
-            Some(flag.map(|flag| if flag { if_true } else { if_false }).into())
-        }
-    })
 }

@@ -112,19 +112,6 @@ pub fn to_yaml<T: Serialize>(config: &T) -> Result<String, ConfigError> {
     yaml.map_err(|e| ConfigError(e.to_string()))
 }
 
-/// Reads text that [`to_yaml`] of this or an earlier build has written. Unlike [`parse`], accepts
-/// the block scalars with a leading tab that earlier builds wrote.
-///
-/// # Errors
-/// Fails if the document is invalid.
-pub fn from_yaml<T: DeserializeOwned>(yaml: &str) -> Result<T, ConfigError> {
-    let read = serde_saphyr::with_deserializer_from_str(yaml, |value| {
-        let mut deserializer = <dyn erased_serde::Deserializer<'_>>::erase(value);
-        erased_serde::deserialize(&mut deserializer).map_err(serde::de::Error::custom)
-    });
-    read.map_err(|e| ConfigError(e.to_string()))
-}
-
 fn single_document(yaml: &str) -> Result<Document, ParseFailure> {
     let document = Document::parse(yaml.as_bytes())?;
     let cause = "expected a single YAML document, but found more content";
@@ -205,7 +192,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::config::{ByteSize, Conversion, HumanDuration};
+    use crate::config::{ByteSize, HumanDuration};
 
     #[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
     #[serde(deny_unknown_fields, default)]
@@ -237,12 +224,11 @@ mod tests {
     }
 
     fn settings(yaml: &str) -> Result<Settings<Root>, ConfigError> {
-        let key = |section, old, new, conversion| DeprecatedKey { section, old, new, conversion };
-        let status = Conversion::BoolToNumber { if_true: 429, if_false: 503 };
+        let key = |section, old, new| DeprecatedKey { section, old, new };
         let deprecated = [
-            key("store", "seal_ms", "seal_interval", Conversion::AppendUnit("ms")),
-            key("tenants.*", "drops", "status", status),
-            key("federation[]", "address", "url", Conversion::Unchanged),
+            key("store", "seal", "seal_interval"),
+            key("tenants.*", "code", "status"),
+            key("federation[]", "address", "url"),
         ];
         parse_settings(yaml, &deprecated)
     }
@@ -287,8 +273,8 @@ mod tests {
     }
 
     #[test]
-    fn deprecated_keys_are_converted_and_reported() {
-        let yaml = "store: {seal_ms: 1500}\ntenants: {a: {drops: true}, b: {drops: false}}\n\
+    fn deprecated_keys_are_renamed_and_reported() {
+        let yaml = "store: {seal: 1500ms}\ntenants: {a: {code: 429}, b: {code: 503}}\n\
                     federation: [{address: x}]\n";
         let Settings { value, warnings } = settings(yaml).expect("valid");
         assert_eq!(value.store.seal_interval, HumanDuration::from_millis(1500));
@@ -296,9 +282,9 @@ mod tests {
         assert_eq!(value.tenants["a"].retention, None);
         assert_eq!(value.federation[0].url, "x");
         let expected = [
-            "`store.seal_ms` is deprecated; use `store.seal_interval: 1500ms` instead",
-            "`tenants.a.drops` is deprecated; use `tenants.a.status: 429` instead",
-            "`tenants.b.drops` is deprecated; use `tenants.b.status: 503` instead",
+            "`store.seal` is deprecated; use `store.seal_interval` instead",
+            "`tenants.a.code` is deprecated; use `tenants.a.status` instead",
+            "`tenants.b.code` is deprecated; use `tenants.b.status` instead",
             "`federation[0].address` is deprecated; use `federation[0].url` instead",
         ];
         assert_eq!(warnings, expected);
@@ -306,9 +292,9 @@ mod tests {
 
     #[test]
     fn deprecated_key_conflicts_with_its_replacement() {
-        for keys in ["seal_ms: 1, seal_interval: 1s", "seal_interval: 1s, seal_ms: 1"] {
+        for keys in ["seal: 1s, seal_interval: 1s", "seal_interval: 1s, seal: 1s"] {
             let error = settings(&format!("store: {{{keys}}}")).expect_err(keys).to_string();
-            let expected = "`store.seal_ms` and its replacement `store.seal_interval` are both set";
+            let expected = "`store.seal` and its replacement `store.seal_interval` are both set";
             assert!(error.contains(expected), "{error}");
         }
     }

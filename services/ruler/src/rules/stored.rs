@@ -6,6 +6,7 @@ use bytes::Bytes;
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
+use varve_runtime::config;
 
 use super::format::{GroupConfig, RuleFile};
 
@@ -70,17 +71,14 @@ impl RuleStore {
     /// Writes a group, replacing any group of the same name in the namespace.
     ///
     /// # Errors
-    /// Returns `Invalid` if the object would be too large to be read again.
+    /// Returns `Invalid` if the object could not be read again, for example because of its size.
     pub(crate) async fn write(
         bucket: &Bucket,
         tenant: &TenantId,
         namespace: &str,
         group: &GroupConfig,
     ) -> Result<(), Error> {
-        let file = RuleFile::from(group.clone());
-        let yaml =
-            varve_runtime::config::to_yaml(&file).map_err(|e| Error::invalid(e.to_string()))?;
-        let text = format!("# {}\n{yaml}", serde_json::Value::from(namespace));
+        let text = encode(namespace, group).map_err(Error::invalid)?;
         if text.len() as u64 > MAX_BYTES {
             return Err(Error::invalid(format!(
                 "group {:?} has {} bytes with its aliases expanded, more than the limit of \
@@ -107,27 +105,67 @@ fn path(tenant: &TenantId, namespace: &str, group: &str) -> ObjectPath {
     paths::rules().join(tenant.as_str()).join(namespace).join(group)
 }
 
-/// Parses a group's object. The first line is a comment with the namespace, which cannot be
-/// recovered from the path.
+/// Returns the content of a group's object. The first line is a comment with the namespace, which
+/// cannot be recovered from the path.
+fn encode(namespace: &str, group: &GroupConfig) -> Result<String, String> {
+    let yaml = config::to_yaml(&RuleFile::from(group.clone())).map_err(|e| e.to_string())?;
+    // The writer limits plain keys to 1024 characters, but the parser limits them to 1024 bytes.
+    config::parse::<RuleFile>(&yaml).map_err(|e| {
+        format!(
+            "failed to store group {:?}: {e}; check for a label or annotation name of more than \
+             1024 bytes",
+            group.name
+        )
+    })?;
+    Ok(format!("# {}\n{yaml}", serde_json::Value::from(namespace)))
+}
+
+/// Parses the output of [`encode`].
 fn parse(bytes: &[u8]) -> Result<(String, GroupConfig), String> {
     let text = str::from_utf8(bytes).map_err(|e| e.to_string())?;
-    let first = text.lines().next().and_then(|line| line.strip_prefix("# "));
-    let namespace = first.and_then(|json| serde_json::from_str(json).ok());
+    // The namespace may contain characters that YAML forbids even in a comment.
+    let (comment, yaml) = text.split_once('\n').unwrap_or((text, ""));
+    let namespace = comment.strip_prefix("# ").and_then(|json| serde_json::from_str(json).ok());
     let namespace = namespace.ok_or("the first line does not contain a namespace")?;
-    let mut groups =
-        varve_runtime::config::from_yaml::<RuleFile>(text).map_err(|e| e.to_string())?.groups;
+    let mut groups = config::parse::<RuleFile>(yaml).map_err(|e| e.to_string())?.groups;
     Ok((namespace, groups.pop().ok_or("the stored object contains no rule group")?))
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::rules::format::RuleConfig;
+
+    /// Arbitrary text with a high share of YAML syntax, line breaks and control characters.
+    const TEXT: &str = "([-?:#|>'\"\\\\ \t\n\r~a1\u{7f}\u{85}\u{2028}\u{feff}\u{ffff}]|.){0,12}";
+
+    fn group(key: &str, value: &str) -> GroupConfig {
+        let annotations = [(key.to_owned(), value.to_owned())].into();
+        let rule = RuleConfig { expr: value.to_owned(), annotations, ..RuleConfig::default() };
+        GroupConfig { name: key.to_owned(), rules: vec![rule], ..GroupConfig::default() }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2048))]
+
+        #[test]
+        fn stored_groups_are_read_back(
+            namespace in TEXT,
+            key in TEXT,
+            value in TEXT,
+            repeat in 1..30usize,
+        ) {
+            let group = group(&key, &value.repeat(repeat));
+            let object = encode(&namespace, &group).unwrap();
+            prop_assert_eq!(parse(object.as_bytes()), Ok((namespace, group)), "{}", object);
+        }
+    }
 
     #[test]
-    fn objects_of_earlier_builds_are_readable() {
-        let object =
-            "# \"ns\"\ngroups:\n- name: g\n  rules:\n  - record: r\n    expr: |\n      \tup\n";
-        let (namespace, group) = parse(object.as_bytes()).unwrap();
-        assert_eq!([&namespace, &group.rules[0].expr], ["ns", "\tup\n"]);
+    fn unreadable_group_is_not_stored() {
+        let error = encode("ns", &group(&"é".repeat(600), "up")).unwrap_err();
+        assert!(error.contains("more than 1024 bytes"), "{error}");
     }
 }

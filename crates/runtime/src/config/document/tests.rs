@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::config::{ByteSize, from_yaml, parse, parse_first_document, to_yaml};
+use crate::config::{ByteSize, parse, parse_first_document, to_yaml};
 
 type Strings = BTreeMap<String, String>;
 
@@ -117,8 +117,7 @@ proptest! {
     fn serialized_strings_are_read_back(key in SYNTAX, value in SYNTAX, repeat in 1..12usize) {
         let strings = vec![Strings::from([(key, value.repeat(repeat))])];
         let yaml = to_yaml(&strings).unwrap();
-        prop_assert_eq!(parse::<Vec<Strings>>(&yaml), Ok(strings.clone()), "{}", yaml);
-        prop_assert_eq!(from_yaml::<Vec<Strings>>(&yaml), Ok(strings), "{}", yaml);
+        prop_assert_eq!(parse::<Vec<Strings>>(&yaml), Ok(strings), "{}", yaml);
     }
 
     #[test]
