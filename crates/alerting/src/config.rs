@@ -9,11 +9,13 @@ use varve_runtime::config::HumanDuration;
 
 /// Alertmanager settings, in the format of the `alerting` section of Prometheus.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct AlertingConfig {
     /// Relabeling rules applied to all alerts before they are sent.
     pub alert_relabel_configs: Vec<Relabel>,
     /// The Alertmanagers that receive the alerts.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub alertmanagers: Vec<AlertmanagerConfig>,
 }
 
@@ -30,15 +32,18 @@ impl AlertingConfig {
 
 /// A set of Alertmanagers that share their connection settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct AlertmanagerConfig {
     /// URL scheme: `http` or `https`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["http", "https"])))]
     pub scheme: String,
     /// URL path prefix, inserted before `/api/v2/alerts`.
     pub path_prefix: String,
     /// Timeout for sending one batch of alerts.
     pub timeout: HumanDuration,
     /// Alertmanager API version. Only `v2` is supported.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["v2"])))]
     pub api_version: String,
     /// HTTP basic authentication. Cannot be combined with `authorization`.
     pub basic_auth: Option<BasicAuth>,
@@ -134,6 +139,7 @@ impl AlertmanagerConfig {
 
 /// Credentials for HTTP basic authentication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct BasicAuth {
     /// Username for basic authentication.
@@ -147,6 +153,7 @@ pub struct BasicAuth {
 
 /// The value of the `Authorization` header.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Authorization {
     /// Authentication scheme, which precedes the credentials in the header.
@@ -169,6 +176,7 @@ impl Default for Authorization {
 /// TLS settings for connections to Alertmanagers. All files are in PEM format, and are reloaded
 /// when they change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct TlsConfig {
     /// CA certificates for verifying the server, in addition to the system's.
@@ -183,6 +191,7 @@ pub struct TlsConfig {
 
 /// A static list of Alertmanager addresses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct StaticConfig {
     /// Alertmanager addresses, each as `host:port`.
@@ -193,12 +202,14 @@ pub struct StaticConfig {
 
 /// DNS-based discovery of Alertmanagers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct DnsConfig {
     /// DNS names to query.
     pub names: Vec<String>,
     /// DNS record type: `SRV`, `A` or `AAAA`.
     #[serde(rename = "type")]
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["SRV", "A", "AAAA"])))]
     pub kind: String,
     /// Port of the addresses from `A` and `AAAA` records. `SRV` records include their port.
     pub port: u16,

@@ -11,10 +11,12 @@ use crate::Right;
 /// Authentication and authorization settings. Authentication is disabled if neither this section
 /// nor the web configuration defines a user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Section {
     /// Path of a YAML file with the keys `users` and `jwt`. The file is reloaded when it changes
     /// and takes precedence over `inline`.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub file: Option<PathBuf>,
     /// Users and JWT settings, used if `file` is not set.
     pub inline: Config,
@@ -22,6 +24,7 @@ pub struct Section {
 
 /// Users with their permissions, and JWT settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Users and groups with their permissions. The first entry that matches a user applies. If the
@@ -34,6 +37,7 @@ pub struct Config {
 
 /// The permissions of one user or group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct UserConfig {
     /// User name. The entry applies to the user with this name in the web configuration's
@@ -68,6 +72,7 @@ fn selector<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Err
 /// Settings for JSON Web Tokens from an external issuer. Clients send the token as `Authorization:
 /// Bearer TOKEN`, or in `X-Id-Token`, where Grafana forwards the signed-in user's ID token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct JwtConfig {
     /// URL of the token issuer, such as `https://login.example.org/realms/main`. Unless `key_file`

@@ -11,6 +11,7 @@ use crate::UserConfig;
 
 /// A class of operations that a user may be allowed to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
     /// Query series and view rules and alerts.

@@ -13,6 +13,7 @@ use crate::Connection;
 
 /// Settings for the object storage client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct BucketConfig {
     /// Provider options, using the key names of the `object_store` crate, for example
@@ -20,6 +21,7 @@ pub struct BucketConfig {
     /// `azure_storage_account_name`, `azure_storage_use_emulator`, `google_service_account_key` or
     /// `google_base_url`. An unknown key is an error. Values are treated as secrets and are never
     /// displayed.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub options: BTreeMap<String, String>,
     /// Timeout for one attempt of a request, after which the request is retried. An upload gets one
     /// extra second for every 256 KiB.

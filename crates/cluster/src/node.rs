@@ -26,6 +26,7 @@ use crate::{Address, LateRoutes, Pool, ReplicaReport, TableStore, Topology};
 
 /// Cluster settings: the initial layout of a new cluster, and this process's name and zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
     /// Number of ingest partitions. It applies only when this process bootstraps a new cluster, and
@@ -39,6 +40,7 @@ pub struct ClusterConfig {
     pub replication_factor: u32,
     /// Failure domain of this process, such as its availability zone. The replicas of a partition
     /// are placed in different zones where possible.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub zone: String,
     /// Name of this node, which should be unique and stay the same if the node's disk is replaced.
     /// An ingester that joins with an empty data directory replaces an unreachable ingester of the

@@ -34,6 +34,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Settings for gRPC connections between processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RpcConfig {
     /// Timeout for establishing a connection. A shorter timeout detects a dead node sooner.

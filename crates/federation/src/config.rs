@@ -15,6 +15,7 @@ use varve_tls::{ClientTls, ListenerTls};
 
 /// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Name of the label that identifies each series' cluster, such as `region`. Choose a label
@@ -38,6 +39,7 @@ pub struct Config {
 
 /// Settings for the Thanos StoreAPI server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct StoreApiConfig {
     /// Listen address of the StoreAPI, such as `0.0.0.0:10901`. If empty, the StoreAPI is disabled.
@@ -72,6 +74,7 @@ impl Default for Config {
 
 /// The behavior of a query when a cluster is unreachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
     /// The query fails.
@@ -83,6 +86,7 @@ pub enum Strategy {
 
 /// Settings for one remote cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
     /// Value of `federation.label` for the series of the remote cluster.
@@ -115,6 +119,7 @@ pub struct ClusterConfig {
 
 /// The type of a remote cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// Another Varve cluster.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Settings for converting OpenTelemetry metrics to series. The names and defaults match the `otlp`
 /// section of the Prometheus configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
     /// Strategy for translating metric and label names. For the counter `http.server.requests`,
@@ -56,6 +57,7 @@ impl Default for Options {
 /// A strategy for translating metric and label names. The examples are for the counter
 /// `http.server.requests`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum Strategy {
     /// Escapes special characters and adds unit and type suffixes: `http_server_requests_total`.
     #[default]

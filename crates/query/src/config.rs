@@ -5,6 +5,7 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 /// Limits and timeouts of reads from ingesters and store-gateways.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct QueryConfig {
     /// Maximum total memory of all queries in this process. A query that would exceed the limit

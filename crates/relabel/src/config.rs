@@ -6,6 +6,7 @@ use varve_model::{MetricType, compile_regex};
 
 /// The action of a relabeling rule. The *source* is the joined value of the rule's `source_labels`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
     /// Sets the target label to the replacement if the source matches.
@@ -35,6 +36,7 @@ pub enum Action {
 
 /// A relabeling rule in the Prometheus format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct RelabelConfig {
     /// Labels whose values are joined with `separator` to form the source value.
@@ -70,6 +72,7 @@ impl Default for RelabelConfig {
 
 /// A validated relabeling rule with its compiled regular expression.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "RelabelConfig", into = "RelabelConfig")]
 pub struct Rule {
     pub(crate) config: RelabelConfig,

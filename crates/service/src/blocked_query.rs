@@ -9,6 +9,7 @@ use crate::Caller;
 
 /// A blocked query as written in a limits file. A request must match all keys that are set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct BlockedQueryConfig {
     /// The PromQL query or series selector to block. Formatting, such as whitespace, quotes and the
@@ -27,6 +28,7 @@ pub struct BlockedQueryConfig {
 
 /// A validated entry of `blocked_queries`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "BlockedQueryConfig", into = "BlockedQueryConfig")]
 pub struct BlockedQuery {
     config: BlockedQueryConfig,

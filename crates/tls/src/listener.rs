@@ -15,6 +15,7 @@ use crate::verifier::ClientVerifier;
 /// TLS settings for a listener, compatible with `tls_server_config` in the Prometheus web
 /// configuration. TLS is disabled if no key is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ListenerTls {
     /// Path of the server certificate (PEM), followed by any intermediate certificates.
@@ -34,6 +35,7 @@ pub struct ListenerTls {
 
 /// The policy for client certificates, with the names of Go's `crypto/tls`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum ClientAuth {
     /// No client certificate is requested.
     #[default]
@@ -46,6 +48,7 @@ pub enum ClientAuth {
 
 /// A TLS protocol version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum Version {
     /// TLS 1.2.
     #[default]

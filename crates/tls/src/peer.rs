@@ -11,6 +11,7 @@ use crate::{Acceptor, ClientAuth, ClientTls, Connector, ListenerTls};
 
 /// Mutual TLS settings for RPCs between processes. TLS is disabled if no key is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PeerTls {
     /// Path of the CA certificate (PEM) that signs the certificates of all Varve processes. Use a

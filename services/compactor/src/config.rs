@@ -5,6 +5,7 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 /// Settings for compaction, retention and garbage collection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Interval between compactor runs. Blocks past their retention remain queryable until the next
@@ -32,6 +33,7 @@ pub struct Config {
     /// Maximum total size of the blocks of all tenants. Above it, the oldest blocks are removed
     /// regardless of retention. Intended for buckets on a local volume, which needs extra space for
     /// replaced blocks that await deletion. 0 means no limit.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub max_bucket_size: ByteSize,
 }
 

@@ -6,6 +6,7 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 /// The distributor validates write requests and forwards them to ingesters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Timeout for a write request, including retries. A value above the sender's own timeout only

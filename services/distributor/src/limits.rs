@@ -15,6 +15,8 @@ use crate::RetentionRule;
 
 /// The HTTP status code of a write request that exceeds the tenant's ingestion rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(extend("enum" = [429, 503])))]
 #[serde(try_from = "u16", into = "u16")]
 pub enum RateLimitStatus {
     /// 429. By default, Prometheus and the OpenTelemetry Collector drop the samples.
@@ -43,18 +45,22 @@ impl From<RateLimitStatus> for u16 {
 
 /// Generates [`Limits`] and [`LimitsPatch`] from one list of settings.
 macro_rules! limits {
-    ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:expr;)+) => {
+    ($($(#[$attribute:meta])+ $name:ident: $type:ty = $default:expr;)+) => {
         /// The limits of one tenant. 0 means unlimited unless a field specifies otherwise.
         #[derive(Clone, Debug, PartialEq, Serialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", schemars(default))]
         pub struct Limits {
-            $($(#[doc = $doc])+ pub $name: $type,)+
+            $($(#[$attribute])+ pub $name: $type,)+
         }
 
         /// A partial set of [`Limits`]. Unset fields keep their previous values.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", schemars(with = "Limits"))]
         #[serde(deny_unknown_fields, default)]
         pub struct LimitsPatch {
-            $($(#[doc = $doc])+
+            $($(#[$attribute])+
             #[serde(skip_serializing_if = "Option::is_none")]
             pub $name: Option<$type>,)+
         }
@@ -77,6 +83,7 @@ macro_rules! limits {
 limits! {
     /// Maximum average ingestion rate, in samples per second. Requests over the limit fail with
     /// `rate_limit_status_code`.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     ingestion_rate: u64 = 0;
     /// HTTP status code for requests that exceed `ingestion_rate`: `503` or `429`. Senders retry
     /// after a 503. After a 429, Prometheus and the OpenTelemetry Collector drop the samples unless
@@ -86,6 +93,7 @@ limits! {
     ingestion_burst: u64 = 0;
     /// Maximum number of active series across all of the tenant's partitions. Samples of additional
     /// series are refused.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     max_series: u64 = 0;
     /// Maximum number of active series with the same metric name. Samples of additional series of
     /// that metric are refused. Its existing series and all other metrics are not affected.
@@ -116,6 +124,7 @@ limits! {
     out_of_order_window: HumanDuration = HumanDuration::from_secs(2 * 3600);
     /// Labels that distinguish the replicas of a Prometheus HA pair. Series that differ only in
     /// these labels are deduplicated and stored without them. An empty list disables deduplication.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     ha_replica_labels: Vec<String> = vec!["prometheus_replica".into(), "__replica__".into()];
     /// Relabeling rules that modify or drop series before they are stored, like Prometheus'
     /// `write_relabel_configs`. Use them to stop a cardinality spike without changing the sender.
@@ -131,9 +140,11 @@ limits! {
     /// How far in the future a sample's timestamp may be. 0 refuses all future timestamps.
     creation_grace_period: HumanDuration = HumanDuration::from_secs(600);
     /// How long samples are kept. Writes of older samples are refused. 0 keeps samples forever.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     retention: HumanDuration = HumanDuration::from_secs(0);
     /// How long raw samples are kept. Queries for older data use only rollups, and writes of older
     /// samples are refused. 0 means the same as `retention`.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     raw_retention: HumanDuration = HumanDuration::from_secs(0);
     /// How long 5-minute rollups are kept. Queries for older data use 1-hour rollups. 0 means the
     /// same as `retention`.
@@ -226,6 +237,7 @@ impl Limits {
 
 /// The limits as written in a configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct OverridesConfig {
     /// Default limits for all tenants. 0 means unlimited unless stated otherwise.

@@ -7,6 +7,7 @@ use varve_runtime::config::HumanDuration;
 
 /// A retention period for the series that match a selector.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RetentionRule {
     /// PromQL selector of the series, such as `{namespace="dev"}`.
@@ -17,6 +18,7 @@ pub struct RetentionRule {
 
 /// A parsed PromQL selector that retains its source text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct Selector {
     text: String,

@@ -6,6 +6,7 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 
 /// Ingester settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Interval between seals of each partition. A seal writes the samples in memory to local

@@ -11,6 +11,7 @@ use crate::Features;
 
 /// Settings for the querier, which evaluates PromQL queries over ingesters and blocks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Maximum age of the sample that an instant selector returns, like Prometheus'
@@ -19,6 +20,7 @@ pub struct Config {
     /// Step of subqueries that do not specify one.
     pub default_evaluation_interval: HumanDuration,
     /// Timeout for a query, including the time that it spends in the queue.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub timeout: HumanDuration,
     /// Maximum number of queries evaluated concurrently. Other queries are queued fairly per
     /// tenant. The default is lower, down to 2, in processes with less than about 1.5GiB of memory.

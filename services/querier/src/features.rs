@@ -60,8 +60,15 @@ static FEATURES: &[Feature] = &[
     sets("use-start-timestamps", |o| o.start_timestamps = true),
 ];
 
+/// Returns the names of all supported flags.
+fn feature_names() -> Vec<&'static str> {
+    FEATURES.iter().map(|feature| feature.name).collect()
+}
+
 /// A set of enabled features, serialized as a list of names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(extend("items" = {"enum": feature_names()})))]
 #[serde(try_from = "Vec<String>", into = "Vec<&'static str>")]
 pub struct Features {
     /// Sorted, unique indexes into [`FEATURES`].
@@ -95,7 +102,7 @@ impl Features {
     /// Fails if the name is unknown. The error suggests the most similar flag.
     pub fn enable(&mut self, name: &str) -> Result<(), UnknownFeature> {
         let Some(at) = FEATURES.iter().position(|f| f.name == name) else {
-            let near = nearest(name, FEATURES.iter().map(|f| f.name));
+            let near = nearest(name, feature_names().into_iter());
             return Err(UnknownFeature { name: name.to_owned(), near });
         };
         if let Err(position) = self.on.binary_search(&at) {

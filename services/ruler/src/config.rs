@@ -15,10 +15,12 @@ use crate::KubernetesConfig;
 
 /// Settings for rule evaluation, alerting, sender monitoring and pushed metrics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Rule files in the Prometheus format. Changed files are reloaded automatically. Relative
     /// paths are resolved against the working directory.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub rule_files: Vec<RuleFiles>,
     /// Rules from the `PrometheusRule` objects of a Kubernetes cluster.
     pub kubernetes: KubernetesConfig,
@@ -31,6 +33,7 @@ pub struct Config {
     pub external_labels: BTreeMap<String, String>,
     /// URL under which users reach Varve, such as `https://metrics.example.org`. Used for links in
     /// alerts. If empty, the HTTP listen address is used.
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub external_url: String,
     /// Alertmanagers and alert relabeling, in the format of the `alerting` section of Prometheus.
     pub alerting: AlertingConfig,
@@ -122,6 +125,8 @@ impl Config {
 
 /// An entry of `rule_files`: either a path, or a map with a path and options.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(extend("type" = ["object", "string"])))]
 pub struct RuleFiles {
     /// Path of the rule files. `*` in the file name matches any characters.
     pub path: String,

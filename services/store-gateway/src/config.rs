@@ -6,6 +6,7 @@ use varve_runtime::config::ByteSize;
 
 /// Store-gateway settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Settings for the block file cache, in memory and on local disk.

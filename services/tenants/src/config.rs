@@ -6,6 +6,7 @@ use varve_service::UsageMeter;
 
 /// Settings for per-tenant usage metrics and the deletion of tenants.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Maximum number of tenants for which a process exports each per-tenant metric. The usage of

@@ -8,13 +8,12 @@ mod chart_schema;
 mod cli;
 mod configuration;
 mod metrics;
+mod schema;
 mod setting_names;
+#[expect(dead_code, reason = "the tests use only the schema of these types")]
+#[path = "../../../services/varve/src/config/settings.rs"]
+mod settings;
 mod source;
-
-#[path = "../../../services/varve/src/config/deprecated.rs"]
-mod deprecated;
-
-pub(crate) use deprecated::DEPRECATED_KEYS;
 
 /// Calls [`assert_file`] for `docs/reference/<name>`.
 fn assert_page(name: &str, expected: &str) {

@@ -13,9 +13,6 @@ use super::source::{File, files, production_code, string_literals};
 /// and not a setting.
 const FILE_EXTENSIONS: [&str; 9] = ["json", "log", "md", "proto", "rs", "sh", "ts", "yaml", "yml"];
 
-/// Files that name deprecated settings on purpose.
-const EXEMPT_FILES: [&str; 1] = ["docs/reference/configuration.md"];
-
 /// Span attributes from the OpenTelemetry conventions that look like settings.
 const SPAN_ATTRIBUTES: [&str; 2] = ["rpc.system", "server.address"];
 
@@ -72,7 +69,6 @@ fn user_visible_text() -> Vec<File> {
     texts.extend(files("README.md", &[".md"]));
     texts.extend(files("charts", &[".yaml", ".json", ".txt"]));
     texts.extend(files("crates/api/src", &[".yaml"]));
-    texts.retain(|file| !EXEMPT_FILES.contains(&file.path.as_str()));
 
     let placeholder = Regex::new(r"\$?\{[^{}]*\}").expect("valid regex");
     let ui_string = Regex::new(r#""(?:[^"\\\n]|\\.)*"|`[^`]*`"#).expect("valid regex");
@@ -98,12 +94,6 @@ fn every_mentioned_setting_exists() {
     for File { path, text } in user_visible_text() {
         unknown
             .extend(checker.unknown_settings(&text).iter().map(|name| format!("{path}: {name}")));
-    }
-    // The configuration page is exempt because it lists deprecated keys, so check its setting
-    // descriptions separately.
-    for Setting { path, description, .. } in &checker.settings {
-        let names = checker.unknown_settings(description);
-        unknown.extend(names.iter().map(|name| format!("description of {path}: {name}")));
     }
     assert!(unknown.is_empty(), "these settings do not exist:\n{}", unknown.join("\n"));
 }

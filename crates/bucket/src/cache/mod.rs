@@ -36,6 +36,7 @@ use crate::{Bucket, BucketError, Result};
 
 /// Settings for the block file cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
     /// Maximum memory for caching block files. Files are cached in pages of `page_size`.

@@ -10,6 +10,7 @@ const HOUR: u64 = 60 * MINUTE;
 /// must use the same `deletion_delay` and `orphan_min_age`. Otherwise one process may delete files
 /// that another still needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct CatalogConfig {
     /// How long the latest catalog version is cached before the bucket is checked again. A higher

@@ -8,6 +8,7 @@ pub(super) const MAX_SHARDS: usize = 4096;
 
 /// Settings for dividing large queries into shards, which all queriers evaluate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ShardingConfig {
     /// Whether this querier divides its large queries into shards. It evaluates the shards of other

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub enum ListenAddress {
     /// An IP address and a port. `:9009` is short for `0.0.0.0:9009`.

@@ -10,6 +10,8 @@ use super::document::integer;
 
 /// A duration in Prometheus syntax, such as `90s`, `1h30m` or `15d`. Zero is written as `0`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(with = "String", extend("format" = "duration")))]
 pub struct HumanDuration(pub Duration);
 
 /// A size in bytes, written as a plain number or with a unit.
@@ -17,6 +19,8 @@ pub struct HumanDuration(pub Duration);
 /// `KB`, `MB`, `GB` and `TB` are powers of 1000. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024.
 /// As in Kubernetes quantities, the `B` may be omitted: `2Gi`, `500M`, `64k`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(with = "String", extend("format" = "size")))]
 pub struct ByteSize(pub u64);
 
 /// Duration units and their lengths in milliseconds, longest first.

@@ -9,6 +9,7 @@ use varve_runtime::config::HumanDuration;
 
 /// Rules from the `PrometheusRule` objects of a Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct KubernetesConfig {
     /// Selectors of the objects to load. If empty, Varve does not call the Kubernetes API.
@@ -26,6 +27,7 @@ pub struct KubernetesConfig {
 
 /// A set of `PrometheusRule` objects, and the options with which their rules are evaluated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PrometheusRuleSelector {
     /// Label selector in the syntax of `kubectl --selector`, such as `team=a,tier notin (test)`. If
