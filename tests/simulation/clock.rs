@@ -37,6 +37,7 @@ pub(crate) fn set_system_time(elapsed: Duration) {
 }
 
 /// Overrides libc's `clock_gettime`. Threads that run no simulation read the real clocks.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the standard library's clocks cannot be set in any other way")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> i32 {

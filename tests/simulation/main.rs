@@ -41,12 +41,18 @@ const FAULTS: usize = 24;
 
 /// Overrides libc's `getrandom`, which seeds hash maps and Tokio's scheduler, to make runs
 /// deterministic.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "hash maps and Tokio cannot be seeded in any other way")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
     // SAFETY: the caller guarantees that `buffer` is valid for writes of `len` bytes.
     unsafe { buffer.write_bytes(1, len) };
     len.cast_signed()
+}
+
+/// Returns whether the overrides of libc are in effect, and otherwise skips the current test.
+fn require_determinism() -> bool {
+    varve_testkit::dependency::require_linux("replacing the clocks and the random source of libc")
 }
 
 /// Entry points that other tests run in a child process.
@@ -88,6 +94,9 @@ fn stats(log: &str) -> &str {
 
 #[test]
 fn cluster_simulation_loses_no_acknowledged_sample() {
+    if !require_determinism() {
+        return;
+    }
     let first = seed::from_env().unwrap_or(0);
     let seeds = first..first + varve_testkit::cases(20, 1000);
     let threads = thread::available_parallelism().map_or(1, usize::from);
@@ -102,6 +111,9 @@ fn cluster_simulation_loses_no_acknowledged_sample() {
 
 #[test]
 fn simulation_is_deterministic_for_a_seed() {
+    if !require_determinism() {
+        return;
+    }
     let (first, second) = (run_schedule(3), run_schedule(3));
     // The messages contain the names of temporary directories, so compare only their timestamps.
     let times = |log: &str| -> Vec<String> {
@@ -112,6 +124,9 @@ fn simulation_is_deterministic_for_a_seed() {
 
 #[test]
 fn shipped_group_is_removed_when_it_needs_an_unopened_replica() -> turmoil::Result {
+    if !require_determinism() {
+        return Ok(());
+    }
     (0..5).try_for_each(|seed| {
         let mut cluster = SimCluster::start(seed)?;
         cluster.break_shipped_group_with_unopened_replica()?;
@@ -122,6 +137,9 @@ fn shipped_group_is_removed_when_it_needs_an_unopened_replica() -> turmoil::Resu
 
 #[test]
 fn querier_discovers_new_groups_after_all_ingesters_are_replaced() -> turmoil::Result {
+    if !require_determinism() {
+        return Ok(());
+    }
     // Try several seeds, because in some schedules the querier happens to refresh the cluster table
     // before anything is written.
     (0..10).try_for_each(|seed| {
@@ -133,6 +151,9 @@ fn querier_discovers_new_groups_after_all_ingesters_are_replaced() -> turmoil::R
 
 #[test]
 fn querier_that_missed_a_split_returns_all_samples() -> turmoil::Result {
+    if !require_determinism() {
+        return Ok(());
+    }
     [Split::Growth, Split::Limit].into_iter().zip(0..).try_for_each(|(reason, seed)| {
         let mut cluster = SimCluster::start_with_limit(seed, 0)?;
         cluster.wait_for_former_groups()?;

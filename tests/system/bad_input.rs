@@ -253,14 +253,6 @@ fn corrupt_utf8(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Returns the peak resident memory of a process, in KiB.
-fn peak_kib(pid: u32) -> u64 {
-    let status =
-        std::fs::read_to_string(format!("/proc/{pid}/status")).expect("read the process status");
-    let line = status.lines().find(|l| l.starts_with("VmHWM:")).expect("find the VmHWM line");
-    line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("parse VmHWM")
-}
-
 fn assert_response(description: &str, response: &Response, status: u16, fragments: &[&str]) {
     assert_eq!(response.status, status, "{description}: {}", response.body);
     for fragment in fragments {
@@ -281,7 +273,8 @@ fn invalid_writes_are_refused_and_valid_series_are_stored() {
     let tenant = [("X-Scope-OrgID", "t")];
     let mut stored_ids = Vec::new();
     let mut valid_writes = 0;
-    let before = peak_kib(pid);
+    // Only Linux reports the peak memory. The other assertions apply to all systems.
+    let before = cfg!(target_os = "linux").then(|| varve.process().peak_memory());
     for protocol in [V1, V2] {
         let headers = [("Content-Type", protocol), tenant[0]];
         for case in invalid_requests(protocol) {
@@ -336,9 +329,11 @@ fn invalid_writes_are_refused_and_valid_series_are_stored() {
     }
     varve.process().assert_running();
     assert_eq!(varve.process().pid(), pid);
-    let growth = peak_kib(pid).saturating_sub(before);
-    assert!(growth < 96 << 10, "peak memory grew by {growth} KiB");
-    println!("{valid_writes} refusals, peak memory grew by {growth} KiB");
+    if let Some(before) = before {
+        let growth = varve.process().peak_memory().saturating_sub(before) >> 10;
+        assert!(growth < 96 << 10, "peak memory grew by {growth} KiB");
+        println!("{valid_writes} refusals, peak memory grew by {growth} KiB");
+    }
 }
 
 fn write_headers(protocol: &'static str) -> [(&'static str, &'static str); 2] {

@@ -36,7 +36,8 @@ fn write_wrapper_script(dir: &Path) -> String {
 /// Returns the error response that the server sends on a refused connection without waiting for a
 /// request. Returns `None` if the connection is still open.
 fn read_refusal(mut stream: &TcpStream) -> Option<String> {
-    stream.set_read_timeout(Some(Duration::from_millis(1))).expect("set the read timeout");
+    // macOS rejects a read timeout on a connection that the server has reset.
+    stream.set_nonblocking(true).expect("make the connection nonblocking");
     let mut response = String::new();
     stream.read_to_string(&mut response).ok().map(|_| response)
 }
@@ -48,10 +49,8 @@ fn connections_cannot_exhaust_file_descriptors_of_wal_and_shipping() {
     let config = "ingester: {wal_segment_size: 64KiB, seal_interval: 1s}\n";
     let mut varve =
         Varve::new(&write_wrapper_script(dir.path()), "varve", dir.path()).config(config).started();
-    let pid = varve.process().pid();
-    let open_files =
-        || std::fs::read_dir(format!("/proc/{pid}/fd")).expect("list open files").count();
-    assert!(open_files() < 100, "{} files are open", open_files());
+    let open_files = varve.metric("process_open_fds");
+    assert!((1.0..100.0).contains(&open_files), "{open_files} files are open");
 
     let (client, write_url) = (Client::new("t", TIMEOUT), varve.write_url());
     let write = |n: i64| {
