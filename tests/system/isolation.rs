@@ -93,15 +93,9 @@ fn cluster_routes_are_not_served_under_a_prefix() {
 #[test]
 fn other_users_cannot_read_the_cluster_secret() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let (file, tables) =
         (varve.data_dir().join("cluster.json"), varve.data_dir().join("bucket/__varve/cluster"));
     let mode = |path| std::fs::metadata(path).expect("read the metadata").permissions().mode();
     assert_eq!((mode(&file) & 0o077, mode(&tables) & 0o007), (0, 0));
-
-    // Earlier builds created the file readable by all users.
-    varve.terminate();
-    std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).expect("set the mode");
-    varve.start();
-    assert_eq!(mode(&file) & 0o077, 0);
 }

@@ -25,7 +25,6 @@ pub struct FileEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockEntry {
     /// The block format version.
-    #[serde(default = "first_version")]
     pub version: u32,
     /// The block ID, which is also the name of its directory.
     #[serde(with = "crate::json::ulid")]
@@ -73,12 +72,12 @@ pub struct BlockEntry {
     pub min_name: String,
     /// The largest metric name in byte order.
     pub max_name: String,
-    /// Digests that identify blocks with the same series or labels. `None` for blocks written by
-    /// early Varve builds.
+    /// Digests that identify blocks with the same series or labels. A request to a store-gateway
+    /// omits them unless it needs them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// The filter of the block's label names and values. `None` for blocks of earlier builds, and
-    /// for blocks with too many label names.
+    /// The filter of the block's label names and values. `None` for blocks with too many label
+    /// names.
     #[serde(
         default,
         deserialize_with = "crate::filter::deserialize",
@@ -87,7 +86,7 @@ pub struct BlockEntry {
     pub filter: Option<LabelFilter>,
     /// The catalog version in which the newest data in this block was first committed. The catalog
     /// sets this field. 0 means that the data was committed before any rollup was built.
-    #[serde(default, rename = "born")]
+    #[serde(rename = "born")]
     pub data_version: u64,
     /// The reason why the block is unreadable, if it is quarantined. Compaction jobs ignore a
     /// quarantined block, and queries skip it with a warning.
@@ -249,18 +248,13 @@ pub(crate) fn is_zero(n: &u64) -> bool {
     *n == 0
 }
 
-/// Returns the format version assumed for entries without one.
-fn first_version() -> u32 {
-    1
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn entry(names: (&str, &str)) -> BlockEntry {
         BlockEntry {
-            version: first_version(),
+            version: 4,
             id: Ulid::nil(),
             range: TimeRange::new(0, 100),
             min_time: 10,

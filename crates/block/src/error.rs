@@ -3,6 +3,7 @@
 //! Bytes read from a bucket are untrusted. Invalid data causes [`BlockError::Corrupt`], never a
 //! panic.
 
+use varve_model::format::UnsupportedFormat;
 use varve_model::{Error, ErrorKind, Labels};
 
 use crate::chunk::ChunkError;
@@ -57,13 +58,13 @@ pub enum BlockError {
         /// A description of the violation.
         detail: String,
     },
-    /// The block's format version is newer than this build supports.
-    #[error("unsupported block format version {found}, this build reads up to version {supported}")]
+    /// The block's format version is too old or too new for this build.
+    #[error("failed to read block {id}: {source}")]
     Version {
-        /// The block's format version.
-        found: u32,
-        /// The newest supported format version.
-        supported: u32,
+        /// The block ID.
+        id: String,
+        /// The block's version and the supported version.
+        source: UnsupportedFormat,
     },
     /// A file could not be encoded.
     #[error("failed to write {file}: {detail}")]

@@ -101,12 +101,11 @@ pub struct BlockMeta {
     pub min_name: String,
     /// The largest metric name in byte order.
     pub max_name: String,
-    /// Digests that identify blocks with the same series or labels. `None` for blocks written by
-    /// early Varve builds.
+    /// Digests that identify blocks with the same series or labels. Every writer sets them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// The filter of the block's label names and values. `None` for blocks of earlier builds, and
-    /// for blocks with too many label names.
+    /// The filter of the block's label names and values. `None` for blocks with too many label
+    /// names.
     #[serde(
         default,
         deserialize_with = "crate::filter::deserialize",
@@ -139,22 +138,21 @@ impl BlockMeta {
             .map_err(|e| BlockError::Encode { file: BLOCK_JSON.to_owned(), detail: e.to_string() })
     }
 
-    /// Parses `block.json`. Returns [`BlockError::Version`] if the format is too new.
+    /// Parses `block.json`. Returns [`BlockError::Version`] if the format is not supported.
     pub fn from_json(bytes: &[u8]) -> Result<Self> {
         #[derive(Deserialize)]
-        struct Version {
+        struct Header {
             version: u32,
+            #[serde(default)]
+            id: String,
         }
         if bytes.len() > MAX_BLOCK_JSON {
             let detail = format!("file has {} bytes, the limit is {MAX_BLOCK_JSON}", bytes.len());
             return Err(BlockError::corrupt(BLOCK_JSON, detail));
         }
-        let Version { version } =
+        let Header { version, id } =
             serde_json::from_slice(bytes).map_err(|e| BlockError::corrupt(BLOCK_JSON, e))?;
-        let supported = u32::from(Data::Block.newest_version());
-        if version > supported {
-            return Err(BlockError::Version { found: version, supported });
-        }
+        Data::Block.check_version(version).map_err(|source| BlockError::Version { id, source })?;
         serde_json::from_slice(bytes).map_err(|e| BlockError::corrupt(BLOCK_JSON, e))
     }
 }

@@ -71,9 +71,9 @@ pub(crate) fn timestamps() -> SchemaRef {
 }
 
 /// Returns the schema of `rollup.parquet`, whose rows correspond one-to-one to those in
-/// `samples.parquet`. The last two columns were added in format version 3.
-pub(crate) fn rollup(version: u32) -> SchemaRef {
-    let columns = [
+/// `samples.parquet`.
+pub(crate) fn rollup() -> SchemaRef {
+    from_fields(&[
         ("series", DataType::Int64),
         ("window", DataType::Int64),
         ("count", DataType::Int32),
@@ -84,8 +84,7 @@ pub(crate) fn rollup(version: u32) -> SchemaRef {
         ("sum", DataType::Binary),
         ("falls", DataType::Binary),
         ("lost", DataType::Binary),
-    ];
-    from_fields(if version < 3 { &columns[..8] } else { &columns })
+    ])
 }
 
 /// Returns the schema of `sums.parquet`, whose rows correspond one-to-one to those in

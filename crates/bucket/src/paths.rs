@@ -26,7 +26,6 @@
 //! __varve/rules-state/<hash>.json               alert state of a rule group
 //! __varve/kube-rules/<tenant>/<hash>.json       last valid PrometheusRule objects
 //! __varve/push-groups/<tenant>/<hash>/<name>    pushed metrics (docs/formats/pushed-groups.md)
-//! __varve/pushed/<hash>.json                    pushed metrics of earlier builds
 //! __varve/tenant-deletions/<tenant>/<n>.json    the nth state of a tenant's deletion
 //! ```
 
@@ -171,8 +170,9 @@ pub fn push_group_of(object: &ObjectPath) -> Option<(TenantId, ObjectPath)> {
     Some((tenant, dir))
 }
 
-/// Returns the directory in which earlier builds stored the metrics pushed by batch jobs.
-pub fn legacy_pushed() -> ObjectPath {
+/// Returns the directory in which builds before 0.1.0 stored pushed metrics. Its objects are
+/// reported as unsupported.
+pub fn retired_push_groups() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "pushed"])
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn moves(table: &Table, hosts: &Hosts<'_>) -> Vec<(u32, Vec<u64>)> {
     }
     if plan.moves.is_empty() {
         // Every query must read the groups that do not enforce the reach of tenants. They remain
-        // from format 1, or from the time when the cluster had one ingester.
+        // from the time when the cluster had one ingester.
         for (number, partition) in (0..).zip(&table.partitions) {
             if partition.replicas.first().is_some_and(|first| first.id < table.reach_since) {
                 plan.repair(number, &partition.replicas, true);

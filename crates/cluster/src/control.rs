@@ -7,7 +7,7 @@ use varve_model::Error;
 use crate::member::{Member, Phase, bucket_poll_delay, new_id};
 use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
-use crate::upgrade::TOO_NEW;
+use crate::upgrade::UNSUPPORTED_FORMAT;
 use crate::{ClusterError, Table};
 
 impl Member {
@@ -228,7 +228,7 @@ pub(crate) enum RoundError {
 impl From<Error> for RoundError {
     fn from(error: Error) -> Self {
         match error.kind {
-            TOO_NEW => Self::Fatal(ClusterError::Refused(error.message)),
+            UNSUPPORTED_FORMAT => Self::Fatal(ClusterError::Refused(error.message)),
             _ => Self::Bucket(error),
         }
     }

@@ -118,9 +118,10 @@ impl DataDir {
         if !is_saved {
             let saved = data_dir.save(None).await;
             saved.map_err(|e| format!("failed to create {}: {e}", path.display()))?;
-        } else if let Err(error) = data_dir.save_promptly(table.as_ref()).await {
-            // Earlier builds created the file readable by all users.
-            tracing::warn!(%error, path = %path.display(), "failed to restrict the file's permissions");
+        } else {
+            // A killed process may have renamed the file without syncing the directory.
+            let (disk, file) = (Arc::clone(&data_dir.disk), path.clone());
+            blocking(move || disk.sync_parent(&file)).await.map_err(|e| failed(&path, &e))?;
         }
         Ok((data_dir, table))
     }

@@ -23,7 +23,7 @@ use crate::problems::problem;
 use crate::reports::{ReplicaReport, Report, Reports};
 use crate::table::{INGESTER, NodeInfo};
 use crate::table_guard::TableGuard;
-use crate::upgrade::{TOO_NEW, check_max_format};
+use crate::upgrade::{UNSUPPORTED_FORMAT, check_max_format};
 use crate::{Address, ClusterError, Pool, Table, TableStore, Topology};
 
 /// Interval between a node's reports.
@@ -442,7 +442,8 @@ impl Member {
             let newest = self.store.newest().await?;
             let missing = || Error::new(ErrorKind::Unavailable, "the bucket has no cluster table");
             let mut table = newest.ok_or_else(missing)?;
-            check_max_format(&table, self.info.format).map_err(|e| Error::new(TOO_NEW, e))?;
+            check_max_format(&table, self.info.format)
+                .map_err(|e| Error::new(UNSUPPORTED_FORMAT, e))?;
             if !change(&mut table)? {
                 return Ok(());
             }

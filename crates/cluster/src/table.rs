@@ -24,8 +24,8 @@ pub(crate) const STORE_GATEWAY: &str = "store-gateway";
 
 /// Maximum number of partitions in a cluster.
 pub(crate) const MAX_PARTITIONS: u32 = 1 << 16;
-/// The lowest replica ID. A replica's ID is also the ID of its log. Lower IDs are reserved for the
-/// per-partition logs that existed before replication was introduced.
+/// The lowest replica ID. A replica's ID is also the ID of its log. Builds before 0.1.0 used
+/// partition numbers as log IDs, so an ingester rejects a log with a lower ID.
 pub const FIRST_REPLICA: u64 = MAX_PARTITIONS as u64;
 
 /// One version of the cluster table.
@@ -152,8 +152,7 @@ pub struct NodeInfo {
     /// The ID of the node's data directory, a ULID.
     #[serde(rename = "folder")]
     pub data_dir_id: String,
-    /// The node's name, which stays the same if its disk is replaced. Empty if the node has not run
-    /// a build that supports format 2.
+    /// The node's name, which stays the same if its disk is replaced. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// The path of the data directory if `name` is the host name, and empty otherwise.
@@ -209,6 +208,13 @@ pub enum TableError {
     /// The table is not valid JSON or is inconsistent.
     #[error("the cluster table is corrupt: {0}")]
     Corrupt(String),
+    /// The table's format predates the first release.
+    #[error(
+        "the cluster table has format {0}, which predates release 0.1.0; the oldest supported \
+         format is {oldest}",
+        oldest = format::FIRST
+    )]
+    TooOld(u32),
     /// The table has a newer format than this build supports.
     #[error(
         "the cluster table has format {0}, but this build of varve supports formats up to \
@@ -261,7 +267,7 @@ impl Table {
     /// Decodes and validates a table version.
     ///
     /// # Errors
-    /// Fails if the table is corrupt or requires a newer build.
+    /// Fails if the table is corrupt or its format is not supported.
     pub fn decode(bytes: &[u8]) -> Result<Self, TableError> {
         /// The field that all formats have in common.
         #[derive(Deserialize)]
@@ -269,6 +275,9 @@ impl Table {
             format: u32,
         }
         let FormatOnly { format } = serde_json::from_slice(bytes)?;
+        if format < format::FIRST {
+            return Err(TableError::TooOld(format));
+        }
         if format > format::supported() {
             return Err(TableError::TooNew(format));
         }

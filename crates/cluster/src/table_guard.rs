@@ -15,7 +15,7 @@ use crate::Table;
 use crate::control::RoundError;
 use crate::member::Member;
 use crate::problems::problem;
-use crate::upgrade::TOO_NEW;
+use crate::upgrade::UNSUPPORTED_FORMAT;
 
 /// Interval between the checks of the controller, and of a node that has no controller.
 const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,8 +66,8 @@ impl Member {
         let stored = match self.store.version(table.version).await {
             Ok(Some(same)) => Some(same),
             Ok(None) => self.store.newest().await?,
-            // This node has decoded the same version, so a newer format is also damage.
-            Err(error) if [ErrorKind::Corrupt, TOO_NEW].contains(&error.kind) => {
+            // This node has decoded the same version, so an unsupported format is also damage.
+            Err(error) if [ErrorKind::Corrupt, UNSUPPORTED_FORMAT].contains(&error.kind) => {
                 self.store.repair(table).await?;
                 self.note_restored(table);
                 return Ok(false);

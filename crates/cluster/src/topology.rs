@@ -68,7 +68,7 @@ pub enum ReplicaState {
     Former,
     /// The replica is no longer needed.
     Gone,
-    /// The replica belongs to a later topology version, or predates replication.
+    /// The replica belongs to a later topology version.
     Unknown,
 }
 

@@ -12,7 +12,7 @@ use crate::reports::Reports;
 use crate::{ClusterError, Table, TableError, TableStore};
 
 /// The kind of error for a table whose format this process must not use. A retry cannot succeed.
-pub(crate) const TOO_NEW: ErrorKind = ErrorKind::Execution;
+pub(crate) const UNSUPPORTED_FORMAT: ErrorKind = ErrorKind::Execution;
 
 /// Returns the format of the version after `table`. The format rises only if every node is up and
 /// has `table`, so that each data directory records the node's consent.
@@ -42,11 +42,11 @@ pub(crate) fn check_max_format(table: &Table, max_format: u32) -> Result<(), Str
 /// Without a readable table, the process keeps the oldest format, which every node can read.
 ///
 /// # Errors
-/// Fails if the cluster's format requires a newer build.
+/// Fails if this build does not support the cluster's format.
 pub async fn activate_stored_format(store: &(dyn TableStore + 'static)) -> Result<(), Error> {
     match store.newest().await {
         Ok(Some(table)) => format::activate(table.format),
-        Err(error) if error.kind == TOO_NEW => return Err(error),
+        Err(error) if error.kind == UNSUPPORTED_FORMAT => return Err(error),
         Ok(None) | Err(_) => {}
     }
     Ok(())

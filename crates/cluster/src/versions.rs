@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use varve_model::{Error, ErrorKind};
 
-use crate::upgrade::TOO_NEW;
+use crate::upgrade::UNSUPPORTED_FORMAT;
 use crate::{Table, TableError, TableStore};
 
 /// Timeout for one bucket request.
@@ -38,7 +38,7 @@ impl dyn TableStore {
         Table::decode(&bytes).map(Some).map_err(|e| {
             let kind = match e {
                 TableError::Corrupt(_) => ErrorKind::Corrupt,
-                TableError::TooNew(_) => TOO_NEW,
+                TableError::TooOld(_) | TableError::TooNew(_) => UNSUPPORTED_FORMAT,
             };
             let text =
                 format!("failed to read cluster table version {version} from the bucket: {e}");

@@ -53,7 +53,7 @@ pub(crate) struct ConfigEntry {
     pub(crate) out_of_order_window: i64,
     /// Lower bound for series references assigned after this entry.
     pub(crate) first_reference: u64,
-    /// Whether the tenant's metadata is removed. Earlier builds cannot decode such an entry.
+    /// Whether the tenant's metadata is removed.
     pub(crate) removes_metadata: bool,
 }
 

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use varve_block::BlockError;
+use varve_model::format::UnsupportedFormat;
 use varve_model::{ErrorKind, Labels, TenantId};
 use varve_wal::LogError;
 
@@ -26,6 +27,14 @@ pub enum HeadError {
         offset: u64,
         /// Description of the corruption.
         detail: String,
+    },
+    /// A sealed file is intact, but its format is too old or too new for this build.
+    #[error("failed to read sealed file {}: {source}", path.display())]
+    Format {
+        /// The sealed file.
+        path: PathBuf,
+        /// The file's format and the supported format.
+        source: UnsupportedFormat,
     },
     /// A file could not be read or written.
     #[error("failed to {action} {}: {source}", path.display())]
@@ -106,7 +115,7 @@ impl HeadError {
             Self::Log(error) => error.kind(),
             Self::Corrupt { .. } | Self::Entry { .. } => ErrorKind::Corrupt,
             Self::Io { source, .. } if varve_disk::is_exhausted(source) => ErrorKind::Unavailable,
-            Self::Io { .. } => ErrorKind::Internal,
+            Self::Format { .. } | Self::Io { .. } => ErrorKind::Internal,
             Self::Samples { source, .. } => source.kind(),
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,

@@ -96,7 +96,6 @@ impl Command {
             Ok(DecodedBatch { batch, server, removals: None })
         };
         Ok(match entry.kind {
-            EntryKind::Batch => Self::Batches(vec![batch((None, &payload[..]))?]),
             EntryKind::Batches => {
                 let entry = BatchesEntry::decode(payload).map_err(|e| fail(e.to_string()))?;
                 Self::Batches(entry.0.into_iter().map(batch).collect::<Result<_>>()?)

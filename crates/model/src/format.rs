@@ -7,6 +7,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+/// The cluster format of release 0.1.0, which every later release reads. Older data is rejected.
+pub const FIRST: u32 = 4;
 /// The oldest cluster format that this build can write. A build that lacks this format cannot be in
 /// one cluster with this build.
 pub const OLDEST: u32 = 4;
@@ -86,7 +88,7 @@ impl Data {
         Self::SealChunks,
     ];
 
-    /// Returns the version of this data in a cluster format from [`OLDEST`] to [`TEST`].
+    /// Returns the version of this data in a cluster format from [`FIRST`] to [`TEST`].
     #[inline]
     pub fn version_in(self, format: u32) -> u8 {
         let released = match self {
@@ -111,6 +113,12 @@ impl Data {
         self.version_in(active())
     }
 
+    /// Returns the oldest version that this process can read.
+    #[inline]
+    pub fn oldest_version(self) -> u8 {
+        self.version_in(FIRST)
+    }
+
     /// Returns the newest version that this process can read.
     #[inline]
     pub fn newest_version(self) -> u8 {
@@ -120,11 +128,58 @@ impl Data {
     /// Returns whether this process can read `version`.
     #[inline]
     pub fn can_read(self, version: impl Into<u32>) -> bool {
-        let oldest = match self {
-            Self::SealChunks => 3,
-            Self::SealSeries => 2,
-            _ => 1,
-        };
-        (oldest..=u32::from(self.newest_version())).contains(&version.into())
+        self.check_version(version).is_ok()
     }
+
+    /// Checks that this process can read `version`.
+    ///
+    /// # Errors
+    /// Fails if the version is too old or too new.
+    #[inline]
+    pub fn check_version(self, version: impl Into<u32>) -> Result<(), UnsupportedFormat> {
+        let (oldest, newest) = (self.oldest_version().into(), self.newest_version().into());
+        match version.into() {
+            found if found < oldest => Err(UnsupportedFormat::TooOld { found, oldest }),
+            found if found > newest => Err(UnsupportedFormat::TooNew { found, newest }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the error for a `layout` that predates release 0.1.0 and has no version of its own.
+    pub fn retired_layout(self, layout: &'static str) -> UnsupportedFormat {
+        UnsupportedFormat::RetiredLayout { layout, oldest: self.oldest_version().into() }
+    }
+}
+
+/// The reason why this build cannot read intact data. Callers must not treat such data as damaged,
+/// because damaged data is quarantined or deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnsupportedFormat {
+    /// The version predates the first release.
+    #[error("format {found} predates release 0.1.0; the oldest supported format is {oldest}")]
+    TooOld {
+        /// The version of the data.
+        found: u32,
+        /// The oldest version that this build reads.
+        oldest: u32,
+    },
+    /// The version belongs to a later release.
+    #[error("format {found} requires a newer build; the newest supported format is {newest}")]
+    TooNew {
+        /// The version of the data.
+        found: u32,
+        /// The newest version that this build reads.
+        newest: u32,
+    },
+    /// The layout predates the first release, and no version number identifies it.
+    #[error(
+        "{layout} predates release 0.1.0; the oldest supported format is {oldest}, as written by \
+         that release"
+    )]
+    RetiredLayout {
+        /// A description of the layout.
+        layout: &'static str,
+        /// The oldest version that this build reads.
+        oldest: u32,
+    },
 }

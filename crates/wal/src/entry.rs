@@ -25,8 +25,6 @@ impl fmt::Display for Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Samples: a `varve_wire::batch::WriteBatch`. Only earlier versions write this kind.
-    Batch = 1,
     /// A seal: all chunks up to this entry are written to immutable files.
     Seal = 2,
     /// A cut of a window. Later samples for that window belong to its next cut.
@@ -48,7 +46,6 @@ impl EntryKind {
     /// Returns the kind for an on-disk byte, or `None` if it is unknown.
     pub fn from_u8(byte: u8) -> Option<Self> {
         Some(match byte {
-            1 => Self::Batch,
             2 => Self::Seal,
             3 => Self::Cut,
             4 => Self::Shipped,
@@ -62,7 +59,7 @@ impl EntryKind {
 
     /// Returns whether entries of this kind contain samples.
     pub fn has_samples(self) -> bool {
-        matches!(self, Self::Batch | Self::Batches)
+        self == Self::Batches
     }
 }
 

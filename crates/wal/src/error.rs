@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use varve_model::ErrorKind;
+use varve_model::format::UnsupportedFormat;
 
 use crate::Position;
 
@@ -46,6 +47,14 @@ pub enum LogError {
         offset: u64,
         /// Description of the corruption.
         detail: String,
+    },
+    /// A segment is intact, but its format is too old or too new for this build.
+    #[error("failed to read WAL segment {}: {source}", path.display())]
+    Format {
+        /// The segment file.
+        path: PathBuf,
+        /// The segment's format and the supported format.
+        source: UnsupportedFormat,
     },
     /// The requested entries have been purged.
     #[error(
@@ -113,7 +122,7 @@ impl LogError {
             Self::Purged { .. } => ErrorKind::NotFound,
             Self::Truncated { .. } => ErrorKind::Conflict,
             Self::TooLarge { .. } => ErrorKind::TooLarge,
-            Self::Misplaced { .. } | Self::Io { .. } => ErrorKind::Internal,
+            Self::Format { .. } | Self::Misplaced { .. } | Self::Io { .. } => ErrorKind::Internal,
         }
     }
 

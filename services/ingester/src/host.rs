@@ -20,7 +20,7 @@ use varve_raft::Group;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::{HostedReplica, RetirementStage, is_legacy_replica};
+use crate::hosted::{HostedReplica, RetirementStage};
 use crate::unopened::Unopened;
 
 /// Interval at which a follower checks whether its leader has shipped everything.
@@ -237,9 +237,7 @@ impl Ingester {
             () = self.wait_until(leaves) => return,
             () = self.drain(hosted) => {}
         }
-        if !is_legacy_replica(replica) {
-            self.wait_until(leaves).await;
-        }
+        self.wait_until(leaves).await;
     }
 
     /// Ships all samples of a replica whose partition has moved, then waits until no reader can
@@ -305,13 +303,6 @@ impl Ingester {
     async fn retire(&self, hosted: &HostedReplica) {
         let (partition, replica) = (hosted.id, hosted.replica);
         hosted.close().await;
-        if is_legacy_replica(replica) {
-            self.replicas.write().remove(&replica);
-            if let Err(error) = self.opener.remove(replica).await {
-                tracing::warn!(partition, replica, %error, "failed to remove replica; its data stays on disk");
-            }
-            return;
-        }
         self.unopened.lock().insert(replica, Unopened::default());
         let topology = Arc::clone(&self.topology.borrow());
         if let Some(damage) = hosted.check_damage() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use varve_cluster::{FIRST_REPLICA, Group as Replicas};
+use varve_cluster::Group as Replicas;
 use varve_disk::Disk;
 use varve_head::{HeadConfig, Partition, ShippedCut};
 use varve_model::WINDOW_MS;
@@ -158,8 +158,7 @@ pub(crate) struct Opener {
 }
 
 impl Opener {
-    /// Opens a replica and its Raft group, and waits until its log is replayed. A replica without a
-    /// group predates replication and uses its partition's number.
+    /// Opens a replica and its Raft group, and waits until its log is replayed.
     ///
     /// # Errors
     /// Fails if the replica is corrupt or unreadable, or if its disk is full.
@@ -167,7 +166,7 @@ impl Opener {
         &self,
         config: &Config,
         replica: u64,
-        replicas: Option<Arc<Replicas>>,
+        replicas: &Replicas,
     ) -> Result<Arc<HostedReplica>> {
         let number = log_number(replica);
         if self.log.partitions().is_empty() {
@@ -175,7 +174,7 @@ impl Opener {
             // WAL was deleted.
             self.log.partition(number).purge(0).await?;
         }
-        let id = replicas.as_ref().map_or(number, |group| group.partition);
+        let id = replicas.partition;
         let head = HeadConfig {
             partition: id,
             shipped_retention: config.shipped_retention.0,
@@ -187,8 +186,7 @@ impl Opener {
             first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
             ..HeadConfig::default()
         };
-        let members = replicas.iter().flat_map(|group| &group.members);
-        let members: Vec<u64> = members.map(|member| member.replica).collect();
+        let members: Vec<u64> = replicas.members.iter().map(|member| member.replica).collect();
         let group = (members.len() > 1)
             .then(|| self.raft.start(GroupConfig { partition: id, own: replica, members }, number));
         let log: Arc<dyn PartitionLog> = match &group {
@@ -210,7 +208,7 @@ impl Opener {
         Ok(Arc::new(HostedReplica {
             replica,
             id,
-            group_number: replicas.map_or(replica, |group| group.number()),
+            group_number: replicas.number(),
             initial_tenants: partition.stats().tenants.keys().map(ToString::to_string).collect(),
             partition,
             group,
@@ -265,9 +263,4 @@ impl Opener {
 /// Returns the number of a replica's log in the WAL. The cluster table keeps IDs within 32 bits.
 fn log_number(replica: u64) -> u32 {
     u32::try_from(replica).unwrap_or(u32::MAX)
-}
-
-/// Returns whether a replica predates replication and is its partition's only log.
-pub(crate) fn is_legacy_replica(replica: u64) -> bool {
-    replica < FIRST_REPLICA
 }

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use varve_bucket::Catalog;
 use varve_cluster::{Address, Cluster, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
+use varve_head::HeadError;
 use varve_raft::Host;
 use varve_runtime::{Clock, MemoryBudget, RateLimitedLog, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
@@ -263,6 +264,7 @@ pub fn start(
                     let cause = format!("sealed files in {dir} are corrupt or missing: {error}");
                     return Err(IngesterError::OnlyReplicaLost(cause));
                 }
+                Err(error @ IngesterError::Head(HeadError::Format { .. })) => return Err(error),
                 // Other replicas take over from a damaged one, and all other failures are retried.
                 _ => {}
             }

@@ -14,7 +14,7 @@ use varve_cluster::{ReplicaState, Topology};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::hosted::{HostedReplica, is_legacy_replica};
+use crate::hosted::HostedReplica;
 
 /// Delay before a failed attempt to open, remove or quarantine a replica is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -31,11 +31,8 @@ pub(crate) struct Unopened {
 impl Ingester {
     /// Returns whether the topology assigns `replica` to this ingester.
     pub(crate) fn is_assigned(&self, topology: &Topology, replica: u64) -> bool {
-        match topology.group_of(replica) {
-            // The group may no longer list this replica, for example after a restore from a backup.
-            Some(group) => group.member_at(&self.address) == Some(replica),
-            None => is_legacy_replica(replica),
-        }
+        // The group may no longer list this replica, for example after a restore from a backup.
+        topology.group_of(replica).is_some_and(|g| g.member_at(&self.address) == Some(replica))
     }
 
     /// Opens, removes or quarantines each unopened replica, as the topology requires. Returns the
@@ -84,7 +81,7 @@ impl Ingester {
         topology: &Topology,
         replica: u64,
     ) -> Result<Arc<HostedReplica>> {
-        let group = topology.group_of(replica).cloned();
+        let group = topology.group_of(replica).ok_or(IngesterError::NotOpen(replica))?;
         let hosted = self.opener.open(&self.config, replica, group).await?;
         self.replicas.write().insert(replica, Arc::clone(&hosted));
         Ok(hosted)

@@ -50,21 +50,14 @@ impl PushStore for Pushgateway {
 }
 
 impl Pushgateway {
-    /// Loads a group, including its legacy object if the owner has not yet migrated that object.
     async fn load(
         &self,
         tenant: &TenantId,
         labels: &GroupingLabels,
     ) -> Result<LoadedGroup<'_>, Error> {
-        // The migration creates the new object first, so this order finds at least one of the two.
-        let legacy_path = format::legacy_path(tenant, labels);
-        let decode = |json: &[u8]| format::decode_legacy(json).map(|(_, group)| group);
-        let legacy = self.store.read(&legacy_path, decode).await?;
         let dir = format::group_dir(tenant, labels);
         let listing = self.store.bucket.list(&dir).await?;
-        let mut loaded = self.store.load(tenant, &dir, listing).await?;
-        loaded.add(legacy_path, legacy);
-        Ok(loaded)
+        self.store.load(tenant, &dir, listing).await
     }
 
     /// Completes a stored change: marks the removed series as stale, and deletes the objects that

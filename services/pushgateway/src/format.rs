@@ -8,9 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::format::Data;
 use varve_model::{Labels, TenantId};
-use varve_push::Family;
 use xxhash_rust::xxh3::xxh3_128;
-use xxhash_rust::xxh64::xxh64;
 
 use crate::group::{Group, GroupingLabels, Stamp, StampedFamily};
 
@@ -29,21 +27,6 @@ struct StoredSeries(Arc<[(Labels, f64)]>);
 
 struct StoredLabels(Labels);
 
-/// A group as earlier builds stored it.
-#[derive(Deserialize)]
-struct LegacyGroup {
-    tenant: String,
-    labels: GroupingLabels,
-    pushed_ms: i64,
-    families: BTreeMap<String, Vec<LegacySeries>>,
-}
-
-#[derive(Deserialize)]
-struct LegacySeries {
-    labels: StoredLabels,
-    value: String,
-}
-
 /// Returns the directory that holds the objects of a group.
 pub(crate) fn group_dir(tenant: &TenantId, labels: &GroupingLabels) -> ObjectPath {
     let mut key = Vec::new();
@@ -52,13 +35,6 @@ pub(crate) fn group_dir(tenant: &TenantId, labels: &GroupingLabels) -> ObjectPat
         key.extend(text.bytes().chain([0xff]));
     }
     paths::push_groups().join(tenant.as_str()).join(&format!("{:032x}", xxh3_128(&key)))
-}
-
-/// Returns the path at which earlier builds stored a group. They hashed Rust's `Debug` output, and
-/// a test detects if that output changes.
-pub(crate) fn legacy_path(tenant: &TenantId, labels: &GroupingLabels) -> ObjectPath {
-    let hash = xxh64(format!("{tenant} {labels:?}").as_bytes(), 0);
-    paths::legacy_pushed().join(&format!("{hash:016x}.json"))
 }
 
 pub(crate) fn encode(group: &Group) -> Result<Vec<u8>, String> {
@@ -73,28 +49,11 @@ pub(crate) fn encode(group: &Group) -> Result<Vec<u8>, String> {
 pub(crate) fn decode(json: &[u8]) -> Result<Group, String> {
     let StoredGroup { format, labels, changed, cleared, pushed_ms, families } =
         serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    if !Data::PushedGroup.can_read(format) {
-        return Err(format!("format {format} is not supported"));
-    }
+    Data::PushedGroup.check_version(format).map_err(|e| e.to_string())?;
     Labels::from_pairs(&labels).map_err(|e| e.to_string())?;
     let family = |(name, (stamp, StoredSeries(series)))| (name, StampedFamily { stamp, series });
     let families = families.into_iter().map(family).collect();
     Ok(Group { labels, changed, cleared, pushed_ms, families })
-}
-
-/// Decodes an object of an earlier build as a `POST` at the time of its last push.
-pub(crate) fn decode_legacy(json: &[u8]) -> Result<(TenantId, Group), String> {
-    let LegacyGroup { tenant, labels, pushed_ms, families } =
-        serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    let tenant = TenantId::new(&tenant).map_err(|e| e.to_string())?;
-    Labels::from_pairs(&labels).map_err(|e| e.to_string())?;
-    let series = |one: LegacySeries| (one.labels.0, one.value.parse().unwrap_or(f64::NAN));
-    let family = |(name, all): (String, Vec<_>)| Family {
-        name,
-        series: all.into_iter().map(series).collect(),
-    };
-    let families = families.into_iter().map(family).collect();
-    Ok((tenant, Group::pushed(labels, families, false, (Stamp(pushed_ms, 0), pushed_ms))))
 }
 
 impl Serialize for StoredSeries {

@@ -17,6 +17,7 @@ mod tests;
 mod unreadable;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use prometheus::Registry;
@@ -75,6 +76,8 @@ pub struct Pushgateway {
     rewrite_store: Store,
     locks: GroupLocks,
     unreadable: UnreadableObjects,
+    /// Whether the bucket may still have groups that a build before 0.1.0 wrote.
+    may_have_retired_objects: AtomicBool,
 }
 
 impl Pushgateway {
@@ -88,6 +91,7 @@ impl Pushgateway {
             rewrite_store: Store::new(deps.bucket.clone(), REWRITE_CACHE_BYTES),
             locks: GroupLocks::default(),
             unreadable: UnreadableObjects::new(&deps.registry)?,
+            may_have_retired_objects: AtomicBool::new(true),
             options,
             deps,
         })

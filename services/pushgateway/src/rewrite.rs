@@ -1,18 +1,20 @@
-//! The owner's periodic round: writes the samples of all groups again, deletes expired groups and
-//! migrates legacy objects. A failure affects only its own object or tenant.
+//! The owner's periodic round: writes the samples of all groups again and deletes expired groups.
+//! A failure affects only its own object or tenant.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};
 use varve_bucket::ObjectInfo;
 use varve_bucket::paths::{self, ObjectPath};
+use varve_model::format::Data;
 use varve_model::{Error, TenantId};
 
+use crate::Pushgateway;
 use crate::group::Group;
 use crate::sample_writer::SampleWriter;
-use crate::store::{Content, Store};
-use crate::{Pushgateway, format};
+use crate::store::Store;
 
 /// How long the object of a deletion is kept. It must outlive all pushes that were in flight.
 const DELETION_RETENTION_MS: i64 = 600_000;
@@ -28,12 +30,7 @@ type Unreadable = Vec<(ObjectPath, String)>;
 impl Pushgateway {
     /// Runs one round. Fails only if the bucket cannot be listed.
     pub(crate) async fn rewrite(&self) -> Result<(), Error> {
-        let mut unreadable = Vec::new();
-        for ObjectInfo { path, .. } in self.store.bucket.list(&paths::legacy_pushed()).await? {
-            if let Err(error) = self.migrate(path, &mut unreadable).await {
-                tracing::warn!(%error, "failed to migrate pushed metrics, retrying in a minute");
-            }
-        }
+        let mut unreadable = self.retired_objects().await?;
         // The time precedes the listing, so the samples of an unlisted change are newer.
         let now = self.deps.clock.now_ms();
         let listing = self.store.bucket.list(&paths::push_groups()).await?;
@@ -57,17 +54,16 @@ impl Pushgateway {
         Ok(())
     }
 
-    /// Moves a legacy object to the directory of its group.
-    async fn migrate(&self, path: ObjectPath, unreadable: &mut Unreadable) -> Result<(), Error> {
-        match self.store.read(&path, format::decode_legacy).await? {
-            Content::Valid((tenant, group)) => {
-                self.store.save(&tenant, group, u64::MAX).await?;
-                self.store.delete(&[path]).await?;
-            }
-            Content::Missing => {}
-            Content::Unreadable(cause) => unreadable.push((path, cause)),
+    /// Returns the objects of builds before 0.1.0. No supported build writes such objects, so their
+    /// directory is not listed again once it is empty.
+    async fn retired_objects(&self) -> Result<Unreadable, Error> {
+        if !self.may_have_retired_objects.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let listing = self.store.bucket.list(&paths::retired_push_groups()).await?;
+        self.may_have_retired_objects.store(!listing.is_empty(), Ordering::Relaxed);
+        let cause = Data::PushedGroup.retired_layout("a group without a format number");
+        Ok(listing.into_iter().map(|object| (object.path, cause.to_string())).collect())
     }
 
     async fn rewrite_tenant(

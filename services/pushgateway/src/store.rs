@@ -39,8 +39,8 @@ struct ObjectCache {
 }
 
 /// The outcome of reading one object.
-pub(crate) enum Content<T> {
-    Valid(T),
+enum Content {
+    Valid(Group),
     Missing,
     /// The object is damaged or too large. The string describes the cause.
     Unreadable(String),
@@ -91,13 +91,17 @@ impl Store {
             let mut is_complete = true;
             listing.retain(|object| seen.insert(object.path.clone()));
             for ObjectInfo { path, .. } in listing {
-                match self.read(&path, format::decode).await? {
+                match self.read(&path).await? {
                     Content::Valid(group) if format::group_dir(tenant, &group.labels) != *dir => {
                         let cause = "the object belongs to another group".to_owned();
                         loaded.unreadable.push((path, cause));
                     }
+                    Content::Valid(group) => {
+                        loaded.group.merge(group);
+                        loaded.merged.push(path);
+                    }
                     Content::Missing => is_complete = false,
-                    content => loaded.add(path, content),
+                    Content::Unreadable(cause) => loaded.unreadable.push((path, cause)),
                 }
             }
             if is_complete {
@@ -111,11 +115,7 @@ impl Store {
     }
 
     /// Reads and decodes one object. Fails only if the bucket is unavailable.
-    pub(crate) async fn read<T: Send + 'static>(
-        &self,
-        path: &ObjectPath,
-        decode: fn(&[u8]) -> Result<T, String>,
-    ) -> Result<Content<T>, Error> {
+    async fn read(&self, path: &ObjectPath) -> Result<Content, Error> {
         let cached = self.cache.lock().objects.get(path).cloned();
         let bytes = match cached {
             Some(bytes) => bytes,
@@ -130,10 +130,10 @@ impl Store {
             },
         };
         let json = bytes.clone();
-        Ok(match run_blocking(move || decode(&json)).await? {
-            Ok(value) => {
+        Ok(match run_blocking(move || format::decode(&json)).await? {
+            Ok(group) => {
                 self.cache.lock().insert(path, bytes);
-                Content::Valid(value)
+                Content::Valid(group)
             }
             Err(cause) => Content::Unreadable(cause),
         })
@@ -179,20 +179,6 @@ impl ObjectCache {
         if bytes.len() <= self.free_bytes && !self.objects.contains_key(path) {
             self.free_bytes -= bytes.len();
             self.objects.insert(path.clone(), bytes);
-        }
-    }
-}
-
-impl LoadedGroup<'_> {
-    /// Merges the content of the object at `path` into the group.
-    pub(crate) fn add(&mut self, path: ObjectPath, content: Content<Group>) {
-        match content {
-            Content::Valid(group) => {
-                self.group.merge(group);
-                self.merged.push(path);
-            }
-            Content::Missing => {}
-            Content::Unreadable(cause) => self.unreadable.push((path, cause)),
         }
     }
 }

@@ -20,15 +20,7 @@ use crate::{Deps, Options, Pushgateway};
 
 const TTL: Duration = Duration::from_secs(3600);
 const MAX_GROUP_BYTES: u64 = 4096;
-const LEGACY_PUSH_MS: i64 = 1_798_348_677_224;
-/// The name and content of an object that an earlier build wrote for [`LEGACY_GROUP`].
-const LEGACY_OBJECT: (&str, &str) = (
-    "ee4e2859db4e75a8.json",
-    r#"{"tenant":"anonymous","labels":{"job":"nightly","path":"a\"bé"},"pushed_ms":1798348677224,
-    "families":{"rows":[{"labels":{"__name__":"rows","job":"x","t":"a"},"value":"5"}],
-    "size":[{"labels":{"__name__":"size"},"value":"NaN"}]}}"#,
-);
-const LEGACY_GROUP: &str = "job/nightly/path@base64/YSJiw6k";
+const START_MS: i64 = 1_798_348_677_224;
 
 /// A bucket, a sample store and a clock that advances whenever it is read.
 struct Cluster {
@@ -85,11 +77,7 @@ impl Cluster {
     fn new(name: &str) -> Arc<Self> {
         let url = format!("memory://{name}");
         let bucket = Bucket::open(&url, &BucketConfig::default(), &Registry::new()).unwrap();
-        Arc::new(Self {
-            bucket,
-            clock: ManualClock::new(LEGACY_PUSH_MS),
-            samples: Mutex::default(),
-        })
+        Arc::new(Self { bucket, clock: ManualClock::new(START_MS), samples: Mutex::default() })
     }
 
     fn node(self: &Arc<Self>) -> Pushgateway {
@@ -176,7 +164,7 @@ async fn concurrent_post_does_not_restore_replaced_or_deleted_metrics() {
 async fn later_push_wins_although_the_clock_is_behind() {
     let cluster = Cluster::new("clock-behind");
     send(&cluster.node(), "PUT t job/a", "x 1\ny 1\n").await.unwrap();
-    cluster.clock.set(LEGACY_PUSH_MS - 60_000);
+    cluster.clock.set(START_MS - 60_000);
     send(&cluster.node(), "POST t job/a", "x 2\n").await.unwrap();
     assert_eq!(cluster.rewritten_by(&cluster.node()).await, ["t/x=2", "t/y=1"]);
 }
@@ -210,46 +198,36 @@ async fn unreadable_objects_are_isolated_reported_and_deletable() {
         damaged.as_str().starts_with("__varve/push-groups/t/fe9236306dba5e87960a8bbc1b2a0d7b/"),
         "{damaged}"
     );
-    let legacy = paths::legacy_pushed().join(LEGACY_OBJECT.0);
-    for path in [&damaged, &legacy] {
-        cluster.bucket.put(path, "{\"labels\":".into()).await.unwrap();
-    }
+    cluster.bucket.put(&damaged, "{\"labels\":".into()).await.unwrap();
     send(&node, "POST t job/a", "added 1\n").await.unwrap();
     send(&node, "PUT t job/b", "other 1\n").await.unwrap();
     send(&node, "PUT u* job/a", "other 2\n").await.unwrap();
     assert_eq!(cluster.rewritten_by(&node).await, ["t/added=1", "t/other=1", "u*/other=2"]);
     let problems = node.problems();
-    assert_eq!(problems.len(), 2);
+    assert_eq!(problems.len(), 1);
     assert!(problems[0].summary.contains(damaged.as_str()), "{problems:?}");
 
     send(&node, "PUT t job/a", "new 1\n").await.unwrap();
-    send(&node, &format!("DELETE anonymous {LEGACY_GROUP}"), "").await.unwrap();
     assert_eq!(node.problems(), []);
     assert_eq!(cluster.rewritten_by(&node).await, ["t/new=1", "t/other=1", "u*/other=2"]);
     assert_eq!(node.problems(), []);
 }
 
 #[tokio::test]
-async fn legacy_groups_work_before_and_after_their_migration() {
-    for is_migrated in [false, true] {
-        for (method, expected) in [
-            ("POST", &["anonymous/new=1", "anonymous/rows=5", "anonymous/size=NaN"][..]),
-            ("PUT", &["anonymous/new=1"]),
-            ("DELETE", &[]),
-        ] {
-            let cluster = Cluster::new(&format!("legacy-{method}-{is_migrated}"));
-            let (node, path) = (cluster.node(), paths::legacy_pushed().join(LEGACY_OBJECT.0));
-            cluster.bucket.put(&path, LEGACY_OBJECT.1.into()).await.unwrap();
-            if is_migrated {
-                let series = cluster.rewritten_by(&node).await;
-                assert_eq!(series, ["anonymous/rows=5", "anonymous/size=NaN"]);
-                assert!(!cluster.objects().await.contains(&path));
-            }
-            send(&node, &format!("{method} anonymous {LEGACY_GROUP}"), "new 1\n").await.unwrap();
-            assert!(!cluster.objects().await.contains(&path));
-            assert_eq!(cluster.rewritten_by(&node).await, expected, "{method}");
-        }
+async fn group_from_before_the_first_release_is_reported_until_it_is_deleted() {
+    let cluster = Cluster::new("retired");
+    let (node, path) = (cluster.node(), paths::retired_push_groups().join("ee4e2859db4e75a8.json"));
+    let json = r#"{"tenant":"t","labels":{"job":"a"},"pushed_ms":1,"families":{}}"#;
+    cluster.bucket.put(&path, json.into()).await.unwrap();
+    for _ in 0..2 {
+        node.rewrite().await.unwrap();
+        let [problem] = &node.problems()[..] else { panic!("expected one problem") };
+        let expected = format!("{path}: a group without a format number predates release 0.1.0");
+        assert!(problem.summary.contains(&expected), "{problem:?}");
     }
+    cluster.bucket.delete(&path).await.unwrap();
+    node.rewrite().await.unwrap();
+    assert_eq!(node.problems(), []);
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 //!
 //! The state is stored in the bucket, so that the next owner of the group can continue from it.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
-use varve_model::{Error, TenantId, is_metadata_label};
+use varve_model::{Error, TenantId};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::rules::{GroupKey, Signature};
@@ -41,16 +40,15 @@ pub(crate) struct RuleAlerts {
     pub(crate) alerts: Alerts,
 }
 
-/// The JSON form of [`SavedState`]. Earlier builds read and write it without `rules`, and use the
-/// identity of a rule as its key.
+/// The JSON form of [`SavedState`].
 #[derive(Serialize, Deserialize)]
 struct StateObject {
     group: String,
     evaluated_ms: i64,
     /// The alerts, by the key of their rule.
     alerts: BTreeMap<String, Vec<Alert>>,
-    #[serde(default)]
-    rules: Vec<RuleEntry>,
+    /// The rules. Only the objects of builds before 0.1.0 lack this field.
+    rules: Option<Vec<RuleEntry>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,7 +62,8 @@ struct RuleEntry {
 
 impl From<SavedState> for StateObject {
     fn from(SavedState { group, evaluated_ms, rules }: SavedState) -> Self {
-        let mut object = Self { group, evaluated_ms, alerts: BTreeMap::new(), rules: Vec::new() };
+        let mut object = Self { group, evaluated_ms, alerts: BTreeMap::new(), rules: None };
+        let entries = object.rules.insert(Vec::new());
         for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
             let identity = &signature.identity;
             let key = (!alerts.is_empty()).then(|| match object.alerts.contains_key(identity) {
@@ -72,40 +71,23 @@ impl From<SavedState> for StateObject {
                 false => identity.clone(),
             });
             object.alerts.extend(key.clone().map(|key| (key, alerts.into_values().collect())));
-            object.rules.push(RuleEntry { signature, key, removed_ms });
+            entries.push(RuleEntry { signature, key, removed_ms });
         }
         object
     }
 }
 
-impl From<StateObject> for SavedState {
-    fn from(StateObject { group, evaluated_ms, mut alerts, mut rules }: StateObject) -> Self {
-        if rules.is_empty() {
-            rules.extend(alerts.keys().map(|key| RuleEntry {
-                signature: Signature { identity: key.clone(), ..Signature::default() },
-                key: Some(key.clone()),
-                removed_ms: None,
-            }));
-        }
-        let rule = |RuleEntry { signature, key, removed_ms }| {
-            let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
-            RuleAlerts { signature, removed_ms, alerts: index_alerts(alerts) }
-        };
-        Self { group, evaluated_ms, rules: rules.into_iter().map(rule).collect() }
-    }
-}
-
-/// Indexes saved alerts by their labels, without the `__type__` and `__unit__` labels that earlier
-/// builds saved. If label sets become equal, the alert that has been active longest is kept.
-fn index_alerts(mut saved: Vec<Alert>) -> Alerts {
-    saved.sort_by_key(|alert| (alert.is_active(), Reverse(alert.active_ms)));
-    let mut alerts = Alerts::new();
-    for alert in saved {
-        let labels = alert.labels.filter(|name| !is_metadata_label(name));
-        let sent_ms = alert.sent_ms.filter(|_| labels == alert.labels);
-        alerts.insert(labels.clone(), Alert { labels, sent_ms, ..alert });
-    }
-    alerts
+fn decode(json: &[u8]) -> Result<SavedState, String> {
+    let StateObject { group, evaluated_ms, mut alerts, rules } =
+        serde_json::from_slice(json).map_err(|e| e.to_string())?;
+    let rules =
+        rules.ok_or("alert state without `rules` predates release 0.1.0 and is not supported")?;
+    let rule = |RuleEntry { signature, key, removed_ms }| {
+        let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
+        let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
+        RuleAlerts { signature, removed_ms, alerts }
+    };
+    Ok(SavedState { group, evaluated_ms, rules: rules.into_iter().map(rule).collect() })
 }
 
 pub(crate) fn path(key: &GroupKey) -> ObjectPath {
@@ -121,8 +103,8 @@ pub(crate) fn is_group_state(path: &ObjectPath) -> bool {
 /// Reads a state object, or returns `None` if it does not exist.
 pub(crate) async fn read(bucket: &Bucket, path: &ObjectPath) -> Result<Option<SavedState>, Error> {
     match bucket.get(path, MAX_BYTES).await {
-        Ok(bytes) => match serde_json::from_slice::<StateObject>(&bytes) {
-            Ok(object) => Ok(Some(object.into())),
+        Ok(bytes) => match decode(&bytes) {
+            Ok(state) => Ok(Some(state)),
             Err(error) => {
                 tracing::error!(%path, %error, "failed to parse group state, ignoring its alerts");
                 Ok(None)
@@ -171,41 +153,33 @@ pub(crate) async fn delete(bucket: &Bucket, key: &GroupKey) -> Result<(), Error>
 mod tests {
     use super::*;
 
-    const EARLIER_BUILD: &str = r#"{"group":"g","evaluated_ms":9,"alerts":{"alert A {}":[{
+    const SAVED: &str = r#"{"group":"g","evaluated_ms":9,"alerts":{"alert A {}":[{
         "labels":{"alertname":"A"},"annotations":{},"value":"1e+00","active_ms":3,"fired_ms":5,
-        "resolved_ms":null,"kept_ms":null,"sent_ms":5}]}}"#;
+        "resolved_ms":null,"kept_ms":null,"sent_ms":5}]},"rules":[{"identity":"alert A {}",
+        "expr":"up","for_ms":0,"key":"alert A {}","removed_ms":null}]}"#;
 
     fn parse(json: &str) -> SavedState {
-        serde_json::from_str::<StateObject>(json).unwrap().into()
+        decode(json.as_bytes()).unwrap()
     }
 
     #[test]
-    fn state_of_an_earlier_build_is_readable() {
-        let [rule] = &parse(EARLIER_BUILD).rules[..] else { panic!("expected one rule") };
+    fn state_of_the_first_release_is_readable() {
+        let [rule] = &parse(SAVED).rules[..] else { panic!("expected one rule") };
         assert_eq!(rule.signature.identity, "alert A {}");
         assert_eq!(rule.alerts.values().map(|alert| alert.active_ms).collect::<Vec<_>>(), [3]);
     }
 
     #[test]
-    fn saved_alerts_lose_reserved_labels_and_keep_their_start() {
-        let alert = |label: &str, active_ms: i64, resolved_ms: Option<i64>| {
-            serde_json::json!({
-                "labels": {"alertname": "A", label: "gauge"}, "annotations": {}, "value": "1e+00",
-                "active_ms": active_ms, "fired_ms": 5, "resolved_ms": resolved_ms, "sent_ms": 5,
-            })
-        };
-        let all =
-            [alert("__type__", 3, None), alert("__unit__", 4, None), alert("__unit__", 1, Some(2))];
-        let saved =
-            serde_json::json!({"group": "g", "evaluated_ms": 9, "alerts": {"alert A {}": all}});
-        let mut expected = parse(EARLIER_BUILD);
-        expected.rules[0].alerts.values_mut().for_each(|alert| alert.sent_ms = None);
-        assert_eq!(parse(&saved.to_string()), expected);
+    fn state_without_rules_is_rejected_unlike_an_empty_list() {
+        let error = decode(br#"{"group":"g","evaluated_ms":9,"alerts":{}}"#).unwrap_err();
+        assert!(error.contains("without `rules` predates release 0.1.0"), "{error}");
+        let empty = serde_json::to_string(&StateObject::from(SavedState::default())).unwrap();
+        assert_eq!(parse(&empty), SavedState::default());
     }
 
     #[test]
     fn rules_with_the_same_identity_are_saved_separately() {
-        let mut state = parse(EARLIER_BUILD);
+        let mut state = parse(SAVED);
         let mut second = RuleAlerts { removed_ms: Some(8), ..state.rules[0].clone() };
         second.alerts.values_mut().for_each(|alert| alert.active_ms = 4);
         state.rules.extend([RuleAlerts { alerts: Alerts::new(), ..second.clone() }, second]);

@@ -120,7 +120,7 @@ mod tests {
         let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
             "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
             "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":20000,
-            "samples":20000,"min_name":"","max_name":"",
+            "version":4,"born":0,"samples":20000,"min_name":"","max_name":"",
             "files":{"series.parquet":{"size":90000,"footer_len":0,"footer_crc32c":0}}}"#;
         let bytes = estimate(&serde_json::from_str(json).unwrap(), MAX_BLOCK_BYTES);
         assert!((4 << 20..MAX_BLOCK_BYTES).contains(&bytes), "{bytes}");

@@ -36,8 +36,8 @@ struct Layout {
     limits: &'static str,
     /// Whether some samples arrive after compaction. A part of them stays in the head.
     late_samples: bool,
-    /// Every block whose index is a multiple of this number loses its filter, like the blocks of
-    /// earlier builds.
+    /// Every block whose index is a multiple of this number loses its filter, like a block with too
+    /// many label names.
     unfiltered: Option<usize>,
     /// Whether the older raw samples expire.
     raw_expiry: bool,

@@ -440,10 +440,8 @@ impl Inner {
 
     /// Opens a file and caches its footer. Returns `None` if the block does not have the file.
     async fn open(&self, name: &'static str) -> Result<Option<Source>> {
-        let (version, supported) = (self.entry.version, u32::from(Data::Block.newest_version()));
-        if version > supported {
-            return Err(BlockError::Version { found: version, supported });
-        }
+        let unsupported = |source| BlockError::Version { id: self.entry.id.to_string(), source };
+        Data::Block.check_version(self.entry.version).map_err(unsupported)?;
         let Some(entry) = self.entry.files.get(name) else {
             return Ok(None);
         };
@@ -460,7 +458,7 @@ impl Inner {
             LABELS => Ok(schema::labels()),
             SAMPLES => Ok(schema::samples()),
             TIMESTAMPS | VECTORS => Ok(schema::timestamps()),
-            ROLLUP => Ok(schema::rollup(self.entry.version)),
+            ROLLUP => Ok(schema::rollup()),
             SUMS => Ok(schema::sums()),
             EXEMPLARS => Ok(schema::exemplars()),
             _ => Ok(schema::metadata()),

@@ -39,12 +39,6 @@ pub(super) struct RollupReader {
     resolution: Resolution,
     /// The samples and aggregate columns that the block stores.
     pub(super) stored: RollupNeeds,
-    /// Whether the block predates format version 3.
-    ///
-    /// Such a block has no `falls` and `lost` columns to summarize decreases in value, because it
-    /// keeps the samples before and after every decrease. It also stores sums of squares relative
-    /// to the window's mean instead of the window's base value (normally its minimum).
-    is_pre_v3: bool,
 }
 
 impl BlockReader {
@@ -105,10 +99,9 @@ impl RollupReader {
             inner.open(SUMS),
             inner.open(VECTORS)
         )?;
-        let (vector_cache, is_pre_v3) =
-            (Arc::clone(&inner.window_vectors), inner.entry.version < 3);
+        let vector_cache = Arc::clone(&inner.window_vectors);
         let stored = all_parts(resolution, inner.entry.lacks_moments);
-        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, stored, is_pre_v3 })
+        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, stored })
     }
 
     /// Reads the rollups of the `matched` series for the windows that overlap `range`. Only the
@@ -186,7 +179,7 @@ impl RollupReader {
         missing: (&SampleTable, &BTreeSet<u64>),
         needs: RollupNeeds,
     ) -> Result<Prefetch<'_>> {
-        let (mut prefetch, (columns, sums)) = (Prefetch::new(matched), self.columns(needs));
+        let (mut prefetch, (columns, sums)) = (Prefetch::new(matched), Self::columns(needs));
         // An omitted min or max column is computed from the kept samples.
         let with_chunks = needs.samples || needs.min || needs.max || needs.sum;
         prefetch.add_samples(&self.chunks, missing, with_chunks)?;
@@ -197,19 +190,16 @@ impl RollupReader {
     }
 
     /// Returns the columns of `rollup.parquet` and of `sums.parquet` that `needs` requires.
-    fn columns(
-        &self,
-        needs: RollupNeeds,
-    ) -> ([Option<&'static str>; 7], [Option<&'static str>; 4]) {
+    fn columns(needs: RollupNeeds) -> ([Option<&'static str>; 7], [Option<&'static str>; 4]) {
         let column_if = |needed: bool, column: &'static str| needed.then_some(column);
         let columns = [
             Some("windows"),
             column_if(needs.changes, "changes"),
             column_if(needs.min || needs.sum, "min"),
             column_if(needs.max, "max"),
-            column_if(needs.sum || needs.squares && self.is_pre_v3, "sum"),
-            column_if(needs.decreases && !self.is_pre_v3, "falls"),
-            column_if(needs.decreases && !self.is_pre_v3, "lost"),
+            column_if(needs.sum, "sum"),
+            column_if(needs.decreases, "falls"),
+            column_if(needs.decreases, "lost"),
         ];
         let sums = [
             column_if(needs.products, "ages"),
@@ -228,7 +218,7 @@ impl RollupReader {
         count: usize,
         needs: RollupNeeds,
     ) -> Result<Vec<EncodedWindows>> {
-        let (columns, sums) = self.columns(needs);
+        let (columns, sums) = Self::columns(needs);
         let sums = async {
             match &self.sums {
                 Some(source) if sums.iter().any(Option::is_some) => {
@@ -251,8 +241,7 @@ impl RollupReader {
         let shared = self.shared(shared).await?;
         let finish = |(row, windows, ages): (EncodedWindows, VectorRef, VectorRef)| {
             let (windows, ages) = (windows.resolve(&shared)?, ages.resolve(&shared)?);
-            let row = EncodedWindows { windows, ages, ..row };
-            if needs.squares && self.is_pre_v3 { row.rebase_squares() } else { Ok(row) }
+            Ok(EncodedWindows { windows, ages, ..row })
         };
         out.into_iter().map(finish).collect()
     }

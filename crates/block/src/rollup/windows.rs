@@ -142,23 +142,6 @@ impl EncodedWindows {
         lacks && self.windows.count > 0
     }
 
-    /// Converts the `squares` column of a block older than format version 3 to the current form.
-    ///
-    /// Old blocks store the sum of squared distances from the window's mean. Current blocks measure
-    /// the distances from the window's base value, which is normally its minimum (see
-    /// `Windows::base`). The `sum` column must have been read.
-    pub(crate) fn rebase_squares(mut self) -> Result<Self> {
-        let all = self.windows.decode(ROLLUP)?;
-        let (count, mut squares, mut sums) = (all.len() / 3, Vec::new(), Vec::new());
-        append(&self.sums[0], SUMS, count, &[], &mut squares)?;
-        append(&self.rollup[3], ROLLUP, count, &[], &mut sums)?;
-        for ((square, sum), floats) in squares.iter_mut().zip(sums).zip(&all[count..]) {
-            *square += sum * (sum / (*floats).max(1) as f64);
-        }
-        self.sums[0] = floats(&squares).into();
-        Ok(self)
-    }
-
     /// Returns the memory usage in bytes, counting shared vectors in full.
     pub(crate) fn memory(&self) -> usize {
         let columns = self.rollup.iter().chain(&self.sums).map(Bytes::len).sum::<usize>();

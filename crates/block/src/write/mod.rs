@@ -227,7 +227,7 @@ impl BlockWriter {
 
     /// Writes the remaining files, ending with `block.json`. No file is fsynced.
     pub fn finish(mut self) -> Result<FinishedBlock> {
-        let (layout, version) = (self.layout, u32::from(Data::Block.write_version()));
+        let layout = self.layout;
         self.counts.exemplars = self.exemplars.count;
         let mut written = Vec::new();
         let mut times = self.vectors.finish()?;
@@ -235,7 +235,7 @@ impl BlockWriter {
         written.push(self.samples.write(&self.dir, layout, &mut times, self.spec.is_raw_week())?);
         drop(times);
         if let Some(rollup) = self.rollup {
-            written.extend(rollup.write(layout, version)?);
+            written.extend(rollup.write(layout)?);
         }
         written.push(self.series.write(&self.dir, layout, &self.vocabulary)?);
         if self.counts.series >= layout.min_series_for_labels_file {
@@ -248,7 +248,7 @@ impl BlockWriter {
 
         let spec = self.spec;
         let meta = BlockMeta {
-            version,
+            version: Data::Block.write_version().into(),
             id: spec.id,
             tenant: spec.tenant.to_string(),
             range: spec.range,

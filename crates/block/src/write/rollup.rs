@@ -79,7 +79,7 @@ impl RollupSpool {
 
     /// Writes `rollup.parquet`, and also `sums.parquet` and `vectors.parquet` unless they would be
     /// empty.
-    pub(super) fn write(self, layout: Layout, version: u32) -> Result<Vec<(String, FileMeta)>> {
+    pub(super) fn write(self, layout: Layout) -> Result<Vec<(String, FileMeta)>> {
         let mut vectors = self.vectors.finish()?;
         let mut written = Vec::from_iter(vectors.write(&self.dir, VECTORS, layout)?);
         let create = |name, schema| {
@@ -87,7 +87,7 @@ impl RollupSpool {
                 .set_write_batch_size(layout.page_rows.clamp(1, WRITE_BATCH));
             FileWriter::create(&self.dir, name, schema, p.build())
         };
-        let mut rollup = create(ROLLUP, schema::rollup(version))?;
+        let mut rollup = create(ROLLUP, schema::rollup())?;
         let mut sums = self.has_sums.then(|| create(SUMS, schema::sums())).transpose()?;
         let mut spool = self.spool.read_back(BUFFER)?;
         let mut batch = Batch::default();

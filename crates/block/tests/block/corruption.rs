@@ -411,15 +411,3 @@ fn block_writer_rejects_invalid_input_with_descriptive_errors() {
     assert_eq!(push(short), refused("found 1 values for 2 timestamps"));
     assert_eq!(push(at("c", &[5, 7_200_000])), Ok(()));
 }
-
-#[test]
-fn newer_format_version_is_rejected() {
-    let (_, files, _) = sample();
-    let json = String::from_utf8(files["block.json"].clone()).expect("UTF-8");
-    let json = json.replace("\"version\":4", "\"version\":5");
-    let error = BlockMeta::from_json(json.as_bytes()).expect_err("newer");
-    assert_eq!(
-        error.to_string(),
-        "unsupported block format version 5, this build reads up to version 4"
-    );
-}

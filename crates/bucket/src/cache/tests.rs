@@ -34,7 +34,7 @@ fn entry() -> BlockEntry {
     let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
         "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
         "sources":[],"term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":0,
-        "samples":0,"min_name":"","max_name":"",
+        "version":4,"born":0,"samples":0,"min_name":"","max_name":"",
         "files":{"f":{"size":41083,"footer_len":0,"footer_crc32c":0}}}"#;
     serde_json::from_str(json).unwrap()
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ulid::Ulid;
+use varve_model::format::UnsupportedFormat;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::BucketError;
@@ -150,15 +151,13 @@ pub enum CatalogError {
         /// A description of the corruption.
         detail: String,
     },
-    /// A catalog object was written in a newer format than this build supports.
-    #[error("{path} has format {found}, but this build supports formats up to {supported}")]
+    /// The format of a catalog object or a block is too old or too new for this build.
+    #[error("failed to read {path}: {source}")]
     Format {
         /// The object path.
         path: String,
-        /// The object's format version.
-        found: u32,
-        /// The newest format version that this build can read.
-        supported: u32,
+        /// The object's format and the supported format.
+        source: UnsupportedFormat,
     },
     /// A test failpoint was triggered.
     #[error("stopped at failpoint {0}")]

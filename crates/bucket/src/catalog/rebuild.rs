@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
-use varve_block::{BLOCK_JSON, BlockEntry, BlockMeta, FILTER_FILE};
+use varve_block::{BLOCK_JSON, BlockEntry, BlockError, BlockMeta, FILTER_FILE};
 use varve_model::{TenantId, window_end};
 
 use super::block_marks::Mark;
@@ -54,7 +54,7 @@ pub struct RebuildReport {
 /// replaced nor removed. Nothing else is changed or deleted.
 ///
 /// The rebuild makes one LIST request, plus a few requests per block. It fails with `Contended` if
-/// another process commits at the same time.
+/// another process commits at the same time, and with `Format` if it cannot read a block's format.
 pub fn rebuild_catalog<'a>(
     catalog: &'a Catalog,
     tenant: &'a TenantId,
@@ -67,7 +67,7 @@ impl Catalog {
     /// `None` if a rebuild can list the block.
     ///
     /// # Errors
-    /// Fails if the bucket is unavailable.
+    /// Fails if the bucket is unavailable or the block's format is not supported.
     pub async fn rebuild_obstacle(&self, tenant: &TenantId, block: Ulid) -> Result<Option<String>> {
         Ok(self.0.load_candidate(tenant, &block.to_string()).await?.err())
     }
@@ -179,8 +179,11 @@ impl Inner {
         let leaves: Vec<Option<Leaf>> = stream::iter(listing.objects)
             .map(|object| async move {
                 match self.bucket.get(&object.path, MAX_BYTES).await {
-                    // Skip corrupt leaves, which may be the reason for the rebuild.
-                    Ok(bytes) => Ok(format::decode(&object.path, &bytes).ok()),
+                    Ok(bytes) => match format::decode(&object.path, &bytes) {
+                        // Skip corrupt leaves, which may be the reason for the rebuild.
+                        Err(CatalogError::Corrupt { .. }) => Ok(None),
+                        leaf => leaf.map(Some),
+                    },
                     Err(error) if error.is_not_found() => Ok(None),
                     Err(error) => Err(CatalogError::from(error)),
                 }
@@ -218,7 +221,7 @@ impl Inner {
     }
 
     /// Loads the block in a directory. The inner error explains why the block is incomplete, and
-    /// the outer error is a bucket failure.
+    /// the outer error is a bucket failure or an unsupported format.
     pub(crate) async fn load_candidate(
         &self,
         tenant: &TenantId,
@@ -266,6 +269,10 @@ impl Inner {
         };
         let mut meta = match BlockMeta::from_json(&bytes) {
             Ok(meta) => meta,
+            // Garbage collection would delete a block that was skipped.
+            Err(BlockError::Version { source, .. }) => {
+                return Err(CatalogError::Format { path: json.to_string(), source });
+            }
             Err(error) => return Ok(Err(error.to_string())),
         };
         if meta.id != id || meta.tenant != tenant.as_str() {

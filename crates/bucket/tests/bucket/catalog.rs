@@ -447,7 +447,7 @@ async fn readers_and_committers_ignore_manifests_recreated_after_gc() {
     let error = rig.process().at(&tenant(), 2).await.unwrap_err();
     assert!(error.is_version_gone(), "{error}");
     // Worst case: the hint points to the void manifest.
-    let hint = r#"{"format":1,"version":2,"floor_sequence":1}"#;
+    let hint = r#"{"format":3,"version":2,"floor_sequence":1}"#;
     rig.bucket.put(&paths::hint(&tenant()), hint.into()).await.unwrap();
     assert_eq!(rig.process().newest(&tenant()).await.unwrap().version(), newest);
     let committed = rig.ship(&stalled_processes[1], 5, 0).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use object_store::memory::InMemory;
 use proptest::prelude::*;
-use varve_block::BlockEntry;
+use varve_block::{BLOCK_JSON, BlockEntry, BlockMeta};
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_bucket::catalog::{CatalogError, Cause, gc};
 use varve_bucket::{Bucket, Catalog, Change, CommitOutcome, CutKey, paths};
@@ -50,6 +50,26 @@ async fn rebuild_restores_the_expiry_time_of_raw_samples() {
     let after = catalog(&bucket, &clock);
     assert_eq!(rebuild_catalog(&after, &tenant()).await.unwrap().blocks, 1);
     assert_eq!(after.refresh(&tenant()).await.unwrap().raw_horizon(), 70);
+}
+
+#[tokio::test]
+async fn block_of_an_unsupported_version_is_neither_skipped_nor_collected() {
+    for version in [3, 5] {
+        let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
+        let catalog = catalog(&bucket, &clock);
+        catalog.commit(&tenant(), shipment(&bucket, &clock, cut(0, 0, 0)).await).await.unwrap();
+        let block = BlockMeta { version, level: 1, ..meta(new_id(clock.now_ms()), cut(0, 1, 0)) };
+        upload(&bucket, &block).await;
+        clock.advance(2 * catalog.config().orphan_min_age.0);
+        let path = paths::block_file(&tenant(), block.id, BLOCK_JSON);
+        for error in [
+            rebuild_catalog(&catalog, &tenant()).await.unwrap_err(),
+            gc::collect(&catalog, &tenant()).await.unwrap_err(),
+        ] {
+            assert!(error.to_string().contains(&format!("{path}: format {version}")), "{error}");
+        }
+        bucket.head(&path).await.unwrap();
+    }
 }
 
 const LOSSES: [(&str, Loss); 5] = [

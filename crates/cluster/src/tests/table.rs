@@ -63,8 +63,8 @@ fn topology_reflects_the_table() {
 
 /// Existing tables stay readable, and the written JSON matches docs/formats/cluster.md.
 #[test]
-fn format_1_matches_golden_file() {
-    let golden = include_str!("../../testdata/table-v1.json").trim_end();
+fn format_4_matches_golden_file() {
+    let golden = include_str!("../../testdata/table-v4.json").trim_end();
     let table = Table::decode(golden.as_bytes()).unwrap();
     assert_eq!(String::from_utf8_lossy(&table.encode()), golden);
     assert_eq!(table.hosted().into_iter().collect::<Vec<_>>(), [(1, vec![0, 1, 2]), (3, vec![1])]);
@@ -78,6 +78,15 @@ fn newer_format_is_rejected_with_its_version() {
     assert_eq!(Table::decode(&newer.encode()), Err(TableError::TooNew(format::NEWEST + 1)));
     let unread = br#"{"format":99,"all":"else is different"}"#;
     assert_eq!(Table::decode(unread), Err(TableError::TooNew(99)));
+}
+
+#[test]
+fn format_before_the_first_release_is_rejected_with_its_version() {
+    for format in 1..format::FIRST {
+        let error = Table::decode(&Table { format, ..table() }.encode()).unwrap_err();
+        assert_eq!(error, TableError::TooOld(format));
+        assert!(error.to_string().ends_with("the oldest supported format is 4"), "{error}");
+    }
 }
 
 #[test]

@@ -293,16 +293,17 @@ pub(crate) fn open(
         return fail(len, "file is too short to contain a footer");
     };
     let magic = file.read(0, Magic::LEN)?;
-    if !MAGIC.matches(&magic) {
-        return fail(0, "invalid magic bytes or unsupported version");
-    }
     let footer = file.read(footer_at, FOOTER)?;
+    if !footer.ends_with(&magic) {
+        return fail(footer_at, "footer does not repeat the magic bytes");
+    }
+    MAGIC.check(&magic, path)?;
     let bad = malformed(path, footer_at);
     let mut r = Reader::new(&footer);
     let (at, index_len) = (r.fixed_u64().map_err(&bad)?, r.fixed_u64().map_err(&bad)?);
     let (samples_crc, index_crc) = (r.fixed_u32().map_err(&bad)?, r.fixed_u32().map_err(&bad)?);
     let footer_crc = r.fixed_u32().map_err(&bad)?;
-    if footer[FOOTER - 8..] != magic[..] || crc32c::crc32c(&footer[..24]) != footer_crc {
+    if crc32c::crc32c(&footer[..24]) != footer_crc {
         return fail(footer_at, "footer checksum mismatch");
     }
     if at < Magic::LEN as u64 || at.checked_add(index_len) != Some(footer_at) {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use varve_disk::Disk;
 use varve_model::TenantId;
+use varve_model::format::Data;
 
 use crate::file::SealFile;
 use crate::kind::Kind;
@@ -60,7 +61,10 @@ pub(crate) fn load(
     // A killed process may have renamed the manifest without syncing the directory. The log is
     // purged based on this manifest, so the rename must be durable.
     sealer.disk.sync_dir(&sealer.dir).map_err(HeadError::io("sync", &sealer.dir))?;
-    let mut manifest = Manifest::decode(&body).map_err(names::malformed(&path, 8))?;
+    let Some(mut manifest) = Manifest::decode(&body).map_err(names::malformed(&path, 8))? else {
+        let source = Data::SealManifest.retired_layout("a manifest without HA writers");
+        return Err(HeadError::Format { path, source });
+    };
     if manifest.partition != partition {
         let detail =
             format!("manifest belongs to partition {}, expected {partition}", manifest.partition);

@@ -1,6 +1,10 @@
 //! The magic bytes of seal files: seven letters for the file type, and the version as a digit.
 
+use std::path::Path;
+
 use varve_model::format::Data;
+
+use crate::{HeadError, Result};
 
 /// The letters and the kind of data that identify one type of seal file.
 #[derive(Clone, Copy)]
@@ -18,9 +22,14 @@ impl Magic {
         bytes
     }
 
-    /// Returns whether `bytes` identify this file type, in a version that this build can read.
-    pub(crate) fn matches(self, bytes: &[u8]) -> bool {
+    /// Checks that `bytes` identify this file type, in a version that this build can read. The
+    /// caller must have verified `bytes`, because an unsupported version does not count as damage.
+    pub(crate) fn check(self, bytes: &[u8], path: &Path) -> Result<()> {
         let Self(letters, data) = self;
-        matches!(bytes.strip_prefix(letters), Some([digit]) if data.can_read(digit.wrapping_sub(b'0')))
+        let Some([digit @ b'0'..=b'9']) = bytes.strip_prefix(letters) else {
+            return Err(HeadError::corrupt(path, 0, "invalid magic bytes"));
+        };
+        let unsupported = |source| HeadError::Format { path: path.to_owned(), source };
+        data.check_version(digit - b'0').map_err(unsupported)
     }
 }

@@ -83,7 +83,9 @@ impl Manifest {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+    /// Decodes a manifest. Returns `None` if it ends before its released cuts or its writers, like
+    /// the manifests of builds before 0.1.0.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
         let mut r = Reader::new(bytes);
         let (partition, term, index) = (r.u32()?, r.u64()?, r.u64()?);
         let next_reference = r.u64()?;
@@ -94,20 +96,21 @@ impl Manifest {
         let chunks = (0..r.count(1)?).map(|_| r.u64()).collect::<Result<_, _>>()?;
         let series =
             (0..r.count(2)?).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, _>>()?;
-        // The manifests of earlier builds lack one or both of the remaining sections.
-        if r.remaining() > 0 {
-            for tenant in tenants.values_mut() {
-                tenant.released_cuts =
-                    (0..r.count(2)?).map(|_| Ok((r.i64()?, r.u64()?))).collect::<Result<_, _>>()?;
+        for tenant in tenants.values_mut() {
+            if r.remaining() == 0 {
+                return Ok(None);
             }
+            tenant.released_cuts =
+                (0..r.count(2)?).map(|_| Ok((r.i64()?, r.u64()?))).collect::<Result<_, _>>()?;
         }
-        if r.remaining() > 0 {
-            for tenant in tenants.values_mut() {
-                tenant.writers = take_writers(&mut r)?;
+        for tenant in tenants.values_mut() {
+            if r.remaining() == 0 {
+                return Ok(None);
             }
+            tenant.writers = take_writers(&mut r)?;
         }
         r.end()?;
-        Ok(Self { partition, term, index, next_reference, windows, tenants, chunks, series })
+        Ok(Some(Self { partition, term, index, next_reference, windows, tenants, chunks, series }))
     }
 }
 
@@ -263,7 +266,7 @@ mod tests {
             chunks,
             series,
         };
-        assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
+        assert_eq!(Manifest::decode(&manifest.encode()), Ok(Some(manifest)));
     }
 
     proptest! {

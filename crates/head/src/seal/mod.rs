@@ -26,6 +26,8 @@ pub(crate) use write::Sealer;
 #[cfg(test)]
 pub(crate) use chunks::decode_index as decode_chunk_index;
 #[cfg(test)]
+pub(crate) use manifest::Manifest;
+#[cfg(test)]
 pub(crate) use names::wrap;
 #[cfg(test)]
 pub(crate) use series_file::decode as decode_series;

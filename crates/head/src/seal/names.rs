@@ -60,9 +60,7 @@ pub(crate) fn unwrap(disk: &dyn Disk, path: &Path, magic: Magic) -> Result<Optio
         let detail = format!("checksum mismatch: got {actual:#010x}, expected {stored:#010x}");
         return Err(HeadError::corrupt(path, body_end as u64, detail));
     }
-    if !magic.matches(&bytes[..Magic::LEN]) {
-        return Err(HeadError::corrupt(path, 0, "invalid magic bytes or unsupported version"));
-    }
+    magic.check(&bytes[..Magic::LEN], path)?;
     bytes.truncate(body_end);
     bytes.drain(..Magic::LEN);
     Ok(Some(bytes))

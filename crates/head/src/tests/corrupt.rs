@@ -10,7 +10,7 @@ use varve_model::{ErrorKind, TimeRange};
 
 use super::harness::{Fixture, HOUR, T0, dir, exemplar, floats, open, tenant, value};
 use crate::HeadError;
-use crate::seal::{decode_chunk_index, decode_series, wrap};
+use crate::seal::{Manifest, decode_chunk_index, decode_series, wrap};
 
 async fn sealed(seed: u64) -> (Fixture, Vec<PathBuf>) {
     let fixture = Fixture::new(seed).await;
@@ -73,6 +73,46 @@ async fn open_fails_if_a_sealed_file_is_missing() {
         let error = open(Arc::new(disk.reboot()), "/data", clock).await.err().unwrap();
         assert!(error.to_string().contains(missing.to_str().unwrap()), "{error}");
     }
+}
+
+#[tokio::test]
+async fn unsupported_formats_are_rejected_and_are_not_corruption() {
+    let (Fixture { disk, clock, partition, .. }, files) = sealed(34).await;
+    disk.crash(Crash::Process);
+    drop(partition);
+    let disk = disk.reboot();
+    let read = |suffix: &str| {
+        let path = files.iter().find(|path| path.to_str().unwrap().ends_with(suffix)).unwrap();
+        (path, read_file(&disk, path, 1 << 20).unwrap())
+    };
+    let check = async |suffix: &str, content: &[u8], cause: &str| {
+        let (path, original) = read(suffix);
+        varve_disk::write_file_atomic(&disk, path, content).unwrap();
+        let error = open(Arc::new(disk.clone()), "/data", Arc::clone(&clock)).await.err().unwrap();
+        assert_eq!(error.kind(), ErrorKind::Internal, "{error}");
+        assert!(error.to_string().contains(&format!("{}: {cause}", path.display())), "{error}");
+        varve_disk::write_file_atomic(&disk, path, &original).unwrap();
+    };
+    let body = |suffix: &str| {
+        let (_, bytes) = read(suffix);
+        bytes[8..bytes.len() - 4].to_vec()
+    };
+
+    let mut manifest = Manifest::decode(&body("manifest")).unwrap().unwrap();
+    manifest.tenants.values_mut().for_each(|tenant| tenant.writers.0.clear());
+    // The last two bytes are the counts of the tenant's released cuts and writers.
+    let manifest = manifest.encode();
+    for missing in [1, 2] {
+        let short = wrap(b"VRVHEAD1", &manifest[..manifest.len() - missing]);
+        check("manifest", &short, "a manifest without HA writers predates release 0.1.0").await;
+    }
+    check("manifest", &wrap(b"VRVHEAD2", &manifest), "format 2 requires a newer build").await;
+    check("series", &wrap(b"VRVSERS1", &body("series")), "format 1 predates release 0.1.0").await;
+    let (_, mut chunks) = read("chunks");
+    let last = chunks.len() - 1;
+    (chunks[7], chunks[last]) = (b'2', b'2');
+    check("chunks", &chunks, "format 2 predates release 0.1.0").await;
+    open(Arc::new(disk.clone()), "/data", Arc::clone(&clock)).await.unwrap();
 }
 
 /// Invalid contents with a valid checksum may be accepted or rejected, but must not cause a panic.

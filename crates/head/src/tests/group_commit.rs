@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 use varve_disk::Crash;
 use varve_model::ErrorKind;
 use varve_runtime::ManualClock;
-use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use super::harness::{Fixture, T0, floats, tenant};
@@ -150,12 +149,4 @@ async fn only_concurrent_batches_of_wide_tenants_wait_for_a_fast_log() {
     assert_eq!(other, round_trip);
     // The entries start at 0, 30, 32, 82 and 132 ms.
     assert_eq!(fixture.partition.applied() - before, 5);
-}
-
-#[tokio::test]
-async fn plain_batch_entry_of_an_earlier_version_is_replayed() {
-    let [log] = ReplicaLog::several();
-    log.append(EntryKind::Batch, floats("a", &[(T0, 1.0)]).encode()).await.unwrap();
-    let fixture = Fixture::replica(5, &Arc::new(ManualClock::new(T0)), log).await;
-    assert_eq!(fixture.all(&tenant("t")).len(), 1);
 }

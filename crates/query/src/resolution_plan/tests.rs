@@ -35,7 +35,7 @@ impl TestBlock {
             Some(true) => (half + 1, u64::MAX),
         };
         BlockEntry {
-            version: 2,
+            version: 4,
             id: Ulid::nil(),
             range: TimeRange::new(start, end),
             min_time: start + 1,

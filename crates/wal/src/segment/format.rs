@@ -31,13 +31,9 @@ pub(crate) const BATCH_ALIGN: u64 = 64;
 pub(crate) const RECORD_ALIGN: usize = 8;
 /// Size of one partition's row in a state record, in bytes.
 pub(crate) const STATE_ROW: usize = 64;
-/// Size of one partition's row in a legacy state record (without votes), in bytes.
-const OLD_STATE_ROW: usize = 32;
 /// Size of an encoded vote in bytes.
 pub(crate) const VOTE: usize = 24;
 
-/// Kind byte of a legacy state record, which has no votes.
-pub(crate) const KIND_OLD_STATE: u8 = 0x80;
 /// Kind byte of a purge record, which discards entries up to its position.
 pub(crate) const KIND_PURGE: u8 = 0x81;
 /// Kind byte of a state record, which holds the log bounds and vote of every partition.
@@ -46,6 +42,8 @@ pub(crate) const KIND_STATE: u8 = 0x82;
 pub(crate) const KIND_TRUNCATE: u8 = 0x83;
 /// Kind byte of a partition's vote.
 pub(crate) const KIND_VOTE: u8 = 0x84;
+/// The kind bytes that only builds before 0.1.0 wrote, with their names. They must not be reused.
+const RETIRED_KINDS: [(u8, &str); 2] = [(1, "record kind 1"), (0x80, "record kind 0x80")];
 
 /// Payload tag for a payload stored directly after the record header.
 const TAG_INLINE: u8 = 0;
@@ -94,11 +92,8 @@ impl SegmentHeader {
             return Ok(None);
         }
         let version = u32_at(bytes, 8).unwrap_or(0);
-        if !Data::WalSegment.can_read(version) {
-            let newest = Data::WalSegment.newest_version();
-            let detail = format!("unsupported segment version {version}, expected {newest}");
-            return Err(LogError::Corrupt { path: path.to_owned(), offset: 8, detail });
-        }
+        let unsupported = |source| LogError::Format { path: path.to_owned(), source };
+        Data::WalSegment.check_version(version).map_err(unsupported)?;
         let header = (|| {
             Some(Self {
                 generation: u64_at(bytes, 16)?,
@@ -241,12 +236,17 @@ impl RecordHeader {
         }
     }
 
-    /// Fails with `Corrupt` if this version does not support the record's kind or tag.
+    /// Fails with `Format` if the record's kind is retired, and with `Corrupt` if its kind or tag
+    /// is unknown.
     pub(crate) fn check_supported(&self, path: &Path, offset: u64) -> Result<(), LogError> {
         let known = EntryKind::from_u8(self.kind).is_some()
-            || (KIND_OLD_STATE..=KIND_VOTE).contains(&self.kind);
+            || (KIND_PURGE..=KIND_VOTE).contains(&self.kind);
         if known && self.tag == TAG_INLINE {
             return Ok(());
+        }
+        if let Some((_, name)) = RETIRED_KINDS.iter().find(|(kind, _)| *kind == self.kind) {
+            let source = Data::WalSegment.retired_layout(name);
+            return Err(LogError::Format { path: path.to_owned(), source });
         }
         let detail = format!("unknown record kind {} or payload tag {}", self.kind, self.tag);
         Err(LogError::Corrupt { path: path.to_owned(), offset, detail })
@@ -281,12 +281,8 @@ impl StateRow {
     }
 
     /// Decodes all rows of a state record's payload.
-    pub(crate) fn decode_all(kind: u8, payload: &[u8]) -> Vec<Self> {
-        if kind == KIND_STATE {
-            payload.chunks_exact(STATE_ROW).filter_map(Self::decode).collect()
-        } else {
-            payload.chunks_exact(OLD_STATE_ROW).filter_map(Self::decode_old).collect()
-        }
+    pub(crate) fn decode_all(payload: &[u8]) -> Vec<Self> {
+        payload.chunks_exact(STATE_ROW).filter_map(Self::decode).collect()
     }
 
     fn decode(row: &[u8]) -> Option<Self> {
@@ -296,13 +292,6 @@ impl StateRow {
             purged: position_at(row, 24)?,
             vote: decode_vote(row.get(40..)?),
         })
-    }
-
-    /// Decodes a legacy row. Legacy logs have only one term.
-    fn decode_old(row: &[u8]) -> Option<Self> {
-        let last = position_at(row, 8)?;
-        let purged = Position { term: last.term, index: u64_at(row, 24)? };
-        Some(Self { partition: u32_at(row, 0)?, last, purged, vote: None })
     }
 }
 

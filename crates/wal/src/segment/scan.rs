@@ -11,9 +11,9 @@ use std::sync::Arc;
 use varve_disk::DiskFile;
 
 use super::format::{
-    BATCH_ALIGN, BATCH_HEADER, BatchHeader, FIRST_BATCH, KIND_OLD_STATE, KIND_PURGE, KIND_STATE,
-    KIND_TRUNCATE, KIND_VOTE, RECORD_HEADER, RecordHeader, SEGMENT_HEADER, SegmentHeader, StateRow,
-    align_up, decode_vote, record_len,
+    BATCH_ALIGN, BATCH_HEADER, BatchHeader, FIRST_BATCH, KIND_PURGE, KIND_STATE, KIND_TRUNCATE,
+    KIND_VOTE, RECORD_HEADER, RecordHeader, SEGMENT_HEADER, SegmentHeader, StateRow, align_up,
+    decode_vote, record_len,
 };
 use crate::{LogError, Position, Vote};
 
@@ -63,7 +63,8 @@ pub(crate) enum RecordBody {
 /// Scans a segment file.
 ///
 /// # Errors
-/// Returns `Corrupt` if data below a synced offset is invalid, and `Io` if a read fails.
+/// Returns `Corrupt` if data below a synced offset is invalid, `Format` if the format is not
+/// supported, and `Io` if a read fails.
 pub(crate) fn scan(path: &Path, file: Arc<dyn DiskFile>) -> Result<Scan, LogError> {
     let read_error = |source| LogError::io("read", path, source);
     let len = file.len().map_err(read_error)?;
@@ -152,9 +153,7 @@ impl Reader<'_> {
         if intact {
             header.check_supported(self.path, at)?;
             let body = match header.kind {
-                kind @ (KIND_STATE | KIND_OLD_STATE) => {
-                    RecordBody::State(StateRow::decode_all(kind, &payload))
-                }
+                KIND_STATE => RecordBody::State(StateRow::decode_all(&payload)),
                 KIND_PURGE => RecordBody::Purge,
                 KIND_TRUNCATE => RecordBody::Truncate,
                 KIND_VOTE => RecordBody::Vote(decode_vote(&payload)),

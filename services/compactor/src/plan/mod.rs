@@ -125,8 +125,7 @@ fn time_range<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> TimeRange
     all.unwrap_or(TimeRange::new(0, 0))
 }
 
-/// Returns the smallest aligned range that contains the block's hash range. Blocks of earlier
-/// builds may have ranges that are not aligned.
+/// Returns the smallest aligned range that contains the block's hash range.
 fn aligned_range(block: &BlockEntry) -> HashRange {
     HashRange::covering(block.min_hash, block.max_hash)
 }

@@ -27,7 +27,7 @@ pub(crate) fn block(
     let range = TimeRange::window((window + 1) * WINDOW_MS);
     let file = FileEntry { size, footer_len: 0, footer_crc32c: 0 };
     BlockEntry {
-        version: 2,
+        version: 4,
         id: Ulid::from_parts(id, 0),
         range,
         min_time: range.start + 1,
@@ -309,7 +309,7 @@ fn job_is_divided_to_fit_the_disk_or_refused() {
     assert_eq!(passes(&crowded, 1, LIMITS).unwrap_err(), PassError::Sources(65));
 }
 
-/// Generates an aligned range of any size, or an unaligned range as earlier builds could write it.
+/// Generates an aligned range of any size, or an unaligned range.
 fn any_hashes() -> impl Strategy<Value = (u64, u64)> {
     let aligned = |(hash, bits): (u64, u32)| {
         let range = HashRange::of(hash, bits);
@@ -389,7 +389,6 @@ proptest! {
         prop_assert!(work.iter().all(|bytes| *bytes <= day.shipped / 2), "{:?}", work);
     }
 
-    /// Earlier builds shipped only blocks that cover all hashes.
     #[test]
     fn day_of_wide_blocks_is_written_twice(
         partitions in 6..60_u32,

@@ -4,6 +4,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod formats;
 mod ha_backlog;
 mod moves;
 mod series_limit;

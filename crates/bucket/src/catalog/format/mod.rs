@@ -2,7 +2,7 @@
 //! JSON with a format version. Manifests and leaves are also compressed with zstd.
 //!
 //! `docs/formats/catalog.md` explains these objects and their formats. Decoding fails if an object
-//! cannot be parsed, does not match its name, or has a newer format than this build supports.
+//! cannot be parsed, does not match its name, or has a format that this build does not support.
 
 mod deletion;
 
@@ -228,9 +228,6 @@ impl Manifest {
 }
 
 /// Returns the catalog format of new objects.
-///
-/// Block entries in format 2 have no data version (`born`) and no quarantine reason. Format 1 also
-/// lacks zstd compression and fresh entries.
 pub(crate) fn write_version() -> u32 {
     Data::Catalog.write_version().into()
 }
@@ -278,11 +275,8 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &ObjectPath, bytes: &[u8]) -> Re
     }
     let json = unpack(path, bytes)?;
     let Format { format } = serde_json::from_slice(&json).map_err(|e| corrupt(path, e))?;
-    let supported = u32::from(Data::Catalog.newest_version());
-    if format > supported {
-        let path = path.to_string();
-        return Err(CatalogError::Format { path, found: format, supported });
-    }
+    let unsupported = |source| CatalogError::Format { path: path.to_string(), source };
+    Data::Catalog.check_version(format).map_err(unsupported)?;
     serde_json::from_slice(&json).map_err(|e| corrupt(path, e))
 }
 

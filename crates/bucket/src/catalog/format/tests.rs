@@ -49,37 +49,23 @@ fn json(format: u32) -> String {
     format!(r#"{{"format":{format},{rest}"#)
 }
 
-/// Manifests of formats 1 to 3 can be decoded. Format 1 is plain JSON. The golden files for formats
-/// 2 and 3 were written by the builds that introduced those formats.
 #[test]
-fn manifests_of_all_formats_decode() {
-    let check = |bytes: &[u8]| {
-        let read = Manifest::decode(&path(), "anonymous", 7, bytes).unwrap();
-        assert_eq!(read, manifest(&[10]));
-    };
-    check(json(1).as_bytes());
-    check(GOLDEN_2);
-    check(GOLDEN_3);
+fn format_3_manifest_matches_golden_file() {
+    let golden = include_bytes!("../../../testdata/manifest-3.json.zst");
+    assert_eq!(Manifest::decode(&path(), "anonymous", 7, golden).unwrap(), manifest(&[10]));
     let bytes = manifest(&[10]).encode().unwrap();
     assert_eq!(std::str::from_utf8(&unpack(&path(), &bytes).unwrap()).unwrap(), json(3));
 }
 
-const GOLDEN_2: &[u8] = include_bytes!("../../../testdata/manifest-2.json.zst");
-const GOLDEN_3: &[u8] = include_bytes!("../../../testdata/manifest-3.json.zst");
-
-/// Block entries in older formats have no `data_version`. The field defaults to 0, so that every
-/// rollup is treated as newer than these blocks.
 #[test]
-fn data_version_defaults_to_zero_in_older_formats() {
-    let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
+fn block_entry_keeps_its_stored_field_names() {
+    let json = r#"{"version":4,"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
         "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
         "sources":[],"term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":0,
-        "samples":0,"min_name":"","max_name":"","files":{}}"#;
+        "samples":0,"min_name":"","max_name":"","born":7,"set_aside":"why","files":{}}"#;
     let entry: BlockEntry = serde_json::from_str(json).unwrap();
-    assert_eq!((entry.data_version, &entry.quarantine_reason), (0, &None));
-    let entry = BlockEntry { data_version: 7, quarantine_reason: Some("why".to_owned()), ..entry };
-    let json = serde_json::to_string(&entry).unwrap();
-    assert!(json.contains(r#""born":7,"set_aside":"why""#), "{json}");
+    assert_eq!((entry.data_version, entry.quarantine_reason.as_deref()), (7, Some("why")));
+    assert_eq!(serde_json::to_string(&entry).unwrap(), json.replace(char::is_whitespace, ""));
 }
 
 #[test]
@@ -91,11 +77,17 @@ fn large_manifest_compresses_tenfold() {
 }
 
 #[test]
-fn newer_format_is_rejected_with_its_version() {
-    let found = Manifest { format: write_version() + 1, ..manifest(&[]) };
-    for bytes in [encode(&found).unwrap(), found.encode().unwrap()] {
-        let error = Manifest::decode(&path(), "anonymous", 7, &bytes).unwrap_err();
-        assert!(matches!(error, CatalogError::Format { found: 4, supported: 3, .. }), "{error}");
+fn unsupported_formats_are_rejected_with_their_version() {
+    let too_old = "predates release 0.1.0; the oldest supported format is 3";
+    let too_new = "requires a newer build; the newest supported format is 3";
+    for (format, cause) in [(1, too_old), (2, too_old), (4, too_new)] {
+        let found = Manifest { format, ..manifest(&[]) };
+        for bytes in [encode(&found).unwrap(), pack(&found).unwrap()] {
+            let error = Manifest::decode(&path(), "anonymous", 7, &bytes).unwrap_err();
+            assert!(matches!(error, CatalogError::Format { .. }), "{error}");
+            let expected = format!("failed to read {}: format {format} {cause}", path());
+            assert_eq!(error.to_string(), expected);
+        }
     }
 }
 

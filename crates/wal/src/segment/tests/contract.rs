@@ -33,8 +33,13 @@ async fn indexes_are_consecutive_per_partition_and_survive_a_restart() {
 #[tokio::test]
 async fn entry_kinds_and_empty_payloads_round_trip() {
     let disk = SimDisk::new(1);
-    let kinds =
-        [EntryKind::Batch, EntryKind::Seal, EntryKind::Cut, EntryKind::Shipped, EntryKind::Config];
+    let kinds = [
+        EntryKind::Batches,
+        EntryKind::Seal,
+        EntryKind::Cut,
+        EntryKind::Shipped,
+        EntryKind::Config,
+    ];
     for kind in kinds {
         let log = open(&disk).unwrap();
         log.partition(0).append(kind, Bytes::new()).await.unwrap();

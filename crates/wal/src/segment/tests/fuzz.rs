@@ -10,7 +10,7 @@ use varve_disk::{Disk, SimDisk};
 use super::{dir, open};
 use crate::Position;
 use crate::segment::format::{
-    BatchHeader, FIRST_BATCH, KIND_OLD_STATE, KIND_VOTE, RecordHeader, SegmentHeader,
+    BatchHeader, FIRST_BATCH, KIND_PURGE, KIND_VOTE, RecordHeader, SegmentHeader,
 };
 
 fn start_with(bytes: &[u8]) {
@@ -55,7 +55,7 @@ proptest! {
         records in proptest::collection::vec(
             (
                 0..2_u32,
-                prop_oneof![any::<u8>(), KIND_OLD_STATE..=KIND_VOTE, 1_u8..6],
+                prop_oneof![any::<u8>(), KIND_PURGE..=KIND_VOTE, 2_u8..=8],
                 0..3_u64,
                 prop_oneof![any::<u64>(), Just(u64::MAX), 0..6_u64],
                 proptest::collection::vec(prop_oneof![any::<u8>(), 0..3_u8], 0..200),

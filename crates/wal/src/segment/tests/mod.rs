@@ -7,6 +7,7 @@ mod fuzz;
 mod model;
 mod replica;
 mod simulation;
+mod unsupported;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ async fn read(log: &dyn PartitionLog, from: u64) -> Result<Vec<Entry>, LogError>
 }
 
 async fn append(log: &dyn PartitionLog, bytes: &[u8]) -> Result<u64, LogError> {
-    let position = log.append(EntryKind::Batch, Bytes::copy_from_slice(bytes)).await?;
+    let position = log.append(EntryKind::Batches, Bytes::copy_from_slice(bytes)).await?;
     assert_eq!(position.term, 1);
     Ok(position.index)
 }

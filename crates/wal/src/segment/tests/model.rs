@@ -92,14 +92,14 @@ impl Content {
 /// Submits steps to the log. They are queued on the first poll and are all durable on `Ok`.
 pub(super) async fn submit(log: &Replica, steps: &[Step]) -> Result<(), LogError> {
     match steps {
-        [Step::Next(payload)] => log.append(EntryKind::Batch, payload.clone()).await.map(|_| ()),
+        [Step::Next(payload)] => log.append(EntryKind::Batches, payload.clone()).await.map(|_| ()),
         [Step::Truncate(after)] => log.truncate(*after).await,
         [Step::Purge(index)] => log.purge(*index).await,
         [Step::Skip(to)] => log.skip_to(*to).await,
         [Step::Vote(vote)] => log.save_vote(*vote).await,
         steps => {
             let entries = steps.iter().filter_map(|step| match step {
-                Step::Append(at, payload) => Some((*at, EntryKind::Batch, payload.clone())),
+                Step::Append(at, payload) => Some((*at, EntryKind::Batches, payload.clone())),
                 _ => None,
             });
             log.append_at(entries.collect()).await?.await

@@ -1,12 +1,10 @@
 //! Tests for the [`Replica`] operations that Raft relies on.
 
-use std::path::Path;
-
 use bytes::Bytes;
-use varve_disk::{Disk, SimDisk};
+use varve_disk::SimDisk;
 use varve_model::ErrorKind;
 
-use super::{append, dir, open, read, segment_count};
+use super::{append, open, read, segment_count};
 use crate::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica, Vote};
 
 fn at(term: u64, index: u64) -> Position {
@@ -18,7 +16,7 @@ async fn append_at(log: &Replica, positions: &[(u64, u64)], len: usize) -> Resul
     let entries = positions.iter().map(|(term, index)| {
         let mut payload = format!("{term}/{index} ").into_bytes();
         payload.resize(payload.len().max(len), 0);
-        (at(*term, *index), EntryKind::Batch, Bytes::from(payload))
+        (at(*term, *index), EntryKind::Batches, Bytes::from(payload))
     });
     log.append_at(entries.collect()).await?.await
 }
@@ -180,32 +178,4 @@ async fn reads_are_bounded_by_range_and_bytes() {
     }
     assert_eq!(log.read(21..30, 1).await.unwrap(), []);
     assert_eq!(log.read(5..5, 1).await.unwrap(), []);
-}
-
-/// `testdata/one-replica` was written before the format had votes and truncations.
-#[tokio::test]
-async fn legacy_wal_directory_opens_without_loss() {
-    let disk = SimDisk::new(1);
-    disk.create_dir_all(dir()).unwrap();
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/one-replica");
-    for name in ["00000000.segment", "00000001.segment"] {
-        let file = disk.create(&dir().join(name)).unwrap();
-        let bytes = std::fs::read(fixture.join(name)).unwrap();
-        file.write_at(0, &[std::io::IoSlice::new(&bytes)]).unwrap();
-    }
-    for restart in 0..3 {
-        let log = open(&disk).unwrap();
-        assert_eq!(log.partitions(), [1, 4, 9]);
-        let (a, b, c) = (log.replica(1), log.replica(9), log.replica(4));
-        assert_eq!((a.purged(), a.vote()), (at(1, 3), None));
-        assert_eq!((b.purged(), c.purged(), c.end()), (at(1, 6), at(1, 1), at(1, 1)));
-        let entries = read(&a, 4).await.unwrap();
-        let first: Vec<_> = entries.iter().map(|e| e.payload.first().copied()).collect();
-        let expected = [Some(3), Some(4), None, Some(10), Some(11), Some(12), Some(13), Some(14)];
-        assert_eq!(first[..8], expected);
-        assert_eq!((entries[2].kind, entries[3].payload.len()), (EntryKind::Seal, 20));
-        let entries = read(&b, 7).await.unwrap();
-        assert!(entries.iter().map(|e| e.payload[0]).eq(111..115));
-        assert_eq!(append(&a, b"new").await.unwrap(), 13 + restart);
-    }
 }
