@@ -1,10 +1,6 @@
 # Grafana data sources. Mount this file in /etc/grafana/provisioning/datasources. See
 # docs/query/grafana.md for when to use each one.
 apiVersion: 1
-# Earlier versions of this file provisioned these data sources.
-deleteDatasources:
-  - {name: Varve (weeks), orgId: 1}
-  - {name: Varve (years), orgId: 1}
 datasources:
   - name: Varve
     type: prometheus
