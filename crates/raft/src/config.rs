@@ -38,8 +38,7 @@ pub(crate) fn openraft_config() -> openraft::Config {
         election_timeout_min: call_timeout_ms + 1,
         election_timeout_max: LEADER_LEASE.as_secs() * 1000,
         enable_pre_vote: Some(true),
-        // A restarted leader must win a new election. It may have lost entries that its followers
-        // have, and would otherwise write different entries at the same positions.
+        // A restarted leader would campaign without a pre-vote, and depose its healthy successor.
         enable_leader_restore: Some(false),
         removed_leader_step_down: StepDownPolicy::Never,
         // Only `Group::purge` triggers a snapshot, and the log is then purged up to it.

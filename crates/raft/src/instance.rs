@@ -23,7 +23,7 @@ use crate::liveness::{Action, Liveness};
 use crate::member::{Command, Member};
 use crate::network::Network;
 use crate::state_machine::{StateMachine, fixed_membership};
-use crate::types::Raft;
+use crate::types::{Raft, Vote};
 use crate::{GroupConfig, wire};
 
 /// Delay before a new instance starts after a temporary WAL error.
@@ -209,17 +209,17 @@ impl<'a> Instance<'a> {
             );
             return None;
         };
-        let previous = request.prev_log_id;
-        let response = self.raft.append_entries(request).await.ok()?;
-        if !response.is_success() {
+        let result = self.raft.append_entries(request).await.ok()?;
+        if result.is_err() {
             spans.iter().for_each(|span| span.fail("the follower rejected the entries"));
         }
-        wire::encode_entries_response(&response, previous).map(Content::EntriesResponse)
+        Some(Content::EntriesResponse(wire::encode_entries_response(result)))
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Option<Content> {
-        let (is_pre_vote, request) = (request.pre, wire::decode_vote_request(request)?);
-        if !request.leadership_transfer {
+        let (is_pre_vote, request) =
+            (request.pre, wire::decode_vote_request(request, self.own_vote())?);
+        if request.leadership_transfer_from.is_none() {
             if self.member.liveness.lock().rejects_candidates() {
                 return None;
             }
@@ -238,7 +238,11 @@ impl<'a> Instance<'a> {
     /// than an election timeout. A transfer to replica 0, which does not exist, ends the lease and
     /// has no other effect.
     async fn end_leader_lease(&self) {
-        let vote = self.raft.server_metrics().borrow_watched().vote;
-        let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, 0, None)).await;
+        let request = TransferLeaderRequest::new(self.own_vote(), 0, None);
+        let _ = self.raft.handle_transfer_leader(request).await;
+    }
+
+    fn own_vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 }

@@ -153,7 +153,7 @@ impl RaftLogReader<Types> for LogStore {
     /// Returns entries with their payloads. openraft calls this method to replicate entries.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = match self.read(types::wal_index(start)..types::wal_index(end)).await {
-            // Only a task of a deposed leader can request purged entries.
+            // Only a task of a stopped instance can request purged entries.
             Err(LogError::Purged { .. }) => Vec::new(),
             result => result.map_err(|error| self.failed(error))?,
         };

@@ -3,6 +3,9 @@
 //! Several requests are in flight at once. The transport may drop, duplicate or reorder messages,
 //! but openraft expects the responses of a stream in order. This module therefore passes a response
 //! on only if it is unambiguous. Otherwise it fails the stream, and openraft starts a new one.
+//!
+//! openraft polls a stream to its end even after the leadership has ended, so every wait in this
+//! module has a timeout.
 
 use std::collections::VecDeque;
 
@@ -10,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use varve_runtime::trace;
@@ -31,7 +34,7 @@ const WINDOW_REQUESTS: usize = 32;
 const WINDOW_BYTES: usize = 2 << 20;
 
 type Request = AppendEntriesRequest<Types>;
-type Response = CallResult<StreamAppendResult<Types>>;
+type Response = CallResult<AppendResult<Types>>;
 
 impl NetStreamAppend<Types> for Client {
     fn stream_append<'s, S>(
@@ -166,12 +169,7 @@ impl<'a> Session<'a> {
         let last = request.entries.last().map_or(previous, |e| types::position(Some(e.log_id)));
         let mut request =
             wire::encode_entries(request).ok_or_else(|| call_error("unloaded entry"))?;
-        if request.entries.is_empty() {
-            // This request ends at the same position as the one before. openraft matches responses
-            // by position, so it would count the earlier response as a confirmation of leadership
-            // at this later time. That could allow a stale read, so only this response is passed on.
-            self.pending.pop_back();
-        } else {
+        if !request.entries.is_empty() {
             self.sent = Some(last.index);
             if trace::is_enabled() {
                 let (traced, indexes) =
@@ -216,7 +214,7 @@ impl<'a> Session<'a> {
         &mut self,
         sequence: u64,
         content: Content,
-    ) -> CallResult<Option<StreamAppendResult<Types>>> {
+    ) -> CallResult<Option<AppendResult<Types>>> {
         let Content::EntriesResponse(response) = content else { return Ok(None) };
         let Some(at) = self.pending.iter().position(|pending| pending.sequence == sequence) else {
             return Ok(None);
@@ -226,7 +224,7 @@ impl<'a> Session<'a> {
         let result = match response.rejection {
             None => Ok(self.acknowledge(&request)?),
             Some(Rejection::HigherVote(vote)) => {
-                Err(StreamAppendError::HigherVote(wire::decode_vote(vote)))
+                Err(AppendError::HigherVote(wire::decode_vote(vote)))
             }
             Some(Rejection::Conflict(missing)) => {
                 Err(self.conflict(&request, at == 0, wire::decode_position(Some(missing)))?)
@@ -259,7 +257,7 @@ impl<'a> Session<'a> {
         request: &Pending,
         is_oldest: bool,
         missing: Position,
-    ) -> CallResult<StreamAppendError<Types>> {
+    ) -> CallResult<AppendError<Types>> {
         let Client { member, to } = self.client;
         if missing == request.previous && request.previous_was_acknowledged {
             member.update(|liveness| liveness.record_lost(*to, request.vote.leader_id.term));
@@ -268,7 +266,8 @@ impl<'a> Session<'a> {
         let is_real = is_oldest
             && missing == request.previous
             && missing.index > self.acknowledged(request.vote);
-        let conflict = types::log_id(missing).filter(|_| is_real).map(StreamAppendError::Conflict);
+        let log_id = types::log_id(missing).filter(|_| is_real);
+        let conflict = log_id.map(|log_id| AppendError::Conflict { log_id, hint: None });
         conflict.ok_or_else(|| call_error("a request was lost or overtaken"))
     }
 

@@ -3,7 +3,8 @@
 //! Each decoding function returns `None` for a malformed message.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use varve_wal::{EntryKind, Position};
 use varve_wire::v1;
@@ -11,9 +12,13 @@ use varve_wire::v1::entries_response::Rejection;
 
 use crate::types::{self, LogId, Payload, Types, Vote};
 
+fn encode_log_id(id: LogId) -> v1::RaftPosition {
+    let Position { term, index } = types::position(Some(id));
+    v1::RaftPosition { term, index }
+}
+
 pub(crate) fn encode_position(id: Option<LogId>) -> Option<v1::RaftPosition> {
-    let Position { term, index } = types::position(Some(id?));
-    Some(v1::RaftPosition { term, index })
+    id.map(encode_log_id)
 }
 
 pub(crate) fn decode_position(position: Option<v1::RaftPosition>) -> Position {
@@ -38,15 +43,22 @@ pub(crate) fn encode_vote_request(request: &VoteRequest<Types>, pre: bool) -> v1
         vote: Some(encode_vote(request.vote)),
         last: encode_position(request.last_log_id),
         pre,
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn decode_vote_request(request: v1::VoteRequest) -> Option<VoteRequest<Types>> {
+/// Decodes a request to a voter whose current vote is `own`.
+///
+/// openraft lets a transfer override only the lease of the leader that started the transfer, which
+/// protects lease reads. Varve has no lease reads, so a transfer overrides any lease.
+pub(crate) fn decode_vote_request(
+    request: v1::VoteRequest,
+    own: Vote,
+) -> Option<VoteRequest<Types>> {
     Some(VoteRequest {
         vote: decode_vote(request.vote.filter(|vote| !vote.committed)?),
         last_log_id: decode_log_id(request.last),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer.then_some(own),
     })
 }
 
@@ -93,19 +105,12 @@ pub(crate) fn decode_entries(request: v1::EntriesRequest) -> Option<AppendEntrie
     })
 }
 
-/// Encodes the response to a request whose preceding entry is `previous`. Returns `None` for a
-/// partial success, which openraft's followers never report.
-pub(crate) fn encode_entries_response(
-    response: &AppendEntriesResponse<Types>,
-    previous: Option<LogId>,
-) -> Option<v1::EntriesResponse> {
-    let rejection = match response {
-        AppendEntriesResponse::Success => None,
-        AppendEntriesResponse::PartialSuccess(_) => return None,
-        AppendEntriesResponse::Conflict => Some(Rejection::Conflict(encode_position(previous)?)),
-        AppendEntriesResponse::HigherVote(vote) => Some(Rejection::HigherVote(encode_vote(*vote))),
-    };
-    Some(v1::EntriesResponse { rejection })
+pub(crate) fn encode_entries_response(result: AppendResult<Types>) -> v1::EntriesResponse {
+    let rejection = result.err().map(|error| match error {
+        AppendError::Conflict { log_id, hint: _ } => Rejection::Conflict(encode_log_id(log_id)),
+        AppendError::HigherVote(vote) => Rejection::HigherVote(encode_vote(vote)),
+    });
+    v1::EntriesResponse { rejection }
 }
 
 pub(crate) fn encode_transfer(request: &TransferLeaderRequest<Types>) -> v1::TransferRequest {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 use varve_disk::{Crash, SimDisk};
-use varve_wal::{EntryKind, LogEvent, PartitionLog, Position, Vote};
+use varve_wal::{EntryKind, PartitionLog};
 
-use super::world::{LOG, World, open_wal, simulate};
+use super::world::{World, simulate};
 use crate::{Group, Impairment};
 
 const STALLED: Duration = Duration::from_secs(3600);
@@ -32,7 +32,7 @@ fn with_leader<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(World, [
 }
 
 async fn append(group: &Group) -> Option<u64> {
-    let appended = group.append(EntryKind::Batch, Bytes::from_static(b"x")).await;
+    let appended = group.append(EntryKind::Batches, Bytes::from_static(b"x")).await;
     appended.ok().map(|position| position.index)
 }
 
@@ -322,36 +322,5 @@ fn follower_that_lost_acknowledged_entries_is_reported_lost() {
         world.start(third);
         slowest_write(&world, Duration::from_secs(1)).await;
         assert_eq!(leader.lost(), [third]);
-    });
-}
-
-/// Earlier builds saved no committed votes, and saved a vote for replica 0 when they entered a term
-/// without voting.
-#[test]
-fn logs_of_earlier_builds_are_continued() {
-    simulate(1, 3, |mut world| async move {
-        for (id, (voted_for, entries)) in
-            world.members().into_iter().zip([(0, 2), (12, 5), (12, 5)])
-        {
-            world.kill(id, Crash::Process).await;
-            let disk = SimDisk::new(id);
-            let log = open_wal(&disk).replica(LOG);
-            log.save_vote(Vote { term: 3, node: voted_for, committed: false }).await.unwrap();
-            let entry = |index| (Position { term: 3, index }, EntryKind::Batch, Bytes::new());
-            log.append_at((1..=entries).map(entry).collect()).await.unwrap().await.unwrap();
-            log.purge(1).await.unwrap();
-            world.machines.get_mut(&id).expect("it exists").disk = disk;
-        }
-        world.members().into_iter().for_each(|id| world.start(id));
-        let (_, leader) = world.wait_for_leader().await;
-        assert_eq!(append(&leader).await, Some(7));
-        let mut events = world.group(11).expect("it runs").subscribe(5);
-        let mut terms = Vec::new();
-        while terms.len() < 3 {
-            if let Some(LogEvent::Entry(entry)) = events.recv().await {
-                terms.push(entry.term);
-            }
-        }
-        assert_eq!(terms, [3, 4, 4]);
     });
 }

@@ -60,7 +60,7 @@ impl Clients {
     /// Appends an entry, and returns its index if it was acknowledged.
     async fn write(&self, group: &Group, payload: String) -> Option<u64> {
         let payload = Bytes::from(payload);
-        let append = group.append(EntryKind::Batch, payload.clone());
+        let append = group.append(EntryKind::Batches, payload.clone());
         let index = timeout(REQUEST_TIMEOUT, append).await.ok()?.ok()?.index;
         let other = self.acknowledged.lock().insert(index, payload);
         assert_eq!(other, None, "index {index} was acknowledged twice");
@@ -168,7 +168,8 @@ async fn run_schedule(mut world: World) -> (usize, u64) {
 #[test]
 fn random_faults_lose_no_entry_and_cause_no_stale_read() {
     let (mut entries, mut reads) = (0, 0);
-    for seed in 0..varve_testkit::cases(250, 1000) {
+    let schedules = varve_testkit::cases(250, 1000);
+    for seed in 0..schedules {
         let run = AssertUnwindSafe(|| {
             simulate(seed, [3, 3, 5, 2][seed as usize % 4], |world| async {
                 let (written, read) = run_schedule(world).await;
@@ -177,7 +178,8 @@ fn random_faults_lose_no_entry_and_cause_no_stale_read() {
         });
         assert!(catch_unwind(run).is_ok(), "seed {seed}");
     }
-    assert!(entries > 50_000 && reads > 30_000, "{entries} entries, {reads} reads");
+    let is_busy = entries as u64 > 200 * schedules && reads > 120 * schedules;
+    assert!(is_busy, "{entries} entries, {reads} reads");
 }
 
 /// Checks that the simulation can fail.

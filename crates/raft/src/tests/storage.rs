@@ -6,8 +6,9 @@
 //!   `get_membership_from_*` cases, the three `get_initial_state_membership_*` cases,
 //!   `last_applied_state`, `apply_single`, `apply_multiple`, `snapshot_meta` and
 //!   `snapshot_meta_optional`.
-//! - Snapshot transfer: `transfer_snapshot`, and four cases whose log starts after an installed
-//!   snapshot: `get_initial_state_last_log_lt_sm`, `get_initial_state_inverted_log_order`,
+//! - Snapshot transfer: `transfer_snapshot`, and six cases whose log starts after an installed
+//!   snapshot: `get_initial_state_last_log_lt_sm`, `get_initial_state_last_log_lt_sm_past_snapshot`,
+//!   `get_initial_state_sm_lt_purged`, `get_initial_state_inverted_log_order`,
 //!   `get_initial_state_conflict_at_same_index` and `get_initial_state_re_apply_committed`.
 
 use std::sync::Arc;
