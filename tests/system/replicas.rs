@@ -4,7 +4,7 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -12,7 +12,6 @@ use varve_tests::process::wait_for;
 use varve_tests::seed::seed;
 use varve_tests::varve::{Varve, status};
 
-use crate::BINARY;
 use crate::cluster::Cluster;
 use crate::random_kills::random_delay;
 use crate::workload::{CONFIG, Workload};
@@ -47,37 +46,6 @@ fn cluster_tolerates_failure_of_any_ingester() {
     workload.wait_for_progress(&threads);
     workload.finish(threads);
     workload.compare("after the last start");
-    cluster.ship();
-    workload.compare("shipped");
-}
-
-/// Simulates a rolling upgrade. If `VARVE_UPGRADE_FROM` is the path of an earlier build's binary
-/// (`make upgrade`), the cluster starts with that binary. Both builds must support one cluster format.
-#[test]
-fn rolling_restart_loses_no_samples() {
-    let seed = seed("rolling_restart_loses_no_samples");
-    let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = format!("cluster: {{partitions: 4}}{CONFIG}");
-    let mut cluster = Cluster::with_split_roles(dir.path(), &config, 3);
-    if let Some(earlier) = std::env::var_os("VARVE_UPGRADE_FROM") {
-        cluster.all.iter_mut().for_each(|varve| varve.set_binary(Path::new(&earlier)));
-    }
-    let mut cluster = cluster.started();
-    let (workload, threads) = Workload::start(cluster.urls(), seed);
-    for index in 0..cluster.all.len() {
-        workload.wait_for_progress(&threads);
-        let start = Instant::now();
-        cluster.all[index].terminate();
-        let elapsed = start.elapsed();
-        assert!(elapsed < Duration::from_secs(30), "shutdown took {elapsed:?}");
-        cluster.all[index].set_binary(Path::new(BINARY));
-        if index < 3 {
-            workload.wait_for_progress(&threads);
-        }
-        cluster.all[index].start();
-    }
-    workload.finish(threads);
-    workload.compare("after all restarts");
     cluster.ship();
     workload.compare("shipped");
 }

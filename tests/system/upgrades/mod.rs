@@ -3,6 +3,7 @@
 mod fixture_input;
 mod fixtures;
 mod format_change;
+mod rolling;
 mod stored_versions;
 
 use std::collections::BTreeMap;
