@@ -16,7 +16,8 @@ for target in ${*:-$($fuzzer --list)}; do
   dir=target/fuzz/runs/$target
   $fuzzer --target="$target" --prepare="$dir"
   if $fuzzer --target="$target" -max_total_time="$seconds" -timeout=60 -max_len=8192 \
-    -dict="$dir/dictionary" -artifact_prefix="$dir/" "$dir/corpus" >"$dir/log" 2>&1; then
+    -len_control=10 -dict="$dir/dictionary" -artifact_prefix="$dir/" "$dir/corpus" \
+    >"$dir/log" 2>&1; then
     echo "$target: $(grep -a DONE "$dir/log")"
   else
     tail -n 40 "$dir/log"

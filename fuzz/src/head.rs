@@ -24,7 +24,8 @@ const SEGMENT: usize = 64 << 10;
 fn runtime() -> &'static Runtime {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     RUNTIME.get_or_init(|| {
-        Builder::new_multi_thread().worker_threads(1).build().expect("failed to build the runtime")
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build();
+        runtime.expect("failed to build the runtime")
     })
 }
 

@@ -15,7 +15,7 @@ use http::{Method, Request, StatusCode};
 use serde::de::IgnoredAny;
 use tokio::runtime::{Builder, Runtime};
 use tower::ServiceExt;
-use varve_auth::{Authenticator, Config, JwtConfig, Section};
+use varve_auth::{Authenticator, Config, JwtConfig, Section, UserConfig};
 
 pub(crate) use requests::{KEYWORDS, seeds};
 
@@ -33,7 +33,9 @@ static AUTHENTICATOR: LazyLock<Authenticator> = LazyLock::new(|| {
     std::fs::write(&file, format!(r#"{{"keys":[{key}]}}"#)).expect("failed to write the key file");
     let (key_file, audience) = (Some(file.path().to_owned()), "varve".to_owned());
     let jwt = Some(JwtConfig { key_file, audience, ..JwtConfig::default() });
-    let section = Section { file: None, inline: Config { users: Vec::new(), jwt } };
+    let (name, tenants) = ("a".to_owned(), vec!["*".to_owned()]);
+    let users = vec![UserConfig { name, tenants, ..UserConfig::default() }];
+    let section = Section { file: None, inline: Config { users, jwt } };
     Authenticator::new(None, section).expect("valid settings").expect("authentication is enabled")
 });
 
