@@ -374,7 +374,7 @@ mod tests {
         let id = Ulid::from_parts(1_700_000_000_000, 7);
         let name = leaf_name(id, 0xabc);
         assert_eq!(parse_leaf_name(&name), Some((id, 0xabc)));
-        let odd = TenantId::new("A.b_c!*'()-x").unwrap();
+        let odd = TenantId::new("a.b_c!*'()-x").unwrap();
         assert_eq!(tenant_of(tenant(&odd).as_str()), Some(odd.clone()));
         let path = manifest(&odd, 17);
         assert_eq!(manifest_version(path.file_name()), Some(17));

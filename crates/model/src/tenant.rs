@@ -25,6 +25,9 @@ pub enum TenantError {
     /// The ID contains an unsupported character.
     #[error("tenant ID {0:?} has unsupported character {1:?}")]
     Character(String, char),
+    /// The ID has an uppercase letter on macOS, where it could share files with another tenant.
+    #[error("tenant ID {0:?} must be lowercase on macOS, whose file names ignore case")]
+    Uppercase(String),
     /// The ID is `.` or `..`, or begins with `__`.
     #[error("tenant ID {0:?} is reserved")]
     Reserved(String),
@@ -45,6 +48,9 @@ impl TenantId {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
         if let Some(c) = id.chars().find(|c| !allowed(*c)) {
             return Err(TenantError::Character(id.to_owned(), c));
+        }
+        if cfg!(target_os = "macos") && id.contains(|c: char| c.is_ascii_uppercase()) {
+            return Err(TenantError::Uppercase(id.to_owned()));
         }
         if id == "." || id == ".." || id.starts_with("__") {
             return Err(TenantError::Reserved(id.to_owned()));
@@ -81,7 +87,8 @@ mod tests {
 
     #[test]
     fn tenant_id_accepts_only_valid_names() {
-        let ok = ["a", "team-1", "A.b_c!*'()", "anonymous"];
+        assert_eq!(TenantId::new("Team").is_ok(), !cfg!(target_os = "macos"));
+        let ok = ["a", "team-1", "a.b_c!*'()", "anonymous"];
         for id in ok {
             assert_eq!(TenantId::new(id).map(|t| t.to_string()), Ok(id.to_owned()));
         }
