@@ -4,5 +4,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 for ((seed = 2; SECONDS < 60 * ${MINUTES:-60}; seed++)); do
-  VARVE_SEED=$seed cargo test --release -p varve --test system chaos:: -- --ignored --nocapture
+  VARVE_SEED=$seed cargo test --test system chaos:: -- --ignored --nocapture
 done
