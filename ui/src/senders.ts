@@ -19,8 +19,8 @@ interface Sender {
   lag: number;
   lastWrite: string;
   samplesPerSecond: number;
-  /** Samples per second for each recent minute. Nodes of earlier versions omit it. */
-  rateHistory?: number[];
+  /** Samples per second for each recent minute. */
+  rateHistory: number[];
   samples: number;
   refused: Record<string, number>;
   lastRefusal: string;
@@ -210,7 +210,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
 }
 
 /** Renders the sender's ingestion rate over the last hour. */
-function rateGraph({ rateHistory: rates = [] }: Sender): Child {
+function rateGraph({ rateHistory: rates }: Sender): Child {
   const description = `Between ${short(Math.min(...rates))} and ${short(Math.max(...rates))} samples/s in the last ${plural(rates.length, "minute")}`;
   return rates.length > 0 && sparkline(rates, 60, description);
 }
