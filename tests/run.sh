@@ -31,10 +31,12 @@ awk -F ' [|] ' '
   { print "  " $2 " (" $3 ")" }
   END { if (NR == 0) print "None." }'
 
-# Cargo counts a test as passed if it returns early because a dependency is missing.
+# Cargo counts a test as passed if it returns early because a dependency is missing. A test
+# program that crashes reports no result, and counts as one failure.
 printf '\n== Totals\n'
 awk '/^ *Running / { program = $NF }
      /^SKIPPED / && !seen[program, $2]++ { returned++ }
+     /exit successfully: .*signal: / { failed++ }
      /^test result:/ { passed += $4; failed += $6; ignored += $8; seconds += $NF }
      END {
        printf "The tests ran for %d s.\n", seconds
