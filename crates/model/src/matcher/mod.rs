@@ -8,6 +8,7 @@ mod compiled;
 mod expand;
 mod re2;
 mod shape;
+mod stack;
 
 use std::fmt;
 
@@ -15,6 +16,7 @@ use compiled::build;
 pub use expand::expand;
 use regex::bytes::Regex;
 use shape::Shape;
+use stack::with_stack_for;
 
 /// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -78,7 +80,7 @@ impl Matcher {
     pub fn new(op: MatchOp, name: &str, value: &str) -> Result<Self, MatcherError> {
         let strategy = match op {
             MatchOp::Equal | MatchOp::NotEqual => MatchStrategy::Literal,
-            MatchOp::Regex | MatchOp::NotRegex => compile(value)?,
+            MatchOp::Regex | MatchOp::NotRegex => with_stack_for(value, || compile(value))?,
         };
         Ok(Self { name: name.to_owned(), op, value: value.to_owned(), strategy })
     }
@@ -146,8 +148,7 @@ pub fn literal_pattern<'a>(values: impl IntoIterator<Item = &'a str>) -> String 
 /// exceeds 16 MiB.
 pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
     // Go parses the anchors together with the pattern, so `\Qa` quotes the closing `)$`.
-    let anchored = format!("^(?s:{pattern})$");
-    build(&re2::translate(&anchored).map_err(|reason| MatcherError { reason })?)
+    compile_search(&format!("^(?s:{pattern})$"))
 }
 
 /// Compiles a Go regular expression without anchors, so that it can match a substring.
@@ -155,7 +156,9 @@ pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
 /// # Errors
 /// Fails in the same cases as [`compile_regex`].
 pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
-    build(&re2::translate(pattern).map_err(|reason| MatcherError { reason })?)
+    with_stack_for(pattern, || {
+        build(&re2::translate(pattern).map_err(|reason| MatcherError { reason })?)
+    })
 }
 
 /// Compiles a matcher pattern, bypassing the regex engine for simple shapes.

@@ -123,17 +123,20 @@ fn simple_patterns_bypass_the_regex_engine() {
     assert_eq!(regex("x.*").set_matches(), None);
 }
 
-/// Runs with a 2 MiB stack, the size used by runtime threads.
+/// Runs with a quarter of the stack of a runtime thread, whose callers also need some.
 #[test]
 fn deeply_nested_patterns_do_not_overflow_the_stack() {
     let nested = |depth| format!("{}a{}", "(x?".repeat(depth), ")*".repeat(depth));
     let check = move || {
         assert!(regex(&nested(1000)).matches("xaa"));
+        assert!(
+            compile_regex(&nested(999)).is_ok() && super::compile_search(&nested(1000)).is_ok()
+        );
         let refused = Matcher::new(MatchOp::Regex, "l", &nested(1001)).map_err(|e| e.to_string());
         let refused = refused.err().unwrap_or_default();
         assert!(refused.starts_with("error parsing regexp: expression nests too deeply: `(x?"));
     };
-    let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(check);
+    let thread = std::thread::Builder::new().stack_size(512 << 10).spawn(check);
     assert!(thread.expect("start a thread").join().is_ok());
 }
 
