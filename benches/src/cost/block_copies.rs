@@ -58,8 +58,12 @@ impl Block {
         // A file has a limited number of hard links, so each tenant gets its own files.
         let (source, created_ms) = (bucket.join("source"), now_ms() as u64);
         std::fs::create_dir_all(&source)?;
-        for file in self.meta["files"].as_object().into_iter().flat_map(|files| files.keys()) {
-            std::fs::copy(self.dir.join(file), source.join(file))?;
+        // This includes the marks. A catalog rebuild omits a compacted block that has none.
+        for entry in std::fs::read_dir(&self.dir)? {
+            let file = entry?.file_name();
+            if file != META_FILE {
+                std::fs::copy(self.dir.join(&file), source.join(&file))?;
+            }
         }
         for number in 0..ranges * partitions {
             let (mut meta, id) = (self.meta.clone(), Ulid::from_parts(created_ms, number.into()));
