@@ -50,7 +50,7 @@ kubernetes: test-deps ## Install, upgrade, scale and disrupt the chart in a real
 	bash tests/helm/run.sh target/release/varve $(TESTS)
 
 thanos-acceptance: ## Run Thanos' StoreAPI acceptance tests against Varve
-	cargo build --release
+	cargo build --release --bin varve
 	bash tests/thanos/run.sh target/release/varve
 
 upgrade: ## Upgrade a cluster under load and roll it back (FROM=commit, or FROM=path of a binary)
