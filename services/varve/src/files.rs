@@ -11,13 +11,14 @@ use varve_runtime::Connections;
 
 /// The limit that is assumed if it cannot be queried.
 const DEFAULT_LIMIT: rlim_t = 1024;
-/// Maximum soft limit to request. macOS reports no hard limit, but guarantees only `OPEN_MAX`.
-const MAX_LIMIT: rlim_t = if cfg!(target_os = "macos") { 10_240 } else { rlim_t::MAX };
+/// Maximum soft limit on macOS, which reports no hard limit but guarantees only `OPEN_MAX`.
+const MACOS_LIMIT: rlim_t = 10_240;
 
 /// Raises the soft limit on open files as far as possible. A failure leaves the limit unchanged.
 pub(crate) fn raise_limit() {
     if let Ok((soft, hard)) = getrlimit(RLIMIT_NOFILE) {
-        let _ = setrlimit(RLIMIT_NOFILE, hard.min(MAX_LIMIT).max(soft), hard);
+        let max = if cfg!(target_os = "macos") { hard.min(MACOS_LIMIT) } else { hard };
+        let _ = setrlimit(RLIMIT_NOFILE, max.max(soft), hard);
     }
 }
 
