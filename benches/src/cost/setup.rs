@@ -43,7 +43,7 @@ pub struct Setup {
     pub kind: Kind,
     /// Path of the server binary.
     pub program: PathBuf,
-    /// Directory for the server's data, configuration and log. [`Server::start`] empties it.
+    /// Directory for the server's data, configuration and log. Starting the server empties it.
     pub dir: PathBuf,
     /// HTTP port on the loopback interface.
     pub http_port: u16,
