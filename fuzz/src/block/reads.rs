@@ -14,17 +14,6 @@ pub(super) const ALL: [fn(&Block) -> Result<()>; 6] =
 /// A time range that includes only a part of each block.
 const PART: TimeRange = TimeRange { start: WINDOW_MS / 4, end: WINDOW_MS / 2 };
 
-const ALL_COLUMNS: RollupNeeds = RollupNeeds {
-    samples: true,
-    changes: true,
-    decreases: true,
-    min: true,
-    max: true,
-    sum: true,
-    squares: true,
-    products: true,
-};
-
 /// Returns a selector that matches series in every block.
 fn selector() -> Vec<Matcher> {
     vec![Matcher::equal("job", "node"), Matcher::equal("instance", "")]
@@ -57,7 +46,7 @@ fn rollups(block: &Block) -> Result<()> {
     }
     let reader = block.reader();
     let has_moments = resolution(block) == Resolution::Hour && !block.entry.lacks_moments;
-    let needs = RollupNeeds { squares: has_moments, products: has_moments, ..ALL_COLUMNS };
+    let needs = RollupNeeds { squares: has_moments, products: has_moments, ..RollupNeeds::ALL };
     for (matchers, range) in [(Vec::new(), TimeRange::ALL), (selector(), PART)] {
         for series in block_on(reader.select_rollups(matchers, range, needs).try_concat())? {
             let windows = series.decode(range)?.windows;

@@ -24,18 +24,8 @@ pub use self::windows::{EncodedWindows, IntegerSlice};
 /// Returns a request for all data that a rollup block stores: the kept samples and every aggregate
 /// column.
 pub(crate) fn all_parts(resolution: Resolution, lacks_moments: bool) -> RollupNeeds {
-    let needs = RollupNeeds {
-        samples: true,
-        changes: true,
-        decreases: true,
-        min: true,
-        max: true,
-        sum: true,
-        squares: true,
-        products: true,
-    };
-    let sums = resolution.has(needs) && !lacks_moments;
-    RollupNeeds { squares: sums, products: sums, ..needs }
+    let sums = resolution.has(RollupNeeds::ALL) && !lacks_moments;
+    RollupNeeds { squares: sums, products: sums, ..RollupNeeds::ALL }
 }
 
 /// Returns the aligned time range (the *span*) that a Parquet row with a sample at `time` may

@@ -16,7 +16,7 @@ use varve_block::{
     BlockEntry, BlockError, BlockFiles, BlockMeta, BlockReader, CompactError, CompactSpec,
     CompactTarget, Estimate, FinishedBlock, Layout, SeriesExemplars, compact,
 };
-use varve_model::rollup::Resolution;
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{
     ErrorKind, Exemplar, Labels, Matcher, Metadata, PageBuilder, Series, TenantId, TimeRange,
     WINDOW_MS,
@@ -24,7 +24,6 @@ use varve_model::{
 
 use crate::common;
 use crate::common::{Input, SMALL, floats, histogram, labels, query, run, write_as};
-use crate::rollups::ALL;
 
 /// The files of a block, held in memory.
 struct MemFiles(BTreeMap<String, Vec<u8>>);
@@ -313,7 +312,7 @@ proptest! {
         forge(bytes, &mut entry, &name);
         entry.id = Ulid::from_parts(9, 9);
         let damaged = BlockReader::new(entry, Arc::new(MemFiles(files)));
-        let actual = damaged.select_rollups(Vec::new(), TimeRange::ALL, ALL);
+        let actual = damaged.select_rollups(Vec::new(), TimeRange::ALL, RollupNeeds::ALL);
         let actual = run(actual.try_collect::<Vec<_>>());
         prop_assert!(actual.is_ok() || !flips.is_empty());
         for series in actual.into_iter().flatten().flatten() {
@@ -372,7 +371,8 @@ fn errors_in_shared_vector_files_name_the_corrupt_file() {
         bytes[4..pages].fill(0);
         forge(bytes, &mut entry, name);
         let reader = BlockReader::new(entry, Arc::new(MemFiles(files)));
-        let result = run(reader.select_rollups(Vec::new(), TimeRange::ALL, ALL).try_concat());
+        let result =
+            run(reader.select_rollups(Vec::new(), TimeRange::ALL, RollupNeeds::ALL).try_concat());
         let Err(BlockError::Corrupt { file, detail }) = result else {
             panic!("expected a corruption error for {name}");
         };

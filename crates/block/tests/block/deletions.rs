@@ -15,16 +15,8 @@ use crate::common::{Input, SMALL, run};
 use crate::compact::{Fixture, any_series, read, read_with_deletions, reader};
 use crate::rollups::{normalize, select};
 
-const ALL: RollupNeeds = RollupNeeds {
-    samples: true,
-    changes: true,
-    decreases: true,
-    min: true,
-    max: true,
-    sum: true,
-    squares: false,
-    products: false,
-};
+const WITHOUT_MOMENTS: RollupNeeds =
+    RollupNeeds { squares: false, products: false, ..RollupNeeds::ALL };
 
 prop_compose! {
     /// Generates a deletion request. Version 0 means that the request predates the test blocks and
@@ -145,10 +137,10 @@ proptest! {
         };
         let expected = strip(expected);
         let reader = reader(&rolled).with_deletions(&deletions);
-        prop_assert_eq!(&select(&reader, TimeRange::ALL, ALL), &expected);
+        prop_assert_eq!(&select(&reader, TimeRange::ALL, WITHOUT_MOMENTS), &expected);
         prop_assert_eq!(lists(&reader).0, expected.keys().cloned().collect());
         let outputs = fixture.compact_read(resolution, &[reader], (u64::MAX, &[]), SMALL).expect("compact");
-        let actual = outputs.first().map(|block| select(&crate::compact::reader(block), TimeRange::ALL, ALL));
+        let actual = outputs.first().map(|block| select(&crate::compact::reader(block), TimeRange::ALL, WITHOUT_MOMENTS));
         prop_assert_eq!(&actual.unwrap_or_default(), &expected);
     }
 }

@@ -12,13 +12,13 @@ use varve_block::{
     BLOCK_JSON, BlockEntry, BlockMeta, BlockReader, BlockSpec, BlockWriter, Layout, LocalFiles,
     verify,
 };
-use varve_model::rollup::{Resolution, Rollup};
+use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
 use varve_model::{Exemplar, Matcher, PageBuilder, TimeRange, WINDOW_MS, stale_nan};
 
 use crate::common::{
     Input, floats, histogram, labels, naive, query, run, select, spec, without_hints, write_as,
 };
-use crate::rollups::{ALL, normalize};
+use crate::rollups::normalize;
 use crate::weeks::WEEK;
 
 const TWO_HOURS: TimeRange = TimeRange { start: 0, end: WINDOW_MS };
@@ -170,7 +170,7 @@ fn version_4_rollup_is_readable() {
         }
         writer.finish().expect("finish");
     });
-    let mut actual = crate::rollups::select(&open(&dir).1, DAY, ALL);
+    let mut actual = crate::rollups::select(&open(&dir).1, DAY, RollupNeeds::ALL);
     for (labels, (rollup, _)) in expected {
         assert_eq!(actual.remove(&labels), Some(normalize(rollup)), "{labels}");
     }

@@ -114,18 +114,6 @@ fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: RollupNee
     }
 }
 
-/// A request for all samples and aggregate columns of a one-hour rollup.
-pub(crate) const ALL: RollupNeeds = RollupNeeds {
-    samples: true,
-    changes: true,
-    decreases: true,
-    min: true,
-    max: true,
-    sum: true,
-    squares: true,
-    products: true,
-};
-
 /// Normalizes a rollup for comparison by clearing derived counter reset hints and all-zero start
 /// timestamps.
 pub(crate) fn normalize(mut rollup: Rollup) -> Rollup {
@@ -264,8 +252,8 @@ fn rollup_without_moments_has_all_other_columns_also_after_a_join() {
     };
     let (complete, partial) = (join(complete), join(partial));
     assert!(partial.entry.lacks_moments && !complete.entry.lacks_moments);
-    let others = RollupNeeds { squares: false, products: false, ..ALL };
+    let others = RollupNeeds { squares: false, products: false, ..RollupNeeds::ALL };
     let expected = select(&reader(&complete), TimeRange::ALL, others);
     assert!(expected.values().any(|rollup| !rollup.windows.histogram_sums.is_empty()));
-    assert_eq!(select(&reader(&partial), TimeRange::ALL, ALL), expected);
+    assert_eq!(select(&reader(&partial), TimeRange::ALL, RollupNeeds::ALL), expected);
 }

@@ -202,6 +202,18 @@ impl PartialEq for Windows {
 }
 
 impl RollupNeeds {
+    /// A request for the kept samples and every aggregate column.
+    pub const ALL: Self = Self {
+        samples: true,
+        changes: true,
+        decreases: true,
+        min: true,
+        max: true,
+        sum: true,
+        squares: true,
+        products: true,
+    };
+
     /// Returns the parts requested by either `self` or `other`.
     pub fn union(self, other: Self) -> Self {
         Self {
