@@ -154,6 +154,13 @@ impl Sharder for ForcedShards {
     }
 }
 
+/// Returns the series with the reset hints that Prometheus' storage would assign to its histograms.
+pub fn with_stored_hints(series: &[Series]) -> Vec<Series> {
+    let mut stored = Vec::new();
+    series.iter().for_each(|series| append(&mut stored, series.clone()));
+    stored
+}
+
 fn append(all: &mut Vec<Series>, new: Series) {
     let at = all.iter().position(|s| s.labels == new.labels).unwrap_or_else(|| {
         all.push(Series { labels: new.labels.clone(), ..Series::default() });
@@ -163,7 +170,7 @@ fn append(all: &mut Vec<Series>, new: Series) {
     let newest = series.floats.times.last().max(series.histograms.times.last()).copied();
     let oldest = new.floats.times.first().into_iter().chain(new.histograms.times.first()).min();
     assert!(
-        oldest > newest.as_ref(),
+        oldest.is_none_or(|oldest| Some(*oldest) > newest),
         "{}: loaded samples must be newer than the stored samples",
         new.labels
     );

@@ -2,7 +2,7 @@
 //!
 //! The binary writes the blocks. The test reads them through an in-process querier and
 //! store-gateway, because the HTTP API omits fields of histograms. Each result must match the
-//! result from the raw samples in memory.
+//! result from the raw samples in memory, which have the reset hints of Prometheus' storage.
 
 #[path = "../../../crates/promql/tests/engine/rollups/cases.rs"]
 mod cases;
@@ -22,7 +22,7 @@ use varve_model::{Labels, Series, TenantId};
 use varve_promql::engine::{Engine, EngineOptions, Query};
 use varve_promql::parse::Options;
 use varve_tests::differ::round::APPROXIMATION_INFO;
-use varve_tests::promqltest::memory::Unlimited;
+use varve_tests::promqltest::memory::{Unlimited, with_stored_hints};
 use varve_tests::promqltest::services::Services;
 use varve_wire::prompb::{RequestV2, compress};
 
@@ -102,9 +102,8 @@ fn rollup_results_match_raw_results_on_every_layout() {
                 continue;
             }
             compared += 1;
-            if let Err(difference) =
-                compare::outputs(case, &case.run_query(&case.series, false), &stored)
-            {
+            let raw = case.run_query(&with_stored_hints(&case.series), false);
+            if let Err(difference) = compare::outputs(case, &raw, &stored) {
                 failures.push(format!("{}: {query:?}\n  {difference}", layout.name));
             }
         }
