@@ -2,6 +2,7 @@
 //! the files in the bucket.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::thread;
 
 use serde_json::{Value, json};
@@ -78,6 +79,23 @@ fn summed_metrics(all: &[Varve]) -> BTreeMap<String, f64> {
     sums
 }
 
+/// Returns the total size of the data files in a tenant's block directory.
+///
+/// If the leader changes during a shipment, both leaders upload a block for the same cut. Only one
+/// of the blocks is committed, so each cut counts once.
+fn stored_bytes(blocks: &Path) -> u64 {
+    let mut by_cut = BTreeMap::new();
+    for block in std::fs::read_dir(blocks).expect("list the blocks") {
+        let mut files = BTreeMap::from_iter(files(&block.expect("list the blocks").path()));
+        let meta = files.remove("block.json").expect("a complete block");
+        let meta: Value = serde_json::from_slice(&meta).expect("valid metadata");
+        let is_shipped = meta["cut"] != 0;
+        let key = json!([meta["partition"], meta[if is_shipped { "cut" } else { "id" }]]);
+        by_cut.insert(key.to_string(), files.values().map(|file| file.len() as u64).sum::<u64>());
+    }
+    by_cut.values().sum()
+}
+
 #[test]
 fn usage_of_many_tenants_matches_an_independent_count() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -113,9 +131,7 @@ fn usage_of_many_tenants_matches_an_independent_count() {
 
     for workload in &all {
         let Workload { tenant, series_limit, queries, .. } = workload;
-        let blocks = files(&dir.path().join("bucket").join(tenant).join("blocks"));
-        let blocks = blocks.iter().filter(|(name, _)| name != "block.json");
-        let stored = blocks.map(|(_, content)| content.len() as u64).sum();
+        let stored = stored_bytes(&dir.path().join("bucket").join(tenant).join("blocks"));
         let entry = listed.iter().find(|entry| entry["tenant"] == **tenant).expect("an entry");
         let metric = |name: &str, labels: &str| {
             metrics.get(&format!("{name}{{{labels}tenant=\"{tenant}\"}}")).copied()
