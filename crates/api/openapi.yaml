@@ -717,11 +717,17 @@ paths:
     post:
       operationId: postRulesBackfill
       tags: [Administration]
-      summary: "Evaluate rules over a past time range of at most 31 days and write the results."
+      summary: "Evaluate the loaded rules, or the rules in the body, over a past time range and store the results."
       parameters:
         - $ref: '#/components/parameters/start'
         - $ref: '#/components/parameters/end'
         - $ref: '#/components/parameters/rule_group'
+        - $ref: '#/components/parameters/for_each'
+        - $ref: '#/components/parameters/replace'
+        - $ref: '#/components/parameters/progress'
+      requestBody:
+        content:
+          application/yaml: {schema: {type: string}}
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
@@ -1545,6 +1551,12 @@ components:
       {name: 'rule_name[]', in: query, schema: {type: array, items: {type: string}}, description: Return only rules with these names.}
     rule_group:
       {name: 'rule_group[]', in: query, schema: {type: array, items: {type: string}}, description: Select only groups with these names.}
+    for_each:
+      {name: for_each, in: query, schema: {type: string}, description: Evaluate the groups in the body once for each value of this label.}
+    replace:
+      {name: replace, in: query, schema: {type: boolean}, description: Delete the stored results of the rules in the time range first. Requires `server.admin_api`.}
+    progress:
+      {name: progress, in: query, schema: {type: boolean}, description: Send a line of JSON with the progress every two seconds. The last line is the usual response.}
     file:
       {name: 'file[]', in: query, schema: {type: array, items: {type: string}}, description: Return only groups from these files.}
     group_limit:

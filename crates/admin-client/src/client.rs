@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +14,8 @@ use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 
 use crate::ClientError;
 
-/// Timeout for one request. Changing the cluster table can take several bucket requests.
+/// Timeout for the response to a request, and for each further part of the response. Changing the
+/// cluster table can take several bucket requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Address and credentials of an [`AdminClient`].
@@ -47,7 +49,7 @@ impl AdminClient {
     pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
         let identity = options.identity_file.as_deref().map(|path| (path, path));
         let tls = ClientTls::read(&mut Files::default(), options.ca_file.as_deref(), identity)?;
-        let builder = tls.http_client().timeout(REQUEST_TIMEOUT);
+        let builder = tls.http_client().read_timeout(REQUEST_TIMEOUT);
         Ok(Self { url: options.url, token: options.token, http: builder.build()? })
     }
 
@@ -67,8 +69,7 @@ impl AdminClient {
         tenant: Option<&TenantId>,
         minutes: u32,
     ) -> Result<QueryActivity, ClientError> {
-        let prefix = tenant.map(|tenant| format!("/tenant/{tenant}")).unwrap_or_default();
-        let url = self.url(&format!("{prefix}/api/v1/admin/queries"));
+        let url = self.tenant_url(tenant, "/api/v1/admin/queries");
         self.data(self.http.get(url).query(&[("minutes", minutes)])).await
     }
 
@@ -111,6 +112,28 @@ impl AdminClient {
     pub(crate) async fn restore_tenant(&self, tenant: &TenantId) -> Result<(), ClientError> {
         let url = self.tenants_endpoint(&format!("/{tenant}/restore"));
         self.send(self.http.post(url)).await.map(drop)
+    }
+
+    /// Starts a rule backfill, and returns the response whose lines report its progress.
+    pub(crate) async fn backfill(
+        &self,
+        tenant: Option<&TenantId>,
+        query: &[(&str, String)],
+        rules: Option<String>,
+    ) -> Result<Response, ClientError> {
+        let url = self.tenant_url(tenant, "/api/v1/admin/rules/backfill?progress=true");
+        let request = self.http.post(url).query(query).header(CONTENT_TYPE, "application/yaml");
+        let response = self.send(request.body(rules.unwrap_or_default())).await?;
+        // Release 0.1.0 ignores `progress` and the rules in the body.
+        match response.headers().get(CONTENT_TYPE).is_some_and(|t| t == "application/x-ndjson") {
+            true => Ok(response),
+            false => Err(format!("{} is too old for this command; upgrade it", self.url).into()),
+        }
+    }
+
+    fn tenant_url(&self, tenant: Option<&TenantId>, path: &str) -> String {
+        let prefix = tenant.map(|tenant| format!("/tenant/{tenant}")).unwrap_or_default();
+        self.url(&format!("{prefix}{path}"))
     }
 
     fn tenants_endpoint(&self, path: &str) -> String {

@@ -1,8 +1,10 @@
-//! Client for the cluster administration API, used by `varve cluster` and `varve tenants`.
+//! Client for the cluster administration API, used by `varve cluster`, `varve tenants` and
+//! `varve rules`.
 //!
 //! [`AdminClient`] sends the HTTP requests. The functions in [`commands`] combine them and
 //! return the text to show to the operator.
 
+mod backfill;
 mod client;
 pub mod commands;
 mod format;
@@ -10,6 +12,7 @@ mod query_report;
 mod resource_report;
 pub mod tenants;
 
+pub use backfill::{BackfillOptions, backfill};
 pub use client::{AdminClient, ClientOptions};
 
 /// The error of a request or command. Its message is shown to the user.

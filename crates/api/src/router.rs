@@ -15,6 +15,7 @@ use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 use varve_runtime::RateLimitedLog;
 
+use crate::handlers::rules::backfill::PROGRESS_CONTENT_TYPE;
 use crate::metrics::Metrics;
 use crate::middleware::authorize::{Authorizer, authorize};
 use crate::middleware::cors::cors;
@@ -121,7 +122,9 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
 }
 
 /// Selects the responses to compress. Streamed remote read is excluded, as in Prometheus, because
-/// its chunks are already compact.
+/// its chunks are already compact. Progress reports must not wait in the compressor.
 fn should_compress() -> impl Predicate {
-    DefaultPredicate::new().and(NotForContentType::const_new("application/x-streamed-protobuf"))
+    DefaultPredicate::new()
+        .and(NotForContentType::const_new("application/x-streamed-protobuf"))
+        .and(NotForContentType::const_new(PROGRESS_CONTENT_TYPE))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use ulid::Ulid;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock, block_order};
 use varve_bucket::catalog::Cause;
-use varve_bucket::{Catalog, Change, paths};
+use varve_bucket::{Catalog, Change};
 use varve_model::{DAY_MS, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::random_bytes;
 
@@ -36,11 +36,7 @@ impl Fleet {
                 start = spec.range.end;
                 std::fs::create_dir(scratch_dir)?;
                 if let Some(block) = self.write_block(clusters, spec, scratch_dir)? {
-                    for (name, file) in &block.files {
-                        let path = paths::block_file(&tenant, block.entry.id, name);
-                        catalog.bucket().put_file(&path, file).await?;
-                    }
-                    entries.push(block.entry);
+                    entries.push(catalog.upload_block(&tenant, block).await?);
                 }
                 std::fs::remove_dir_all(scratch_dir)?;
             }

@@ -14,6 +14,7 @@
 //! | [`Admin`] | Reports readiness and runs maintenance operations. | `varve` |
 
 mod admin;
+mod backfill;
 mod blocked_query;
 mod cardinality;
 mod internal;
@@ -23,11 +24,13 @@ mod querier;
 mod rules;
 mod senders;
 mod tenants;
+mod write_limits;
 mod writer;
 
 use std::sync::{Arc, OnceLock};
 
 pub use admin::{Admin, CompactionReport, DeletionReceipt, MemoryComponent, MemoryUsage, Settings};
+pub use backfill::{BackfillProgress, BackfillReport, BackfillRequest, BackfilledAlert};
 pub use blocked_query::{BlockedQuery, QueryIdentity};
 pub use cardinality::{
     CardinalityQuery, LabelCardinality, LabelNameCount, LabelNamesCardinality, LabelValueCount,
@@ -41,13 +44,14 @@ pub use querier::{
     QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
 };
-pub use rules::{BackfillReport, BackfilledAlert, Rules};
+pub use rules::Rules;
 pub use senders::{InactiveClusters, Senders};
 pub use tenants::{
     DeletedTenants, DeletionState, OTHER_TENANTS, TenantDeletion, TenantList, TenantRegistry,
     TenantStatus, Tenants, UsageMeter,
 };
 pub use varve_wire::v1::Cardinality;
+pub use write_limits::{NamedLimit, WriteLimits};
 pub use writer::{Admission, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer};
 
 /// A shared slot that is empty until its service has started.

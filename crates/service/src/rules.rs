@@ -1,11 +1,10 @@
 //! The [`Rules`] trait: the interface behind the rules and alerts API.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
-use serde::{Serialize, Serializer};
-use varve_model::{Error, Labels, TenantId, TimeRange};
+use varve_model::{Error, TenantId};
 use varve_wire::v1::RuleGroup;
+
+use crate::{BackfillProgress, BackfillReport, BackfillRequest};
 
 /// Access to the rule groups of all rulers in the cluster.
 #[async_trait]
@@ -20,13 +19,21 @@ pub trait Rules: Send + Sync {
     /// Returns the URLs of the Alertmanagers that receive the tenant's alerts.
     fn alertmanagers(&self, tenant: &TenantId) -> Vec<String>;
 
-    /// Evaluates the named groups at each of their evaluation times in `range` and writes the
-    /// results. An empty `groups` selects all groups. No notifications are sent.
+    /// Evaluates rule groups at each of their past evaluation times and stores the results as
+    /// blocks. No notifications are sent. `on_progress` is first called when the request has been
+    /// validated.
+    ///
+    /// On return, the results are durable and visible to all queriers. After an error, or if the
+    /// future is dropped, some results may be stored. Repeating the request stores the others.
+    ///
+    /// # Errors
+    /// Returns `Invalid` if the request selects no rule or no retained time, and a retryable error
+    /// if queries or the bucket are unavailable.
     async fn backfill(
         &self,
         tenant: TenantId,
-        groups: Vec<String>,
-        range: TimeRange,
+        request: BackfillRequest,
+        on_progress: &(dyn Fn(BackfillProgress) + Send + Sync),
     ) -> Result<BackfillReport, Error>;
 
     /// Returns uploaded rule groups as YAML: a single group if `group` is given, otherwise a map
@@ -58,34 +65,4 @@ pub trait Rules: Send + Sync {
         namespace: String,
         group: Option<String>,
     ) -> Result<(), Error>;
-}
-
-/// The outcome of evaluating rules over a past time range.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct BackfillReport {
-    /// Number of rule evaluations.
-    pub evaluations: u64,
-    /// Distinct error messages of the failed evaluations.
-    pub failures: Vec<String>,
-    /// Alerts that fired, sorted by start time.
-    pub alerts: Vec<BackfilledAlert>,
-}
-
-/// An alert that fired during a backfill. Times are in milliseconds since the epoch.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BackfilledAlert {
-    /// Labels that identify the alert.
-    #[serde(serialize_with = "serialize_labels")]
-    pub labels: Labels,
-    /// Annotations at the time the alert started firing.
-    pub annotations: BTreeMap<String, String>,
-    /// Time at which the alert started firing.
-    pub starts_ms: i64,
-    /// Time at which the alert was resolved, or `None` if it was still firing.
-    pub ends_ms: Option<i64>,
-}
-
-fn serialize_labels<S: Serializer>(labels: &Labels, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map(labels)
 }

@@ -32,6 +32,7 @@ mod shared_call;
 mod tests;
 mod validate;
 mod write;
+mod write_limits;
 
 pub use config::Config;
 pub use distributor::{Deps, Distributor, start};

@@ -185,7 +185,7 @@ fn normalize(mut h: Histogram) -> Result<Histogram, HistogramError> {
     Ok(h)
 }
 
-fn buckets(h: &Histogram) -> usize {
+pub(crate) fn buckets(h: &Histogram) -> usize {
     match &h.counts {
         varve_model::Counts::Int { positive, negative, .. } => positive.len() + negative.len(),
         varve_model::Counts::Float { positive, negative, .. } => positive.len() + negative.len(),

@@ -30,8 +30,19 @@ pub(crate) struct DiscoveryCache {
     pub(crate) has_succeeded: bool,
     /// The result of the last discovery.
     groups: Groups,
+    /// The sources that the last discovery read.
+    sources: Vec<Source>,
     /// Path patterns for which a warning about missing files has been logged.
     unmatched: BTreeSet<String>,
+}
+
+/// A group as its source defines it, before `for_each` is expanded.
+#[derive(Clone)]
+pub(crate) struct GroupDefinition {
+    /// The name of the group's file, Kubernetes object or namespace.
+    pub(crate) file: String,
+    pub(crate) for_each: Option<String>,
+    pub(crate) config: GroupConfig,
 }
 
 /// A collector for the groups of one discovery run. It also has the groups of the previous run, as
@@ -62,6 +73,7 @@ impl DiscoveryCache {
             store,
             uploaded: BTreeMap::new(),
             uploaded_read_at: None,
+            sources: Vec::new(),
             unmatched: BTreeSet::new(),
             files: HashMap::new(),
             label_values: BTreeMap::new(),
@@ -182,8 +194,28 @@ impl Ruler {
         for text in errors.iter().filter(|text| !logged.contains(text)) {
             tracing::error!("{text}; keeping the last valid rules");
         }
+        cache.sources = sources;
         cache.groups.clone_from(&collector.groups);
         collector.groups
+    }
+
+    /// Returns the current definitions of a tenant's groups, including the `for_each` groups whose
+    /// label has no active value.
+    pub(crate) async fn group_definitions(&self, tenant: &TenantId) -> Vec<GroupDefinition> {
+        let mut cache = self.discovery.lock().await;
+        self.discover(&mut cache).await;
+        let mut definitions = Vec::new();
+        let mut add = |file: &String, for_each: Option<&String>, config: &GroupConfig| {
+            let (file, for_each, config) = (file.clone(), for_each.cloned(), config.clone());
+            definitions.push(GroupDefinition { file, for_each, config });
+        };
+        for source in cache.sources.iter().filter(|source| source.tenant == *tenant) {
+            source.configs().for_each(|(file, config)| add(file, source.for_each.as_ref(), config));
+        }
+        for ((_, namespace), groups) in cache.uploaded.iter().filter(|(key, _)| key.0 == *tenant) {
+            groups.iter().for_each(|config| add(namespace, None, config));
+        }
+        definitions
     }
 
     /// Compiles and adds a group. If the group is invalid, its previous version is kept.

@@ -6,6 +6,7 @@
 //! restarts and changes of owner. `docs/query/rules.md` lists the differences from Prometheus.
 
 mod api_types;
+mod backfill;
 mod check;
 mod config;
 mod discovery;
@@ -21,6 +22,7 @@ mod service;
 mod state;
 mod storage;
 
+pub use backfill::{BackfillHost, Backfiller};
 pub use check::check;
 pub use config::{Config, RuleFiles};
 pub use kubernetes::{KubernetesConfig, PrometheusRuleSelector};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::join;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Semaphore, watch};
@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
-use varve_model::{LabelSet, Labels, TenantId, TimeRange};
+use varve_model::{LabelSet, Labels, TenantId};
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{BackfillReport, InactiveClusters, Querier, TenantRegistry, Writer};
+use varve_service::{InactiveClusters, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::discovery::DiscoveryCache;
@@ -25,7 +25,7 @@ use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
 use crate::rules::{Group, GroupKey, MetadataFeatures, RuleStore};
 use crate::storage::Storage;
-use crate::{BuiltinGroup, Config};
+use crate::{Backfiller, BuiltinGroup, Config};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
@@ -58,6 +58,8 @@ pub struct Deps {
     pub tenants: Arc<TenantRegistry>,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
+    /// The resources for backfills.
+    pub backfiller: Backfiller,
     /// The feature flags for recording rules.
     pub metadata_features: MetadataFeatures,
     /// Whether this node has the ruler role. Without it, the ruler only serves the API.
@@ -84,6 +86,7 @@ pub struct Ruler {
     pub(crate) rulers: RoleMembersFn,
     pub(crate) pool: Arc<Pool>,
     pub(crate) builtin_group: Box<dyn BuiltinGroup>,
+    pub(crate) backfiller: Backfiller,
     pub(crate) has_role: bool,
     /// Whether this node has discovered all groups at least once.
     pub(crate) knows_all_groups: AtomicBool,
@@ -92,7 +95,7 @@ pub struct Ruler {
     /// The deleted groups whose alerts are not resolved yet.
     deleted: Mutex<BTreeMap<GroupKey, Arc<GroupRunner>>>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
-    discovery: tokio::sync::Mutex<DiscoveryCache>,
+    pub(crate) discovery: tokio::sync::Mutex<DiscoveryCache>,
     /// The selected `PrometheusRule` objects.
     pub(crate) selections: Vec<Selection>,
     /// The errors of the last attempt to load the rules.
@@ -134,6 +137,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
+        backfiller: deps.backfiller,
         has_role: deps.has_role,
         knows_all_groups: AtomicBool::new(false),
         tasks: Mutex::default(),
@@ -213,29 +217,6 @@ impl Ruler {
         let tasks = self.tasks.lock();
         let tenant_tasks = tasks.iter().filter(|(key, _)| key.tenant == *tenant);
         tenant_tasks.map(|(_, task)| Arc::clone(&task.runner)).collect()
-    }
-
-    /// Evaluates the tenant's groups over a past time range. Empty `names` selects all groups.
-    pub(crate) async fn backfill_groups(
-        &self,
-        tenant: &TenantId,
-        names: &[String],
-        range: TimeRange,
-    ) -> BackfillReport {
-        let groups = self.discover(&mut *self.discovery.lock().await).await;
-        let is_selected = |key: &GroupKey| {
-            key.tenant == *tenant && (names.is_empty() || names.contains(&key.name))
-        };
-        let selected = groups.into_iter().filter(|(key, _)| is_selected(key));
-        let runners = selected.map(|(_, group)| GroupRunner::new(Arc::clone(&self.shared), group));
-        let backfills = runners.map(|runner| async move { runner.backfill(range).await });
-        let mut total = BackfillReport::default();
-        for report in join_all(backfills).await {
-            total.evaluations += report.evaluations;
-            total.failures.extend(report.failures);
-            total.alerts.extend(report.alerts);
-        }
-        total
     }
 
     /// Starts, updates and stops tasks to match the groups that this node currently owns.

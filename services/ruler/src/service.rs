@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use serde::Serialize;
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
-use varve_model::{Error, ErrorKind, TenantId, TimeRange};
-use varve_service::{BackfillReport, Rules};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_service::{BackfillProgress, BackfillReport, BackfillRequest, Rules};
 use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::{status, v1};
 
@@ -73,10 +73,10 @@ impl Rules for Ruler {
     async fn backfill(
         &self,
         tenant: TenantId,
-        groups: Vec<String>,
-        range: TimeRange,
+        request: BackfillRequest,
+        on_progress: &(dyn Fn(BackfillProgress) + Send + Sync),
     ) -> Result<BackfillReport, Error> {
-        Ok(self.backfill_groups(&tenant, &groups, range).await)
+        self.run_backfill(tenant, request, on_progress).await
     }
 
     async fn uploaded_yaml(

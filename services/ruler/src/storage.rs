@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt};
-use varve_model::{Error, Labels, TenantId};
+use varve_model::{Error, Labels, Series, TenantId};
 use varve_promql::parse::Options;
 use varve_promql::value::{InstantSample, QueryValue, Value};
 use varve_service::{
-    InstantQuery, OutputSample, Querier, QueryResponse, Writer, internal_query, write_samples,
+    Caller, InstantQuery, OutputSample, Querier, QueryResponse, RangeQuery, Writer, internal_query,
+    write_samples,
 };
 
 use crate::rules::{ForEachValue, Strategy};
@@ -29,9 +30,8 @@ pub(crate) struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// Converts a query response to samples. Fails if the result is incomplete and the strategy is
-    /// `abort`.
-    fn samples(self, response: QueryResponse<QueryValue>) -> Result<Vec<InstantSample>, Error> {
+    /// Fails if a query result is incomplete and the strategy is `abort`.
+    fn check_complete(self, response: &QueryResponse<QueryValue>) -> Result<(), Error> {
         let coverage = response.coverage.as_deref().unwrap_or_default();
         let coverage: serde_json::Value = serde_json::from_str(coverage).unwrap_or_default();
         let is_strict = self.strategy != Strategy::Warn;
@@ -40,6 +40,20 @@ impl Scope<'_> {
                 response.warnings.first().map_or("query result is incomplete", String::as_str);
             return Err(Error::execution(message));
         }
+        Ok(())
+    }
+
+    /// Adds the `for_each` label, if there is one, to the labels of a result.
+    fn add_label(self, labels: &mut Labels) {
+        if let Some(ForEachValue { label, value }) = self.each {
+            *labels = labels.builder().set(label, value).build();
+        }
+    }
+
+    /// Converts a query response to samples. Fails if the result is incomplete and the strategy is
+    /// `abort`.
+    fn samples(self, response: QueryResponse<QueryValue>) -> Result<Vec<InstantSample>, Error> {
+        self.check_complete(&response)?;
         let mut samples = match response.value {
             QueryValue::Vector(samples) => samples,
             QueryValue::Scalar { time_ms, value } => {
@@ -50,11 +64,7 @@ impl Scope<'_> {
                 return Err(Error::execution("rule result is not a vector or scalar"));
             }
         };
-        if let Some(ForEachValue { label, value }) = self.each {
-            for sample in &mut samples {
-                sample.labels = sample.labels.builder().set(label, value).build();
-            }
-        }
+        samples.iter_mut().for_each(|sample| self.add_label(&mut sample.labels));
         Ok(samples)
     }
 }
@@ -78,6 +88,31 @@ impl Storage {
     ) -> Result<Vec<InstantSample>, Error> {
         let query = self.build_query(scope, text, at_ms)?;
         scope.samples(self.querier.instant(scope.tenant.clone(), query).await?)
+    }
+
+    /// Evaluates an expression every `step` milliseconds from `start` to `end`, inclusive. The result
+    /// is not added to the results cache.
+    ///
+    /// # Errors
+    /// Fails like [`Self::query`].
+    pub(crate) async fn query_range(
+        &self,
+        scope: Scope<'_>,
+        text: &str,
+        (start, end): (i64, i64),
+        step: i64,
+    ) -> Result<Vec<Series>, Error> {
+        let query =
+            RangeQuery { query: self.build_query(scope, text, end)?.query, start, end, step };
+        let uncached = self.querier.for_caller(Caller { no_store: true, ..Caller::default() });
+        let querier = uncached.as_ref().unwrap_or(&self.querier);
+        let response = querier.range(scope.tenant.clone(), query).await?;
+        scope.check_complete(&response)?;
+        let QueryValue::Matrix(mut series) = response.value else {
+            return Err(Error::execution("range query result is not a matrix"));
+        };
+        series.iter_mut().for_each(|series| scope.add_label(&mut series.labels));
+        Ok(series)
     }
 
     /// Evaluates several expressions lazily, in order. Data that they share is read only once.

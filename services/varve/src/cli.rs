@@ -12,6 +12,7 @@ use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
 use crate::demo::DemoFlags;
+use crate::rules::RulesCommand;
 use crate::tenants::TenantsCommand;
 use crate::{run, tools};
 
@@ -48,6 +49,11 @@ enum Command {
     Tenants {
         #[command(subcommand)]
         command: TenantsCommand,
+    },
+    /// Backfill recording and alerting rules.
+    Rules {
+        #[command(subcommand)]
+        command: RulesCommand,
     },
     /// Import, export, compare and repair stored data.
     Tools {
@@ -136,6 +142,7 @@ impl Cli {
             }
             Some(Command::Cluster { command }) => command.execute(),
             Some(Command::Tenants { command }) => command.execute(),
+            Some(Command::Rules { command }) => command.execute(),
             Some(Command::Tools { command }) => command.execute(),
             Some(Command::Completions { shell }) => {
                 // Use a buffer, because the generator panics if its output is a closed pipe.

@@ -12,6 +12,7 @@ mod demo;
 mod failpoints;
 mod files;
 mod process_memory;
+mod rules;
 mod run;
 mod tenants;
 mod tools;

@@ -1,5 +1,6 @@
 //! Tests that no behavior of a bucket causes silent data loss or a stalled service.
 
+mod backfill;
 mod damage;
 mod disappearing;
 mod memory;

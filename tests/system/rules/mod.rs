@@ -2,6 +2,7 @@
 
 mod alert_state;
 mod backfill;
+mod backfill_storage;
 mod cluster_status;
 mod for_each;
 mod generator;

@@ -17,6 +17,7 @@ use crate::response::envelope::ApiError;
 
 /// Maximum size of a form in bytes, before and after decompression. Same as in Go.
 const MAX_FORM: usize = 10 << 20;
+const MULTIPART: &str = "multipart/form-data";
 
 /// Name of the header into which the server moves the end of an overlong query string.
 ///
@@ -42,6 +43,11 @@ impl Form {
     /// Returns all values of `name`.
     pub(crate) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
+    }
+
+    /// Returns the name of each pair.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
     /// Fails if a malformed pair was skipped.
@@ -124,15 +130,10 @@ impl<S: Send + Sync> FromRequest<S> for Form {
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         let mut form = Self::default();
-        let kind = parts.headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or("");
-        let kind = kind.split(';').next().unwrap_or("").trim().to_ascii_lowercase();
-        let is_multipart = kind == "multipart/form-data";
-        if parts.method == Method::POST
-            && (is_multipart || kind == "application/x-www-form-urlencoded")
-        {
+        if parts.method == Method::POST && has_form_body(&parts.headers) {
             let bytes = read_body(&parts.headers, body, MAX_FORM).await?;
             let bytes = inflate(&parts.headers, bytes)?;
-            if is_multipart {
+            if media_type(&parts.headers) == MULTIPART {
                 let mut multipart = Request::new(Body::from(bytes));
                 *multipart.headers_mut() = parts.headers.clone();
                 form.pairs.extend(multipart_fields(multipart).await.unwrap_or_default());
@@ -144,6 +145,17 @@ impl<S: Send + Sync> FromRequest<S> for Form {
         form.add(&[parts.uri.query().unwrap_or("").as_bytes(), rest].concat());
         Ok(form)
     }
+}
+
+/// Returns whether the content type of a request is one of the form encodings.
+pub(crate) fn has_form_body(headers: &HeaderMap) -> bool {
+    matches!(&*media_type(headers), MULTIPART | "application/x-www-form-urlencoded")
+}
+
+/// Returns the content type in lowercase, without its parameters.
+fn media_type(headers: &HeaderMap) -> String {
+    let kind = headers.get(CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or("");
+    kind.split(';').next().unwrap_or("").trim().to_ascii_lowercase()
 }
 
 /// Reads a body of at most `limit` bytes. A larger `Content-Length` is rejected without reading.

@@ -132,8 +132,8 @@ impl Rules for Fake {
     async fn backfill(
         &self,
         _: TenantId,
-        _: Vec<String>,
-        _: TimeRange,
+        _: varve_service::BackfillRequest,
+        _: &(dyn Fn(varve_service::BackfillProgress) + Send + Sync),
     ) -> Result<BackfillReport, Error> {
         Ok(BackfillReport::default())
     }

@@ -33,6 +33,7 @@ mod last_known;
 mod leaf_files;
 mod leaves;
 mod lost;
+mod new_blocks;
 mod newest;
 mod overlap;
 mod quarantine;

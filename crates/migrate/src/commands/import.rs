@@ -60,8 +60,8 @@ pub async fn import(
         }
     };
     let (url, dry_run) = (catalog.bucket().url().to_owned(), options.dry_run);
-    let clock = Arc::new(SystemClock);
-    let import = Arc::new(Import::new(location, catalog, ingesters, clock, scratch, options));
+    let import =
+        Arc::new(Import::new(location, catalog, ingesters, &SystemClock, scratch, options));
     let Plan { jobs, mut skipped } = import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
     let blocks = || jobs.iter().flat_map(|job| &job.blocks);
     let series = blocks().map(|block| block.meta.stats.num_series).sum();

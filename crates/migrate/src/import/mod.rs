@@ -72,7 +72,6 @@ pub struct Import {
     source: Location,
     catalog: Catalog,
     ingesters: Ingesters,
-    clock: Arc<dyn Clock>,
     scratch: Scratch,
     options: ImportOptions,
     /// Number of series read so far, over all jobs.
@@ -101,12 +100,12 @@ impl Import {
         source: Location,
         catalog: Catalog,
         ingesters: Ingesters,
-        clock: Arc<dyn Clock>,
+        clock: &dyn Clock,
         scratch: Scratch,
         options: ImportOptions,
     ) -> Self {
         let (id, series) = (new_id(clock.now_ms()), AtomicU64::new(0));
-        Self { id, source, catalog, ingesters, clock, scratch, options, series }
+        Self { id, source, catalog, ingesters, scratch, options, series }
     }
 
     /// Returns the ID with which this import can be undone.
@@ -179,7 +178,7 @@ impl Import {
     }
 }
 
-/// Returns a new ID for an import or a block.
+/// Returns a new ID for an import.
 fn new_id(now_ms: i64) -> Ulid {
     Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), u128::from_le_bytes(random_bytes()))
 }

@@ -1,13 +1,13 @@
 //! Writes the new samples of a job as one block per day and commits the blocks together.
 
 use tokio::runtime::Handle;
-use varve_block::{BlockEntry, BlockSpec, BlockWriter, Provenance};
-use varve_bucket::{Change, CommitOutcome, paths};
-use varve_model::{TimeRange, WINDOW_MS, window_end};
+use varve_block::{BlockSpec, BlockWriter, Provenance};
+use varve_bucket::{Change, CommitOutcome, Snapshot};
+use varve_model::TimeRange;
 
 use super::gaps::{CONTEXT_MS, new_samples};
 use super::read::JobData;
-use super::{Import, Job, Outcome, new_id};
+use super::{Import, Job, Outcome};
 use crate::error::Result;
 
 impl Import {
@@ -15,7 +15,7 @@ impl Import {
     /// run only counts these samples. Blocks the calling thread.
     pub(super) fn write(&self, job: &Job, read: JobData, runtime: &Handle) -> Result<Outcome> {
         let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
-        let source_version = runtime.block_on(self.catalog.refresh(&job.tenant))?.version();
+        let base = runtime.block_on(self.catalog.refresh(&job.tenant))?;
         let (mut blocks, mut samples) = (Vec::new(), 0);
         for (day, (first, last)) in read.days {
             let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
@@ -23,8 +23,7 @@ impl Import {
             let stored = self.stored((job, &series), context, &blocks, stored_dir.path());
             let mut stored = runtime.block_on(stored)?;
 
-            let range = TimeRange::new(window_end(first) - WINDOW_MS, window_end(last));
-            let spec = BlockSpec { source_version, ..self.block_spec(job, range) };
+            let spec = self.block_spec(job, &base, TimeRange::between(first, last));
             let (mut writer, samples_before) =
                 (BlockWriter::create(block_dir.path(), spec)?, samples);
             while let Some(mut fragments) = sorted.series(day)? {
@@ -38,7 +37,8 @@ impl Import {
                 }
             }
             if samples > samples_before && !self.options.dry_run {
-                blocks.push(self.upload(job, writer, runtime)?);
+                let upload = self.catalog.upload_block(&job.tenant, writer.finish()?);
+                blocks.push(runtime.block_on(upload)?);
             }
         }
         if !blocks.is_empty() {
@@ -52,25 +52,14 @@ impl Import {
         Ok(Outcome::Imported { samples, duplicates: read.samples - samples })
     }
 
-    fn block_spec(&self, job: &Job, range: TimeRange) -> BlockSpec {
-        let now_ms = self.clock.now_ms();
+    fn block_spec(&self, job: &Job, base: &Snapshot, span: TimeRange) -> BlockSpec {
         BlockSpec {
             // With these fields, a catalog rebuild treats the block like a shipped block.
             partition: job.cut.partition,
             cut: job.cut.cut,
             index: 1,
-            created_ms: now_ms,
             provenance: Provenance::import(self.id),
-            ..BlockSpec::new(new_id(now_ms), job.tenant.clone(), range)
+            ..self.catalog.new_block_spec(base, span)
         }
-    }
-
-    fn upload(&self, job: &Job, writer: BlockWriter, runtime: &Handle) -> Result<BlockEntry> {
-        let block = writer.finish()?;
-        for (name, file) in &block.files {
-            let path = paths::block_file(&job.tenant, block.entry.id, name);
-            runtime.block_on(self.catalog.bucket().put_file(&path, file))?;
-        }
-        Ok(block.entry)
     }
 }

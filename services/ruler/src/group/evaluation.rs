@@ -152,13 +152,17 @@ impl GroupRunner {
         };
         let samples: Vec<OutputSample> = match &rule.kind {
             Kind::Record(metadata) => {
-                self.recording_samples(rule, metadata, result?, group.limit)?
+                self.shared.recording_samples(rule, metadata, result?, group.limit)?
             }
             Kind::Alert { durations, labels, annotations, .. } => {
                 let conditions = match result {
-                    Ok(samples) => {
-                        self.conditions(group.scope(), rule, (labels, annotations), samples, at)
-                    }
+                    Ok(samples) => self.shared.conditions(
+                        group.scope(),
+                        rule,
+                        (labels, annotations),
+                        samples,
+                        at,
+                    ),
                     Err(error) => Err(error),
                 };
                 let conditions = match conditions {
@@ -222,7 +226,7 @@ impl GroupRunner {
             let Some(state) = state.rules.get_mut(i) else { continue };
             let written = match &rule.kind {
                 Kind::Record(metadata) => result.and_then(|samples| {
-                    self.recording_samples(rule, metadata, samples, group.limit)
+                    self.shared.recording_samples(rule, metadata, samples, group.limit)
                 }),
                 Kind::Alert { .. } => Ok(alert_samples(rule, &state.alerts)),
             };

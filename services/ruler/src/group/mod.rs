@@ -1,7 +1,6 @@
 //! A rule group that this node evaluates.
 
 mod adoption;
-mod backfill;
 mod catch_up;
 mod evaluation;
 mod lifecycle;
@@ -28,6 +27,7 @@ use crate::rules::{ForEachValue, Group, GroupKey, MetadataFeatures, Rule};
 use crate::state::SavedState;
 use crate::storage::Storage;
 pub(crate) use adoption::SearchCache;
+pub(crate) use results::alert_samples;
 pub(crate) use state::{GroupState, RuleState};
 
 /// The dependencies and settings shared by all groups. Durations are in milliseconds.

@@ -8,15 +8,15 @@ use varve_promql::parse::parse_expr;
 use varve_promql::value::{InstantSample, Value};
 use varve_template::{Data, Template};
 
-use super::GroupRunner;
+use super::Shared;
 use crate::rules::{Rule, RuleMetadata, Templates};
 use crate::storage::Scope;
 use varve_alerting::alerts::{Alerts, Condition, Conditions};
 use varve_service::OutputSample;
 
-impl GroupRunner {
+impl Shared {
     /// Returns one alert condition per sample, with label and annotation templates expanded.
-    pub(super) fn conditions(
+    pub(crate) fn conditions(
         &self,
         scope: Scope<'_>,
         rule: &Rule,
@@ -25,13 +25,13 @@ impl GroupRunner {
         at: i64,
     ) -> Result<Conditions, Error> {
         let run_query = |text: &str| {
-            let mut expr = parse_expr(text, &self.shared.storage.parse_options())
-                .map_err(|e| e.to_string())?;
+            let mut expr =
+                parse_expr(text, &self.storage.parse_options()).map_err(|e| e.to_string())?;
             if let Some(each) = scope.each {
                 expr.add_matcher(&Matcher::equal(&each.label, &each.value));
             }
             let text = expr.to_string();
-            let result = self.shared.storage.query(scope, &text, at);
+            let result = self.storage.query(scope, &text, at);
             tokio::task::block_in_place(|| Handle::current().block_on(result))
                 .map_err(|e| e.to_string())
         };
@@ -39,8 +39,8 @@ impl GroupRunner {
         for sample in samples {
             let data = Data {
                 labels: &sample.labels,
-                external_labels: &self.shared.external_labels,
-                external_url: self.shared.notifier.external_url(),
+                external_labels: &self.external_labels,
+                external_url: self.notifier.external_url(),
                 value: &sample.value,
                 now_ms: at,
                 query: &run_query,
@@ -72,14 +72,14 @@ impl GroupRunner {
     }
 
     /// Returns the samples that a recording rule writes.
-    pub(super) fn recording_samples(
+    pub(crate) fn recording_samples(
         &self,
         rule: &Rule,
         metadata: &RuleMetadata,
         samples: Vec<InstantSample>,
         limit: usize,
     ) -> Result<Vec<OutputSample>, Error> {
-        let features = self.shared.metadata_features;
+        let features = self.metadata_features;
         let mut seen = LabelSet::default();
         let mut output = Vec::with_capacity(samples.len());
         for sample in samples {
@@ -113,7 +113,7 @@ impl GroupRunner {
 }
 
 /// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of the active alerts.
-pub(super) fn alert_samples(rule: &Rule, alerts: &Alerts) -> Vec<OutputSample> {
+pub(crate) fn alert_samples(rule: &Rule, alerts: &Alerts) -> Vec<OutputSample> {
     let mut samples = Vec::new();
     for alert in alerts.values().filter(|alert| alert.is_active()) {
         // Start with the rule's unexpanded labels, as Prometheus does. A label whose template

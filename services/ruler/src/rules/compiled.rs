@@ -161,7 +161,7 @@ impl Group {
 
 impl Kind {
     /// Returns whether a template of the rule may run a query.
-    fn has_queries(&self) -> bool {
+    pub(crate) fn has_queries(&self) -> bool {
         match self {
             Self::Record(_) => false,
             Self::Alert { labels, annotations, .. } => {

@@ -10,6 +10,7 @@
 mod access;
 mod admin;
 mod alertmanagers;
+mod backfill;
 mod check;
 mod cluster;
 mod delete;

@@ -85,6 +85,7 @@ impl RulerServices {
             inactive_clusters: sender_monitor.inactive_clusters(),
             tenants: Arc::clone(&shared.tenants),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
+            backfiller: super::backfill::backfiller(shared),
             metadata_features: varve_ruler::MetadataFeatures {
                 inference: features.is_enabled("auto-recording-metadata"),
                 labels: features.is_enabled("type-and-unit-labels"),

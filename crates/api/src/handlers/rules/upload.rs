@@ -15,8 +15,8 @@ use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, json};
 use crate::state::ProcessState;
 
-/// Maximum size of a rule group, in bytes.
-const MAX_BODY: usize = 4 << 20;
+/// Maximum size of a request body with rules, in bytes.
+pub(super) const MAX_BODY: usize = 4 << 20;
 
 type Reply = Result<Response, ApiError>;
 /// Path parameters by name. A map is needed because the path may also contain the tenant.

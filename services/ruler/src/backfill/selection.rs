@@ -1,0 +1,128 @@
+//! Determines the rules of a backfill, from the loaded groups or from the request.
+
+use std::sync::Arc;
+
+use varve_model::{Error, TenantId};
+use varve_service::BackfillRequest;
+
+use super::report::Report;
+use crate::Ruler;
+use crate::discovery::GroupDefinition;
+use crate::rules::{ForEachValue, Group, GroupConfig, GroupKey, Rule, RuleFile};
+
+/// The file name of a group that is only in the request. It determines the group's slots.
+const REQUEST_FILE: &str = "backfill";
+
+/// A rule with the settings of its group.
+pub(super) struct SelectedRule {
+    /// A copy of the group that has only this rule and is not restricted to a `for_each` value.
+    pub(super) group: Group,
+    pub(super) for_each: Option<String>,
+}
+
+impl SelectedRule {
+    pub(super) fn rule(&self) -> &Rule {
+        &self.group.rules[0]
+    }
+}
+
+impl Ruler {
+    /// Returns the rules that `request` selects. Invalid loaded groups are reported and skipped.
+    ///
+    /// # Errors
+    /// Fails if the request's rules are invalid, a requested group does not exist or no rule remains.
+    pub(super) fn select_rules(
+        &self,
+        tenant: &TenantId,
+        request: &BackfillRequest,
+        loaded: &[GroupDefinition],
+        report: &mut Report<'_>,
+    ) -> Result<Vec<Arc<SelectedRule>>, Error> {
+        let mut groups = match (&request.rules, &request.for_each) {
+            (Some(yaml), for_each) => request_groups(yaml, for_each.as_ref(), loaded)?,
+            (None, None) => loaded.to_vec(),
+            (None, Some(_)) => {
+                return Err(Error::invalid("for_each applies only to rules in the request body"));
+            }
+        };
+        let names = &request.groups;
+        if let Some(name) = names.iter().find(|n| groups.iter().all(|g| g.config.name != **n)) {
+            let place = if request.rules.is_some() { "the request" } else { "the loaded rules" };
+            return Err(Error::invalid(format!("rule group {name:?} is not in {place}")));
+        }
+        groups.retain(|group| names.is_empty() || names.contains(&group.config.name));
+        let (mut rules, mut first_error) = (Vec::new(), None);
+        for group in &groups {
+            match self.split_group(tenant, group) {
+                Ok(split) => rules.extend(split),
+                Err(error) if request.rules.is_some() => return Err(error),
+                Err(error) => {
+                    report.add_failure(format!("{}: {error}", group.file));
+                    first_error.get_or_insert(error);
+                }
+            }
+        }
+        if rules.is_empty() {
+            let message = format!("there are no rules to backfill for tenant {tenant}");
+            return Err(first_error.unwrap_or_else(|| Error::invalid(message)));
+        }
+        Ok(rules)
+    }
+
+    /// Compiles each rule of a group separately.
+    pub(super) fn split_group(
+        &self,
+        tenant: &TenantId,
+        GroupDefinition { file, for_each, config }: &GroupDefinition,
+    ) -> Result<Vec<Arc<SelectedRule>>, Error> {
+        let (tenant, file, name) = (tenant.clone(), file.clone(), config.name.clone());
+        let key = GroupKey { tenant, file, name, each: None };
+        // The error of the whole group has the positions of all invalid rules.
+        self.compile(key.clone(), config)?;
+        let settings = GroupConfig { rules: Vec::new(), ..config.clone() };
+        let rules = config.rules.iter().map(|rule| {
+            let config = GroupConfig { rules: vec![rule.clone()], ..settings.clone() };
+            let group = self.compile(key.clone(), &config)?;
+            Ok(Arc::new(SelectedRule { group, for_each: for_each.clone() }))
+        });
+        rules.collect()
+    }
+
+    /// Returns the group of `rule`, restricted to one `for_each` value if `each` is set.
+    pub(super) fn instantiate(
+        &self,
+        rule: &SelectedRule,
+        each: Option<ForEachValue>,
+    ) -> Result<Group, Error> {
+        self.compile(GroupKey { each, ..rule.group.key.clone() }, &rule.group.config)
+    }
+
+    fn compile(&self, key: GroupKey, config: &GroupConfig) -> Result<Group, Error> {
+        let parse_options = self.shared.storage.parse_options();
+        Group::new(key, config, &self.config, &parse_options).map_err(Error::invalid)
+    }
+}
+
+/// Parses a rule file or a single group. A group that has the name of a loaded group gets the slots
+/// of that group, and by default its `for_each` label.
+fn request_groups(
+    yaml: &str,
+    for_each: Option<&String>,
+    loaded: &[GroupDefinition],
+) -> Result<Vec<GroupDefinition>, Error> {
+    let invalid = |error: String| Error::invalid(format!("invalid rules in the request: {error}"));
+    let keys: serde_json::Value = varve_runtime::config::parse(yaml).unwrap_or_default();
+    let configs = match keys.get("name") {
+        Some(_) => vec![varve_runtime::config::parse(yaml).map_err(|e| invalid(e.to_string()))?],
+        None => RuleFile::parse(yaml.as_bytes(), REQUEST_FILE).map_err(invalid)?.groups,
+    };
+    let definition = |config: GroupConfig| {
+        let namesake = loaded.iter().find(|group| group.config.name == config.name);
+        GroupDefinition {
+            file: namesake.map_or(REQUEST_FILE, |group| &group.file).to_owned(),
+            for_each: for_each.or_else(|| namesake?.for_each.as_ref()).cloned(),
+            config,
+        }
+    };
+    Ok(configs.into_iter().map(definition).collect())
+}
