@@ -33,7 +33,7 @@ const READ_CONCURRENCY: usize = 4;
 pub(crate) const MAX_READ_BYTES: usize = 32 << 20;
 /// Time read before the requested range. It covers the previous sample at intervals of up to an hour.
 const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
-/// Time read after the requested range, so that the head learns the newest shipped timestamp.
+/// Time read after the requested range, so that the head finds shipped samples beyond a gap.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
 /// Time after a split or move during which series that exceed the series limit are looked up in the
 /// earlier heads, in milliseconds. Every active series is written at least once in this time.

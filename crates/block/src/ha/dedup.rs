@@ -10,10 +10,9 @@ use super::gap::{
     reaches,
 };
 use super::gapless::GaplessRange;
+use super::interval::{IntervalEstimate, UNKNOWN};
 use super::{Point, distance};
 
-/// The value of an interval or step that is not known. It is longer than any known one.
-const UNKNOWN: u32 = u32::MAX;
 /// The interval assumed if the source is unknown too. It is short, because the next sample may be
 /// from the same replica.
 const RESUMED_INTERVAL: u32 = 5_000;
@@ -55,10 +54,7 @@ pub struct HaDedup {
     /// Timestamp of the newest stored sample or stale marker, or `i64::MIN` if there is none.
     newest: i64,
     end: End,
-    /// The scrape interval, measured between consecutive samples of the same replica.
-    interval: u32,
-    /// Whether the next step replaces `interval` even if it is long enough to be a gap.
-    is_interval_doubtful: bool,
+    interval: IntervalEstimate,
     gapless: GaplessRange,
     /// The replica that wrote the newest sample, or 0 if it is unknown.
     source: u16,
@@ -97,8 +93,7 @@ impl Default for HaDedup {
         Self {
             newest: i64::MIN,
             end: End::Value,
-            interval: UNKNOWN,
-            is_interval_doubtful: true,
+            interval: IntervalEstimate::new(None, false),
             gapless: GaplessRange::default(),
             source: 0,
             source_age: 0,
@@ -115,12 +110,12 @@ impl HaDedup {
         let points = stored.around(i64::MAX, NEIGHBORS);
         let Some(last) = points.last() else { return Self::default() };
         let steady = Neighbors::of(&points, last.time).steady_interval();
+        let interval = steady.or_else(|| typical_interval(stored));
         let source = source.filter(|source| source.newest == last.time);
         Self {
             newest: last.time,
             end: if last.is_marker() { End::Marker } else { End::Value },
-            interval: steady.or_else(|| typical_interval(stored)).unwrap_or(UNKNOWN),
-            is_interval_doubtful: steady.is_none(),
+            interval: IntervalEstimate::new(interval, steady.is_some()),
             source: source.map_or(0, |source| source.replica),
             source_age: source.map_or(0, |source| distance(source.alone_after, last.time)),
             ..Self::default()
@@ -140,14 +135,18 @@ impl HaDedup {
     /// Returns whether the decision on a sample at `time` depends on stored samples that the
     /// state does not summarize.
     pub fn needs_history(&self, replica: u16, time: i64) -> bool {
+        let interval = self.interval.get();
         if time > self.newest {
+            // Without a source, the state may have been resumed from a part of the stored samples.
+            if self.source == 0 {
+                return true;
+            }
             let step = distance(self.newest, time);
-            let is_far_enough =
-                self.interval == UNKNOWN || self.is_takeover_step(step, self.interval);
-            return replica != self.source && is_far_enough && is_within_skew(step, self.interval);
+            let is_far_enough = interval == UNKNOWN || self.is_takeover_step(step, interval);
+            return replica != self.source && is_far_enough && is_within_skew(step, interval);
         }
         let age = distance(time, self.newest);
-        age > 0 && !self.is_only_writer(replica, age) && !self.gapless.contains(age, self.interval)
+        age > 0 && !self.is_only_writer(replica, age) && !self.gapless.contains(age, interval)
     }
 
     /// Returns whether to store a sample from `replica`. If so, the caller must add the sample to
@@ -158,16 +157,31 @@ impl HaDedup {
             (self.newest, self.source, self.source_age) = (sample.time, replica, u32::MAX);
             return true;
         }
-        let step = self.step_of(replica, sample);
-        let interval = Some(self.interval.min(step)).filter(|interval| *interval != UNKNOWN);
+        let previous = self.previous_of(replica).filter(|_| !sample.is_marker());
+        let overtaken_by = previous.filter(|previous| *previous > sample.time);
+        if let Some(later) = overtaken_by {
+            self.interval.step_back(distance(sample.time, later));
+        }
+        let earlier = previous.filter(|previous| *previous < sample.time);
+        let step = earlier.map_or(UNKNOWN, |earlier| distance(earlier, sample.time));
+        let interval = Some(self.interval.get().min(step)).filter(|interval| *interval != UNKNOWN);
         let assumed = if self.source == 0 { RESUMED_INTERVAL } else { DEFAULT_INTERVAL };
         let interval = interval.unwrap_or(assumed);
-        self.measure_interval(step);
+        if step != UNKNOWN {
+            self.interval.step_forward(step);
+        }
         if replica != self.source {
             self.record_other(replica, sample.time, !sample.is_marker());
         }
         if sample.time <= self.newest {
-            self.accept_late(replica, sample, (step, interval), stored)
+            if self.is_only_writer(replica, distance(sample.time, self.newest)) {
+                return true;
+            }
+            let fills_gap = self.accept_late(sample, (step, interval), stored);
+            if fills_gap && overtaken_by.is_some() {
+                self.interval.mark_reordered();
+            }
+            fills_gap
         } else if sample.is_marker() {
             self.accept_marker(replica, sample.time, interval)
         } else {
@@ -175,28 +189,14 @@ impl HaDedup {
         }
     }
 
-    /// Returns the time since the previous sample of the same replica.
-    fn step_of(&self, replica: u16, sample: Point) -> u32 {
-        let previous = if replica == self.source && self.end != End::Marker {
-            self.newest
-        } else if replica == self.other.number {
-            self.newest.saturating_sub(i64::from(self.other.age))
-        } else {
-            return UNKNOWN;
-        };
-        let is_step = previous < sample.time && !sample.is_marker();
-        if is_step { distance(previous, sample.time) } else { UNKNOWN }
-    }
-
-    /// Updates the interval. One long step is a gap, but a second one is a longer interval.
-    fn measure_interval(&mut self, step: u32) {
-        if step == UNKNOWN {
-            return;
+    /// Returns the timestamp of the sample that `replica` sent last, or of its newest sample if it
+    /// is the source.
+    fn previous_of(&self, replica: u16) -> Option<i64> {
+        if replica == self.source && self.end != End::Marker {
+            return Some(self.newest);
         }
-        self.is_interval_doubtful = !self.is_interval_doubtful && is_gap(step, self.interval);
-        if !self.is_interval_doubtful {
-            self.interval = step;
-        }
+        let other = self.other;
+        (replica == other.number).then(|| self.newest.saturating_sub(i64::from(other.age)))
     }
 
     fn record_other(&mut self, number: u16, time: i64, is_scraping: bool) {
@@ -238,7 +238,7 @@ impl HaDedup {
         let step = distance(self.newest, sample.time);
         // If the source is unknown, a sample that continues its schedule is probably its own.
         let may_be_source =
-            self.source == 0 && (self.interval == UNKNOWN || is_on_schedule(step, interval));
+            self.source == 0 && (self.interval.get() == UNKNOWN || is_on_schedule(step, interval));
         let would_reset_counter = || {
             !may_be_source
                 && is_within_skew(step, interval)
@@ -278,15 +278,11 @@ impl HaDedup {
     /// Decides on a value or stale marker that is not newer than all stored samples.
     fn accept_late(
         &mut self,
-        replica: u16,
         sample: Point,
         (step, interval): (u32, u32),
         stored: &impl StoredSamples,
     ) -> bool {
         let age = distance(sample.time, self.newest);
-        if self.is_only_writer(replica, age) {
-            return true;
-        }
         if age == 0 || self.gapless.contains(age, interval) {
             return false;
         }
@@ -294,6 +290,8 @@ impl HaDedup {
         let around = Neighbors::of(&points, sample.time);
         // The interval may have changed since the time of the sample.
         let interval = match around.steady_interval() {
+            // Reordered samples can be evenly spaced while the samples between them are in flight.
+            Some(steady) if self.interval.is_reordered() => steady.min(self.interval.get()),
             Some(steady) => steady.min(step),
             None if step == UNKNOWN => around.median_step().unwrap_or(interval).min(interval),
             None => interval,
@@ -303,7 +301,7 @@ impl HaDedup {
         if is_accepted {
             self.is_behind = false;
         } else {
-            self.record_gapless(&points, sample.time, interval.min(self.interval));
+            self.record_gapless(&points, sample.time, interval.min(self.interval.get()));
         }
         is_accepted
     }

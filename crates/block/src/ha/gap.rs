@@ -27,7 +27,7 @@ const MIN_STEADY_STEPS: usize = 4;
 /// Shortest step within a steady interval, in percent. A step of one half indicates missing scrapes.
 const MIN_STEADY_STEP_PERCENT: u32 = 55;
 /// Prometheus' default lookback. Graphs show a longer step as a gap, even if it is steady.
-const LOOKBACK: u32 = 300_000;
+pub(super) const LOOKBACK: u32 = 300_000;
 
 /// Returns for each candidate whether it fills a gap in `stored`.
 ///

@@ -12,6 +12,7 @@
 mod dedup;
 mod gap;
 mod gapless;
+mod interval;
 mod merge;
 #[cfg(test)]
 mod tests;

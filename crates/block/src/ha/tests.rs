@@ -123,6 +123,28 @@ fn interval_is_measured_per_replica() {
 }
 
 #[test]
+fn reordered_samples_are_stored_once() {
+    check(&[
+        (
+            "neighbors swapped",
+            "A0 B5 A15 B20 A45 A30 A75 A60 A105 A90 A135 A120",
+            "A0 A15 A30 A45 A60 A75 A90 A105 A120 A135",
+        ),
+        (
+            "both replicas",
+            "A0 B5 A15 B20 A45 B50 A30 B35 B80 A75 B65 A60 A105 A90 B110 B95",
+            "A0 A15 A30 A45 B65 B80 A90 A105",
+        ),
+        ("newest first", "A45 A30 A15 A0 B50 B35 B20 B5", "A0 A15 A30 A45"),
+        (
+            "live samples within a backlog",
+            "A0 A3600 B3605 A30 A60 A90 A3630 A120",
+            "A0 A30 A60 A90 A120 A3600 A3630",
+        ),
+    ]);
+}
+
+#[test]
 fn known_source_keeps_its_irregular_samples_after_a_restart() {
     check(&[
         ("shorter step", "A0 A60 A120 A180 A240 || A245", "A0 A60 A120 A180 A240 A245"),

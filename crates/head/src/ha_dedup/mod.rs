@@ -133,8 +133,9 @@ impl HaDeduplicator {
             let mut stored =
                 StoredSeries { hash, series, files, in_flight, may_be_ahead: true, shipped };
             let summary = ha.summaries.entry(hash).or_default();
-            // The summary is new, or a sender without a replica label has written to the series.
-            if summary.newest() == i64::MIN || series.is_some_and(|s| summary.newest() < s.newest) {
+            // The summary is new, a sender without a replica label has written to the series, or
+            // later blocks have been read.
+            if summary.newest() == i64::MIN || summary.newest() < stored.newest() {
                 let source =
                     series.and_then(|series| ha.numbers.source(series, files, released_until));
                 *summary = HaDedup::resume(&stored, source);

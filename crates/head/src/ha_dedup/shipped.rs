@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use varve_block::ha::NEIGHBORS;
 use varve_block::{EncodedChunk, EncodedSeries};
-use varve_model::{Labels, TenantId, TimeRange};
+use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::{HaDeduplicator, HaSender, ServerId, find};
@@ -33,9 +33,8 @@ pub trait ShippedSamples: Sync {
     /// duplicate of a sample that an earlier head of its series has stored.
     fn earlier_heads_until(&self) -> i64;
 
-    /// Returns the chunks of the requested series in and around the requested range, and their
-    /// newest chunks. A series may appear more than once. The result is incomplete if blocks cannot
-    /// be read in time.
+    /// Returns the chunks of the requested series in and around the requested range. A series may
+    /// appear more than once. The result is incomplete if blocks cannot be read in time.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
 
     /// Returns the requested series that have recently moved here from an earlier head. The result
@@ -85,8 +84,14 @@ impl HaDeduplicator {
             let summary = ha.and_then(|ha| ha.summaries.get(&hash));
             let lacks = |time: i64| series.is_none_or(|s| !has_neighbors(s, &state.files, time));
             // In a released window, the head may have only the samples that filled gaps.
-            let needs_blocks = |&time: &i64| match summary.filter(|s| s.newest() != i64::MIN) {
+            let needs_blocks = |time: i64| match summary.filter(|s| s.newest() != i64::MIN) {
                 _ if time > until => false,
+                // Blocks may continue the series after a gap that is longer than the last read.
+                Some(known)
+                    if time.div_euclid(WINDOW_MS) > known.newest().div_euclid(WINDOW_MS) =>
+                {
+                    true
+                }
                 Some(known) if !known.needs_history(server, time) => false,
                 Some(known) if time > known.newest() => lacks(known.newest()),
                 Some(_) => time <= released_until || lacks(time),
@@ -94,8 +99,12 @@ impl HaDeduplicator {
                     time <= released_until || lacks(series.map_or(time, |s| time.min(s.newest)))
                 }
             };
-            for time in times(sent).filter(needs_blocks) {
+            // A read can replace the summary, so it must also cover the samples that the summary
+            // would have decided.
+            for time in times(sent).filter(|time| *time <= until) {
                 (first, last) = (first.min(time), last.max(time));
+            }
+            if times(sent).any(needs_blocks) {
                 wanted.entry(hash).or_insert_with(|| match &sent.id {
                     SeriesId::New(labels) => labels.clone(),
                     SeriesId::Known(known) => {

@@ -32,6 +32,16 @@ enum StoredChunk<'a> {
     Shipped(&'a EncodedChunk),
 }
 
+impl StoredSeries<'_> {
+    /// Returns the newest timestamp in the head and the shipped chunks, or `i64::MIN` if there is
+    /// none.
+    pub(super) fn newest(&self) -> i64 {
+        let shipped = self.shipped.get(&self.hash).into_iter().flatten();
+        let in_head = self.series.map_or(i64::MIN, |series| series.newest);
+        shipped.map(|chunk| chunk.max_time).fold(in_head, i64::max)
+    }
+}
+
 impl StoredSamples for StoredSeries<'_> {
     fn newest_value(&self, time: i64) -> Option<f64> {
         Some(match self.series?.open.as_ref()?.get(time)? {
