@@ -1,5 +1,5 @@
-//! Overload tests: fast senders, a slow disk, a bucket outage, a million new series, and a rollout
-//! of all pods.
+//! Overload tests: fast senders, a slow disk, a day of backlog, a bucket outage, a million new
+//! series, and a rollout of all pods.
 //!
 //! Each test checks that:
 //!
@@ -13,12 +13,14 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use varve_model::WINDOW_MS;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use varve_model::{DAY_MS, WINDOW_MS};
 use varve_testkit::{FakeGcs, Proxy};
 use varve_tests::background_writer::BackgroundWriter;
 use varve_tests::client::Client;
 use varve_tests::process::{require_peak_memory, wait_for};
-use varve_tests::remote_write::send;
+use varve_tests::remote_write::{body, send, series};
 use varve_tests::report::report;
 use varve_tests::tmpfs::Tmpfs;
 use varve_tests::traffic::T0;
@@ -211,6 +213,49 @@ fn slow_disk_throttles_writes_within_memory_bound() {
         let found = query_value(&varve, "flood", &query, end);
         assert_eq!(found, Some((series * samples) as f64), "request {n}");
     }
+}
+
+/// A sender replays a day of backlog after its live samples, so that all samples are out of order.
+/// The samples are incompressible, and their values alone take 88 MiB.
+///
+/// The memory bound is computed as in the test with fast senders. It additionally covers 32 MiB for
+/// unsealed samples and for the blocks under construction. Each window may be shipped once before
+/// `ingester.late_cut_interval` has passed.
+#[test]
+fn day_of_backlog_is_stored_within_memory_bound() {
+    if !require_peak_memory() {
+        return;
+    }
+    let _guard = exclusive_machine();
+    const SERIES: usize = 2000;
+    const STEP_MS: i64 = 15_000;
+    const SCRAPES: i64 = DAY_MS / STEP_MS;
+    const SCRAPES_PER_REQUEST: i64 = 12;
+    const REQUESTS: usize = (SCRAPES / SCRAPES_PER_REQUEST) as usize;
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "cluster: {partitions: 1}\ndistributor: {max_inflight_bytes: 8MiB}\n\
+        ingester: {seal_memory_threshold: 8MiB, max_inflight_append_bytes: 4MiB, ship_check_interval: 1s}\n";
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let (url, start) = (varve.write_url(), T0 / WINDOW_MS * WINDOW_MS + 1);
+    let make_request = |n: usize| {
+        let mut random = StdRng::seed_from_u64(n as u64);
+        let scrapes = (0..SCRAPES_PER_REQUEST).map(|i| n as i64 * SCRAPES_PER_REQUEST + i);
+        let one = |id: usize| {
+            let sample = |scrape| (start + scrape * STEP_MS, random.random_range(0.0..1.0));
+            let samples: Vec<(i64, f64)> = scrapes.clone().map(sample).collect();
+            series(&[("__name__", "backlog"), ("id", &id.to_string())], &samples)
+        };
+        body((0..SERIES).map(one).collect())
+    };
+    assert_eq!(send(&url, "edge", make_request(REQUESTS)).status, 204);
+    let outcome = send_concurrently((&url, "edge"), 4, 5 * TIMEOUT, REQUESTS, &make_request);
+    assert_eq!(outcome.acknowledged.len(), REQUESTS);
+    assert_peak_memory("backlog", &mut varve, IDLE_MEMORY + 3 * 8 * MIB + 2 * 4 * MIB + 32 * MIB);
+    let blocks = metric(&varve, "varve_ingester_blocks_shipped_total");
+    assert!(blocks <= (DAY_MS / WINDOW_MS + 1) as f64, "{blocks} blocks were shipped");
+    let query = "sum(count_over_time(backlog[1d]))";
+    let stored = query_value(&varve, "edge", query, start + DAY_MS - 1);
+    assert_eq!(stored, Some(SERIES as f64 * SCRAPES as f64));
 }
 
 /// Writes continuously while the bucket is first slow, then unavailable until the disk is full, and

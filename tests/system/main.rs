@@ -7,6 +7,7 @@
 
 mod access;
 mod api_parameters;
+mod backlog;
 mod bad_input;
 mod block_filters;
 mod bucket_faults;

@@ -120,8 +120,9 @@ limits! {
     /// requests may use up to 128MiB or four times this limit, whichever is less.
     max_decompressed_bytes: ByteSize = ByteSize(128 << 20);
     /// Maximum age of an out-of-order sample, relative to the tenant's newest sample. Older
-    /// out-of-order samples are refused. 0 accepts only in-order samples.
-    out_of_order_window: HumanDuration = HumanDuration::from_secs(2 * 3600);
+    /// out-of-order samples are refused. The default covers a backlog of one day that takes another
+    /// day to send. 0 accepts only in-order samples.
+    out_of_order_window: HumanDuration = HumanDuration::from_secs(2 * 24 * 3600);
     /// Labels that distinguish the replicas of a Prometheus HA pair. Series that differ only in
     /// these labels are deduplicated and stored without them. An empty list disables deduplication.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]

@@ -54,12 +54,12 @@ async fn refused_samples_are_reported_and_others_are_written() {
         let harness = harness(LimitsPatch::default());
         let first = Request::default().float(UP, NOW, 1.0).float(DOWN, NOW, 1.0);
         assert_eq!(written(&harness.send(protocol, &first).await), ("written", 2, 0, 0));
-        let old = NOW - 3 * 3_600_000;
+        let old = NOW - 49 * 3_600_000;
         let second =
             Request::default().float(UP, NOW, 2.0).float(DOWN, old, 2.0).float(DOWN, NOW + 15, 3.0);
         let reply = harness.send(protocol, &second).await;
         assert_eq!(written(&reply), ("refused", 1, 0, 0));
-        let floor = NOW - 2 * 3_600_000;
+        let floor = NOW - 48 * 3_600_000;
         let want = format!(
             "2 items permanently refused (1 out_of_order, 1 duplicate_timestamp), all others were written. Refused: \
              duplicate_timestamp: another value: up{{job=\"a\"}} at {NOW}; out_of_order: sample \
