@@ -18,6 +18,7 @@ pub mod client;
 pub mod compare;
 pub mod differ;
 pub mod files;
+pub mod guide;
 pub mod http;
 pub mod kubernetes;
 pub mod ledger;

@@ -6,12 +6,15 @@
 use std::time::Duration;
 
 use prost::Message;
+use serde_json::json;
 use varve_model::TimeRange;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::compare::{count_samples, query_and_compare};
+use varve_tests::guide::SenderConfig;
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
+use varve_tests::prometheus::Prometheus;
 use varve_tests::remote_write::{V2, compress, send_as};
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v2;
@@ -104,7 +107,7 @@ fn assert_metadata(varve: &Varve) {
     for (metric, kind) in
         [("gen_counter_total", "counter"), ("gen_gauge", "gauge"), ("gen_custom", "histogram")]
     {
-        let expected = serde_json::json!([{
+        let expected = json!([{
             "type": kind, "help": format!("Help of {metric}."), "unit": "units",
         }]);
         assert_eq!(response["data"][metric], expected, "{metric}: {response}");
@@ -210,4 +213,29 @@ fn written_headers_count_only_accepted_data() {
             assert_eq!(found, Some(expected), "{case}: {header}");
         }
     }
+}
+
+#[test]
+fn documented_configuration_delivers_native_histograms_and_metadata() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let mut config = SenderConfig::basic();
+    config.use_remote_write_2();
+    config.use_url(&varve.url(""));
+    config.file["scrape_configs"] = json!([{
+        "job_name": "varve", "scrape_interval": "1s", "convert_classic_histograms_to_nhcb": true,
+        "static_configs": [{"targets": [varve.url("").replace("http://", "")]}],
+    }]);
+    let file = config.file.to_string();
+    let Some(_sender) = Prometheus::start("sender", dir.path(), &file, &config.features) else {
+        return;
+    };
+    let histogram = "varve_querier_query_duration_seconds";
+    let get = |path| http::get(&varve.url(path), &[("query", histogram)]).json()["data"].take();
+    wait_for("a native histogram arrives", Duration::from_secs(60), || {
+        get("/api/v1/query")["result"][0]["histogram"].is_array().then_some(())
+    });
+    wait_for("metadata arrives", Duration::from_secs(60), || {
+        (get("/api/v1/metadata")[histogram][0]["type"] == "histogram").then_some(())
+    });
 }

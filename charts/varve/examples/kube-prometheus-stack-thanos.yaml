@@ -24,5 +24,6 @@ prometheus:
           key: objstore.yml
     remoteWrite:
       - url: http://varve.monitoring.svc:9009/api/v1/write
+        sendNativeHistograms: true
 
 # Existing dashboards keep their data source. Grafana's sidecar adds Varve's data sources.

@@ -19,6 +19,7 @@ prometheus:
     remoteWrite:
       # In other Kubernetes clusters, use the address of Varve's ingress or load balancer.
       - url: http://varve.monitoring.svc:9009/api/v1/write
+        sendNativeHistograms: true
 
 grafana:
   sidecar:
