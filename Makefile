@@ -63,6 +63,11 @@ fixture: ## Save a bucket and data directory of this version, which all later bu
 chaos: ## Run the chaos test with new seeds for an hour (needs root)
 	bash tests/chaos.sh
 
+.PHONY: fleet
+fleet: ## Compare alerts and series with real Prometheus servers during faults (MINUTES=60; needs root)
+	VARVE_FLEET_MINUTES=$(or $(MINUTES),60) VARVE_REQUIRE_DEPENDENCIES=1 \
+		cargo test --test measured fleet_agrees_with_prometheus -- --ignored --nocapture
+
 explore: ## Run the randomized tests with new seeds until one fails
 	bash tests/explore.sh
 

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod alerts;
 mod containers;
+mod fleet;
 mod label_scale;
 mod lists;
 mod overload;

@@ -26,7 +26,7 @@ pub struct Alertmanager {
 /// Alertmanager, and then records every alert that a ruler sends.
 pub struct Receiver {
     url: String,
-    received: Arc<Mutex<Vec<Value>>>,
+    received: Arc<Mutex<Vec<(i64, Value)>>>,
     credentials: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -104,11 +104,12 @@ impl Receiver {
                 if reader.read_exact(&mut body).is_ok() {
                     let notification: Value =
                         serde_json::from_slice(&body).expect("parse the notification");
-                    let alerts = match notification {
+                    let alerts: Vec<Value> = match notification {
                         Value::Array(posted) => posted.into_iter().map(with_status).collect(),
                         webhook => webhook["alerts"].as_array().cloned().unwrap_or_default(),
                     };
-                    shared.lock().expect("lock is not poisoned").extend(alerts);
+                    let timed = alerts.into_iter().map(|alert| (SystemClock.now_ms(), alert));
+                    shared.lock().expect("lock is not poisoned").extend(timed);
                 }
                 let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
                 let _ = connection.write_all(response.as_bytes());
@@ -129,6 +130,11 @@ impl Receiver {
 
     /// Returns all alerts received so far, in order, including resolved alerts.
     pub fn alerts(&self) -> Vec<Value> {
+        self.timed_alerts().into_iter().map(|(_, alert)| alert).collect()
+    }
+
+    /// Like [`Self::alerts`], with each alert's arrival time in milliseconds since the epoch.
+    pub fn timed_alerts(&self) -> Vec<(i64, Value)> {
         self.received.lock().expect("lock is not poisoned").clone()
     }
 }

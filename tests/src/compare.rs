@@ -134,7 +134,8 @@ fn compare_point(a: &Value, b: &Value) -> Result<(), String> {
     compare_value(&a[1], &b[1]).map_err(|e| format!("at {}: {e}", a[0]))
 }
 
-fn compare_value(a: &Value, b: &Value) -> Result<(), String> {
+/// Compares two sample values, which are histograms or numbers formatted as strings.
+pub fn compare_value(a: &Value, b: &Value) -> Result<(), String> {
     let equal = match (a, b) {
         (Value::String(x), Value::String(y)) => x == y || approx_equal(x, y),
         (Value::Array(x), Value::Array(y)) => {

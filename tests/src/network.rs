@@ -15,6 +15,7 @@ const BLACKHOLE_MAC: &str = "02:00:00:00:00:00";
 /// A bridge with attached machines. All are removed when it is dropped.
 pub struct Network {
     bridge: String,
+    host_address: String,
     machines: Vec<Machine>,
     ip: &'static Program,
 }
@@ -51,11 +52,12 @@ impl Network {
             nsenter,
             address: format!("{net}.{}", i + 2),
         };
-        let network = Self { machines: (0..count).map(machine).collect(), bridge, ip };
+        let (machines, host_address) = ((0..count).map(machine).collect(), format!("{net}.1"));
+        let network = Self { bridge, host_address, machines, ip };
         let ip = |arguments: &str| network.ip(arguments);
         let bridge = &network.bridge;
         let mut created = ip(&format!("link add {bridge} type bridge"))
-            && ip(&format!("address add {net}.1/24 dev {bridge}"))
+            && ip(&format!("address add {}/24 dev {bridge}", network.host_address))
             && ip(&format!("link set {bridge} up"));
         for (i, Machine { namespace, address, .. }) in network.machines.iter().enumerate() {
             let port = format!("ve{pid}-{number}-{i}");
@@ -76,6 +78,11 @@ impl Network {
     /// Returns the machines of this network.
     pub fn machines(&self) -> &[Machine] {
         &self.machines
+    }
+
+    /// Returns the IP address at which the machines reach the test process.
+    pub fn host_address(&self) -> &str {
+        &self.host_address
     }
 
     /// Drops all packets from machine `from` to machine `to` until [`Self::heal`] is called.

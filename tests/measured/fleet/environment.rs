@@ -1,0 +1,162 @@
+//! Starts all programs of the fleet, connects them, and applies faults to them.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use varve_runtime::{Clock, SystemClock};
+use varve_testkit::dependency::{self, Program};
+use varve_testkit::servers::{self, Server};
+use varve_tests::alertmanager::{Alertmanager, Receiver};
+use varve_tests::http;
+use varve_tests::network::Network;
+use varve_tests::process::wait_for;
+
+use super::incidents::Incident;
+use super::link::{Link, Route};
+use super::nodes::Nodes;
+use super::options::Options;
+use super::scale::Scale;
+use super::schedule::{Fault, NODES};
+use super::senders::{Sender, SenderSetup};
+use super::sites::{HA_PAIR, SITES, Site};
+use super::targets::Targets;
+use super::{TICK, chart, rules};
+
+/// Timeout for each step of the warm-up.
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(360);
+
+/// The external programs that the harness does not locate by itself.
+pub(super) struct Programs {
+    prometheus: &'static Program,
+    helm: &'static Program,
+}
+
+impl Programs {
+    /// Reports a skipped test and returns `None` if a program is missing.
+    pub(super) fn require() -> Option<Self> {
+        let prometheus = dependency::PROMETHEUS_3.require()?;
+        Some(Self { prometheus, helm: dependency::HELM.require()? })
+    }
+}
+
+pub(super) struct Environment {
+    /// The start of the scenario, in milliseconds since the epoch.
+    pub(super) origin_ms: i64,
+    /// The notifications that the Prometheus servers cause.
+    pub(super) expected: Receiver,
+    /// The notifications that Varve causes.
+    pub(super) actual: Receiver,
+    pub(super) nodes: Nodes,
+    senders: Vec<Sender>,
+    bucket_link: Link,
+    bucket: Server,
+    _alertmanager_link: Link,
+    _alertmanagers: [Alertmanager; 2],
+}
+
+impl Environment {
+    /// Starts the fleet, waits until it is in a steady state, and starts the scenario. Reports a
+    /// skipped test and returns `None` without root or a required program.
+    pub(super) fn start(
+        programs: &Programs,
+        options: &Options,
+        incidents: Vec<Incident>,
+        dir: &Path,
+    ) -> Option<Self> {
+        let (scale, network) = (options.scale, Network::new(NODES)?);
+        let (expected, actual) = (Receiver::start(), Receiver::start());
+        let of_senders = Alertmanager::start("alertmanager-expected", dir, &expected, &[])?;
+        let of_varve = Alertmanager::start("alertmanager-actual", dir, &actual, &[])?;
+        let bucket = servers::seaweedfs(chart::BUCKET)?.expect("start SeaweedFS");
+
+        let (mut all_targets, mut senders) = (Vec::new(), Vec::new());
+        for site in SITES {
+            let own = incidents.iter().filter(|incident| incident.site == site).cloned().collect();
+            let targets = Targets::start(scale, own);
+            let (program, alertmanager) = (programs.prometheus, &of_senders);
+            let setup = SenderSetup { program, dir, scale, site, targets: &targets, alertmanager };
+            senders.extend((0..site.replicas).map(|replica| setup.start(replica)));
+            all_targets.push(targets);
+        }
+
+        let host = network.host_address();
+        let bucket_link = Link::start(host, route_to(&bucket));
+        let address = of_varve.address().parse().expect("parse the address");
+        let alertmanager_link = Link::start(host, Route::To(vec![address]));
+        let values = chart::values(scale, bucket_link.address, alertmanager_link.address);
+        let pod = chart::render(programs.helm, dir, &values);
+        let mut fleet = Self {
+            origin_ms: 0,
+            expected,
+            actual,
+            nodes: Nodes::new(&options.binary, dir, network, &pod),
+            senders,
+            bucket_link,
+            bucket,
+            _alertmanager_link: alertmanager_link,
+            _alertmanagers: [of_senders, of_varve],
+        };
+        // Each site also has a Watchdog alert.
+        let initial_alerts = incidents.iter().filter(|i| i.is_initial()).count() + SITES.len();
+        fleet.warm_up(scale, initial_alerts);
+        fleet.origin_ms = SystemClock.now_ms();
+        all_targets.iter().for_each(|targets| targets.start_scenario(fleet.origin_ms));
+        Some(fleet)
+    }
+
+    /// Returns the current scenario time.
+    pub(super) fn elapsed_ms(&self) -> i64 {
+        SystemClock.now_ms() - self.origin_ms
+    }
+
+    /// Returns the base URLs of the Prometheus servers of `site`.
+    pub(super) fn prometheus_urls(&self, site: &Site) -> Vec<String> {
+        let own = self.senders.iter().filter(|sender| sender.site == site);
+        own.map(|sender| sender.prometheus.url("")).collect()
+    }
+
+    /// Puts exactly the given faults into effect, and routes the senders to the available nodes.
+    pub(super) fn apply(&mut self, faults: &[Fault]) {
+        let is_hanging = faults.contains(&Fault::HangingBucket);
+        self.bucket_link.set_route(if is_hanging { Route::Hang } else { route_to(&self.bucket) });
+        self.nodes.apply(faults);
+        for Sender { site, replica, link, .. } in &self.senders {
+            let is_cut_off = faults.contains(&Fault::SiteCutOff(site))
+                || (*site == HA_PAIR && faults.contains(&Fault::ReplicaCutOff(*replica)));
+            link.set_route(Route::To(if is_cut_off { Vec::new() } else { self.nodes.endpoints() }));
+        }
+    }
+
+    fn warm_up(&mut self, scale: Scale, initial_alerts: usize) {
+        self.run_until("the cluster is healthy", |fleet| fleet.nodes.is_healthy());
+        self.run_until("the initial alerts are notified", |fleet| {
+            [&fleet.expected, &fleet.actual].iter().all(|r| r.alerts().len() >= initial_alerts)
+        });
+        for site in SITES {
+            let url = format!("{}/api/v1/query", self.nodes.tenant_url(site.tenant));
+            for rule in rules::recordings(site, scale) {
+                let selector = format!("{}{{cluster=\"{}\"}}", rule.name, site.name);
+                self.run_until(&format!("{selector} is recorded"), |_| {
+                    http::get(&url, &[("query", &selector)]).json()["data"]["result"][0].is_object()
+                });
+            }
+        }
+    }
+
+    fn run_until(&mut self, condition: &str, holds: impl Fn(&Self) -> bool) {
+        wait_for(condition, WARM_UP_TIMEOUT, || {
+            self.apply(&[]);
+            assert!(self.nodes.unexpected_exits.is_empty(), "{:?}", self.nodes.unexpected_exits);
+            let result = holds(self).then_some(());
+            if result.is_none() {
+                std::thread::sleep(TICK);
+            }
+            result
+        });
+    }
+}
+
+fn route_to(server: &Server) -> Route {
+    Route::To(vec![SocketAddr::from(([127, 0, 0, 1], server.port()))])
+}

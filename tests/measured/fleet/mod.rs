@@ -1,0 +1,93 @@
+//! The fleet test: real Prometheus servers write to a Varve cluster that suffers faults.
+//!
+//! ```text
+//! targets ◀─ scrape ─ Prometheus ─ link ─▶ Varve in three zones ─ link ─▶ S3 server
+//!                         │                         │
+//!                    Alertmanager              Alertmanager
+//!                         └────────▶ judge ◀────────┘
+//! ```
+//!
+//! Each Prometheus server evaluates the same rules as Varve on its local data, which no fault
+//! affects. Varve must end up with the same samples, recorded series and notifications.
+//!
+//! | Part | Modules |
+//! |---|---|
+//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`] |
+//! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
+//! | The comparison | [`judge`], [`report`] |
+//!
+//! docs/development/fleet-test.md describes how to run the test.
+
+mod chart;
+mod environment;
+mod incidents;
+mod judge;
+mod link;
+mod nodes;
+mod options;
+mod report;
+mod rules;
+mod scale;
+mod schedule;
+mod senders;
+mod sites;
+mod targets;
+
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use varve_tests::report::report;
+
+use crate::exclusive_machine;
+use environment::{Environment, Programs};
+use options::Options;
+use report::Report;
+use schedule::Schedule;
+
+/// Interval between updates of the active faults.
+const TICK: Duration = Duration::from_millis(200);
+
+#[test]
+#[ignore = "long tier"]
+fn fleet_agrees_with_prometheus_through_faults() {
+    let _guard = exclusive_machine();
+    let Some(programs) = Programs::require() else { return };
+    let options = Options::from_env();
+    let mut random = StdRng::seed_from_u64(options.seed);
+    let mut schedule = Schedule::generate(options.scale, options.minutes, &mut random);
+    let incidents = incidents::generate(&schedule, &mut random);
+    if options.is_control_run {
+        schedule.faults.clear();
+    }
+
+    let dir = tempfile::tempdir().expect("create a directory").keep();
+    report(format!("logs are in {}", dir.display()));
+    let Some(mut fleet) = Environment::start(&programs, &options, incidents, &dir) else {
+        return std::fs::remove_dir_all(&dir).expect("remove the logs");
+    };
+    report(format!("the scenario starts at {} ms since the epoch\n{schedule}", fleet.origin_ms));
+    let outcome = run(&mut fleet, &schedule);
+    drop(fleet);
+
+    outcome.save(&dir);
+    assert!(outcome.is_clean(), "{outcome}\nseed {}, logs in {}", options.seed, dir.display());
+    report(outcome);
+    std::fs::remove_dir_all(&dir).expect("remove the logs");
+}
+
+/// Injects the faults, and compares the results until they agree or Varve is too late.
+fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
+    let mut until_ms = schedule.length_ms;
+    loop {
+        while fleet.elapsed_ms() < until_ms {
+            fleet.apply(&schedule.active_at(fleet.elapsed_ms()));
+            std::thread::sleep(TICK);
+        }
+        let outcome = judge::compare(fleet, schedule);
+        if outcome.is_clean() || until_ms >= schedule.length_ms + schedule.scale.max_delay_ms() {
+            return outcome;
+        }
+        until_ms = fleet.elapsed_ms() + schedule.scale.minutes(1.0);
+    }
+}
