@@ -103,14 +103,14 @@ fn random_queries_match_prometheus_with_forced_shards() {
 }
 
 /// Starts one process with all roles for each element of [`SHARDING`], and one more ingester. Each
-/// tenant has one partition, and shipping is slow.
-fn start_cluster(dir: &Path) -> Cluster {
+/// tenant has one partition, and shipping is slow. `features` is the value of `querier.features`.
+fn start_cluster(dir: &Path, features: &str) -> Cluster {
     set_partitions(dir, 1);
     let config = |sharding: &str| {
         format!(
             "cluster: {{partitions: 4, replication_factor: 1}}\nlimits: {{file: {}}}\n\
              ingester: {{shipped_retention: 0, cut_delay: 100000h}}\n\
-             querier: {{features: {FEATURES}, sharding: {sharding}}}",
+             querier: {{features: {features}, sharding: {sharding}}}",
             dir.join("limits.yaml").display()
         )
     };
@@ -136,7 +136,7 @@ fn sharded_queries_are_correct_during_a_split_a_move_and_a_shipment() {
     let (data, oracle_dir) = (Data::new(seed), tempfile::tempdir().expect("create a directory"));
     let start_pair = |_| ServerPair::start(BINARY, oracle_dir.path(), &data, true);
     let pair = dependency::ORACLE.optional().and_then(start_pair);
-    let mut cluster = start_cluster(dir.path());
+    let mut cluster = start_cluster(dir.path(), FEATURES);
     let requests = data.requests();
     let write = |server: Server, some| server.write(some).unwrap_or_else(|e| panic!("{e}"));
     if let Some(pair) = &pair {
@@ -197,7 +197,9 @@ fn wait_until_moved(cluster: &Cluster) {
 fn promql_scripts_pass_with_shards_during_a_split_a_move_and_shipments() {
     let Some(scripts) = all_scripts() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let cluster = start_cluster(dir.path());
+    // The scripts store histograms in both forms, so converting them would create duplicates.
+    let features = FEATURES.replace("promql-native-histograms-as-classic, ", "");
+    let cluster = start_cluster(dir.path(), &features);
     let queriers = cluster.all[1..LEAVING].iter();
     let mut backend = queriers.fold(Http::new(&cluster.all[0]), Http::with_querier);
     thread::scope(|scope| {
