@@ -36,6 +36,7 @@ impl Member {
             let Some(to) = self.choose(&candidates, own) else { break };
             if Some(to) == own {
                 self.update_oldest_unshipped(&table, to);
+                self.state.lock().confirm_majority(&table, Instant::now());
                 self.confirm_own_checkpoint(&table, &candidates, to).await?;
                 return self.probe_lower_nodes(&table, &candidates, to).await;
             }
@@ -175,6 +176,7 @@ impl Member {
             state.clock_offset_ms = response.clock_offset_ms;
             if !oldest_ms.is_empty() {
                 state.oldest = oldest_ms;
+                state.confirm_majority(table, Instant::now());
             }
             state.wants_checkpoints &= !wants_checkpoints;
             merge_checkpoints(&mut state.checkpoints, response.checkpoints_ms);

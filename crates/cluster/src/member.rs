@@ -17,6 +17,7 @@ use crate::checkpoint::Checkpoints;
 use crate::data_dir::DataDir;
 use crate::delta::Deltas;
 use crate::lease::LeaseWatch;
+use crate::majority::Confirmation;
 use crate::peers::Peers;
 use crate::problem_groups::group_problems;
 use crate::problems::problem;
@@ -87,6 +88,8 @@ pub(crate) struct State {
     /// Lower bounds on the timestamps of unshipped samples by node ID, in milliseconds since the
     /// epoch. Has entries only for the controller and for nodes that are down.
     pub(crate) oldest: HashMap<u64, i64>,
+    /// The last view of the cluster that a majority has confirmed.
+    pub(crate) confirmation: Option<Confirmation>,
     /// The known checkpoints, including this node's own.
     pub(crate) checkpoints: Checkpoints,
     /// Whether the next report requests the checkpoints of other nodes.
@@ -128,6 +131,7 @@ impl State {
             controller: 0,
             reports: None,
             oldest: HashMap::new(),
+            confirmation: None,
             checkpoints,
             wants_checkpoints: false,
             failures: BTreeMap::new(),

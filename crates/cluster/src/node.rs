@@ -22,7 +22,7 @@ use crate::peers::Peers;
 use crate::replication::MAX_FACTOR;
 use crate::table::{INGESTER, MAX_PARTITIONS, NodeInfo};
 use crate::upgrade::check_max_format;
-use crate::{Address, LateRoutes, Pool, ReplicaReport, TableStore, Topology};
+use crate::{Address, LateRoutes, MajorityView, Pool, ReplicaReport, TableStore, Topology};
 
 /// Cluster settings: the initial layout of a new cluster, and this process's name and zone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -320,6 +320,13 @@ impl Cluster {
         let nodes = state.table.iter().flat_map(|table| &table.nodes);
         let nodes = nodes.filter(|node| node.info.roles.contains(role) && !is_down(node.number));
         nodes.map(|node| (node.number, node.info.address.clone())).collect()
+    }
+
+    /// Returns the nodes with `role` as a majority of the cluster last confirmed them, or `None` if
+    /// this node has had no contact with a majority yet.
+    pub fn majority_view(&self, role: &str) -> Option<MajorityView> {
+        let local_node = self.node()?;
+        self.0.state.lock().majority_view(role, local_node)
     }
 
     /// Sets the callback that returns the state of this ingester's replicas. It is called once a
