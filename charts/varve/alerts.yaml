@@ -193,6 +193,14 @@ groups:
           summary: "Rule evaluations are failing or late."
           description: "{{ $labels.job }} is failing to evaluate some rules, or is missing their scheduled evaluations."
           runbook_url: docs/operations/runbooks.md#varverulesfailing
+      - alert: VarveRulesWaiting
+        expr: sum by (job) (varve_ruler_waiting_groups{cause!="cluster"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Rules are waiting for their input."
+          description: "{{ $value }} rule groups of {{ $labels.job }} are waiting for the backlog of a sender or for another group, so their alerts do not change."
+          runbook_url: docs/operations/runbooks.md#varveruleswaiting
       - alert: VarveRulesNotLoaded
         expr: max by (job) (varve_ruler_failed_rule_files + varve_ruler_kubernetes_invalid_objects + varve_ruler_kubernetes_failed_listings) > 0
         for: 15m

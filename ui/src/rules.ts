@@ -22,6 +22,8 @@ export interface Group {
   /** The rule file. For a group that is evaluated per label value, it ends in `(label="value")`. */
   file: string;
   rules: Rule[];
+  /** The input that the next evaluation waits for, and the time at which it was due. */
+  waiting?: { for: string; since: string };
 }
 
 export type StateFilter = "all" | "firing" | "pending";
@@ -48,6 +50,13 @@ function stateOf({ health, state: alertState }: Rule): HTMLElement {
   return health === "ok" ? state(alertState ?? "ok", "good") : state("not evaluated", "idle");
 }
 
+/** Describes the input that a group waits for, or returns `undefined` if it is not waiting. */
+function waitOf({ waiting }: Group): HTMLElement | undefined {
+  if (!waiting) return undefined;
+  const waited = age((Date.now() - Date.parse(waiting.since)) / 1000);
+  return h("p", null, state("waiting", "warn"), ` for ${waiting.for} (${waited})`);
+}
+
 /** Returns the cluster of a rule, or `undefined` if it applies to all clusters. */
 function clusterOf({ file }: Group, { labels }: Rule): string | undefined {
   return labels.cluster ?? /\(cluster="(.*)"\)$/.exec(file)?.[1];
@@ -65,13 +74,14 @@ export function ruleTable(
     .filter(({ rule }) => filters.state === "all" || rule.state === filters.state)
     // A rule without a cluster matches every cluster filter.
     .filter(({ group, rule }) => [cluster, undefined].includes(clusterOf(group, rule)) || cluster === "")
-    .filter(({ group: { name, file }, rule }) => {
+    .filter(({ group: { name, file, waiting }, rule }) => {
       return matches(
         rule.name,
         rule.query,
         name,
         file,
         rule.lastError ?? "",
+        waiting ? `waiting for ${waiting.for}` : "",
         ...Object.entries(rule.labels).flat(),
       );
     })
@@ -95,6 +105,7 @@ export function ruleTable(
           labels(rule.labels),
           h("small", { class: "mono" }, rule.query),
           rule.lastError && h("p", { class: "error" }, rule.lastError),
+          waitOf(group),
         ];
         const when = h("span", { title: dateTime(at) }, `${age((Date.now() - at) / 1000)} ago`);
         return {

@@ -31,7 +31,7 @@ pub struct Alert {
     /// `keep_firing_for`.
     #[serde(rename = "kept_ms")]
     pub keep_firing_since_ms: Option<i64>,
-    /// The time at which the alert was last sent to the Alertmanagers.
+    /// The time at which the alert was last sent to the Alertmanagers in its current state.
     pub sent_ms: Option<i64>,
 }
 
@@ -75,10 +75,17 @@ impl Alert {
         self.fired_ms.is_some() && self.is_active()
     }
 
+    /// Resolves the alert, and makes it due. A late evaluation can precede the last resend.
+    fn resolve(&mut self, at: i64) {
+        (self.resolved_ms, self.sent_ms) = (Some(at), None);
+    }
+
     /// Returns whether the alert must be sent at `at`. Pending alerts are never sent.
     pub(crate) fn is_due(&self, at: i64, resend_delay: i64) -> bool {
         let Some(sent) = self.sent_ms else { return self.fired_ms.is_some() };
-        self.resolved_ms.is_some_and(|resolved| resolved > sent) || sent + resend_delay < at
+        let is_outdated = self.resolved_ms.is_some_and(|ms| at - ms > RESOLVED_RETENTION_MS);
+        self.resolved_ms.is_some_and(|resolved| resolved > sent)
+            || (sent + resend_delay < at && !is_outdated)
     }
 }
 
@@ -138,7 +145,7 @@ pub fn update(alerts: &mut Alerts, conditions: &Conditions, at: i64, durations: 
         if durations.keep_firing_for_ms == 0
             || at - *alert.keep_firing_since_ms.get_or_insert(at) >= durations.keep_firing_for_ms
         {
-            alert.resolved_ms = Some(at);
+            alert.resolve(at);
         }
         true
     });
@@ -160,7 +167,7 @@ pub fn active_conditions(alerts: &Alerts, name: &str) -> Conditions {
 pub fn resolve_all(alerts: &mut Alerts, at: i64) {
     alerts.retain(|_, alert| alert.fired_ms.is_some());
     for alert in alerts.values_mut().filter(|alert| alert.is_active()) {
-        alert.resolved_ms = Some(at);
+        alert.resolve(at);
     }
 }
 

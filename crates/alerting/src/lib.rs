@@ -7,9 +7,11 @@ pub mod alerts;
 mod config;
 mod metrics;
 mod notify;
+mod sink;
 
 pub use config::{
     AlertingConfig, AlertmanagerConfig, Authorization, BasicAuth, DnsConfig, StaticConfig,
     TlsConfig,
 };
 pub use notify::{Notifier, check_files};
+pub use sink::{AlertSink, OutgoingAlert};

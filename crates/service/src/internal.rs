@@ -7,7 +7,9 @@ use varve_promql::value::Value;
 use varve_wire::prompb::RequestV2;
 use varve_wire::remote_write::{Protocol, RawRequest};
 
-use crate::{ClusterOptions, InstantQuery, Querier, Query, RefusalSummary, Stats, Writer};
+use crate::{
+    ClusterOptions, InstantQuery, Producer, Querier, Query, RefusalSummary, Stats, Writer,
+};
 
 /// A sample for [`write_samples`].
 #[derive(Clone, Debug)]
@@ -59,29 +61,13 @@ pub fn internal_query(
 
 /// Writes samples with the timestamp `time_ms`, without attributing them to a sender.
 ///
-/// On success, the samples are durable and visible to the next query.
-///
-/// # Errors
-/// Fails if the write fails or any sample is refused. Other samples may have been written.
-pub async fn write_samples(
-    writer: &dyn Writer,
-    tenant: &TenantId,
-    samples: impl IntoIterator<Item = OutputSample>,
-    time_ms: i64,
-) -> Result<(), Error> {
-    let refused = try_write_samples(writer, tenant, samples, time_ms).await?;
-    match refused.samples {
-        0 => Ok(()),
-        _ => Err(Error::execution(refused.message)),
-    }
-}
-
-/// Writes samples like [`write_samples`], but returns the refused samples instead of failing.
+/// Returns the refused samples. All other samples are durable and visible to the next query.
 ///
 /// # Errors
 /// Fails if the write fails. Some samples may have been written.
-pub async fn try_write_samples(
+pub async fn write_samples(
     writer: &dyn Writer,
+    producer: Producer,
     tenant: &TenantId,
     samples: impl IntoIterator<Item = OutputSample>,
     time_ms: i64,
@@ -105,6 +91,6 @@ pub async fn try_write_samples(
     let mut admission = writer.admit(tenant);
     admission.memory.grow(2 * message.len() as u64).map_err(|failure| failure.error)?;
     let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed);
-    let result = writer.write_results(tenant.clone(), request).await;
+    let result = writer.write_results(tenant.clone(), request, producer).await;
     result.failure.map_or(Ok(result.refused), |failure| Err(failure.error))
 }

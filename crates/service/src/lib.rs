@@ -36,7 +36,7 @@ pub use cardinality::{
     CardinalityQuery, LabelCardinality, LabelNameCount, LabelNamesCardinality, LabelValueCount,
     LabelValuesCardinality,
 };
-pub use internal::{OutputSample, internal_query, try_write_samples, write_samples};
+pub use internal::{OutputSample, internal_query, write_samples};
 pub use label_origin::{LabelOrigin, label_origin};
 pub use pushes::{Push, PushStore};
 pub use querier::{
@@ -45,14 +45,16 @@ pub use querier::{
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
 };
 pub use rules::Rules;
-pub use senders::{InactiveClusters, Senders};
+pub use senders::{InactiveClusters, Progress, Senders, TenantProgress};
 pub use tenants::{
     DeletedTenants, DeletionState, OTHER_TENANTS, TenantDeletion, TenantList, TenantRegistry,
     TenantStatus, Tenants, UsageMeter,
 };
 pub use varve_wire::v1::Cardinality;
 pub use write_limits::{NamedLimit, WriteLimits};
-pub use writer::{Admission, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer};
+pub use writer::{
+    Admission, Producer, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer,
+};
 
 /// A shared slot that is empty until its service has started.
 ///

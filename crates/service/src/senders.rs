@@ -31,3 +31,23 @@ pub struct InactiveClusters {
     /// milliseconds since the epoch.
     pub forgotten: BTreeMap<(TenantId, String), i64>,
 }
+
+/// The time up to which the senders of one tenant have delivered their samples. Times are in
+/// milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TenantProgress {
+    /// The time after which this progress is outdated, because Varve may have had an outage.
+    pub valid_until_ms: i64,
+    /// The timestamp of the first sample that has not arrived, by `cluster` label value. A cluster
+    /// without senders has no entry.
+    pub clusters: BTreeMap<String, i64>,
+    /// The slowest sender that has not recovered from an outage of Varve, and the timestamp of its
+    /// first sample that has not arrived. The sender is described for an operator.
+    pub recovering: Option<(String, i64)>,
+    /// The `cluster` label values that cannot come from an exporter, because their series arrive in
+    /// requests of their own.
+    pub independent: BTreeSet<String>,
+}
+
+/// The progress of the senders of all tenants. A tenant without senders has no entry.
+pub type Progress = BTreeMap<TenantId, TenantProgress>;

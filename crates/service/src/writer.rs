@@ -81,6 +81,15 @@ pub trait RequestMemory: Send {
     fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure>;
 }
 
+/// The part of Varve that has produced the series of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Producer {
+    /// The ruler. Its results have a reserve beyond the tenant's limits, which senders cannot use.
+    Ruler,
+    /// The Pushgateway API.
+    Pushgateway,
+}
+
 /// The write path: validates and stores samples.
 #[async_trait]
 pub trait Writer: Send + Sync {
@@ -104,9 +113,15 @@ pub trait Writer: Send + Sync {
     /// return.
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult;
 
-    /// Stores series that Varve itself produced, such as rule results. Unlike [`Writer::write`],
-    /// this does not attribute them to a sender.
-    async fn write_results(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
+    /// Stores series that Varve itself produced. Unlike [`Writer::write`], this does not attribute
+    /// them to a sender.
+    async fn write_results(
+        &self,
+        tenant: TenantId,
+        request: RawRequest,
+        producer: Producer,
+    ) -> WriteResult {
+        let _ = producer;
         self.write(tenant, request).await
     }
 }

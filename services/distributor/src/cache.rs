@@ -36,8 +36,10 @@ const REMOVED: u32 = 0;
 pub(crate) struct Entry {
     /// The reference that the partition's head assigned to the series.
     pub(crate) reference: u64,
-    /// The tag of the metadata that was last sent with the series, or 0 if there was none.
-    pub(crate) metadata: u32,
+    /// The tag of the metadata that was last sent with the series, if any.
+    pub(crate) metadata: MetadataTag,
+    /// The highest level at which the progress of the series is sampled.
+    pub(crate) rank: u8,
     /// The series' partition. Series in partitions above 65,535 are not cached.
     pub(crate) partition: u16,
     /// The ID of the series' sender.
@@ -51,7 +53,7 @@ impl Entry {
     /// Returns the cache entry for a series that relabeling drops. The entry has the reference 0,
     /// which no head assigns.
     pub(crate) fn dropped(sender: u16, generation: u32) -> Self {
-        Self { reference: 0, metadata: 0, partition: 0, sender, generation }
+        Self { reference: 0, metadata: NO_METADATA, rank: 0, partition: 0, sender, generation }
     }
 
     pub(crate) fn is_dropped(&self) -> bool {
@@ -59,9 +61,15 @@ impl Entry {
     }
 }
 
-/// Shortens a metadata fingerprint for [`Entry::metadata`]. The result is never 0.
-pub(crate) fn metadata_tag(fingerprint: u64) -> u32 {
-    (fingerprint as u32).max(1)
+/// A short hash of the metadata of a series.
+pub(crate) type MetadataTag = [u8; 3];
+/// The tag of a series without metadata.
+pub(crate) const NO_METADATA: MetadataTag = [0; 3];
+
+/// Shortens a metadata fingerprint for [`Entry::metadata`]. The result is never [`NO_METADATA`].
+pub(crate) fn metadata_tag(fingerprint: u64) -> MetadataTag {
+    let [first, second, third, ..] = fingerprint.to_le_bytes();
+    [first.max(1), second, third]
 }
 
 /// A fingerprint as two halves, because a `u128` would align a [`Slot`] to 16 bytes.
@@ -253,7 +261,7 @@ mod tests {
     }
 
     fn entry(reference: u64) -> Entry {
-        Entry { reference, metadata: 0, partition: 0, sender: 0, generation: 1 }
+        Entry { reference, ..Entry::dropped(0, 1) }
     }
 
     /// Looks up `series` at `minute`, inserts the missing ones, and returns the number of hits.

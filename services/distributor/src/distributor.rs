@@ -48,6 +48,8 @@ pub struct Distributor {
     pub(crate) limited_metrics: Mutex<LimitedMetrics>,
     pub(crate) senders: Senders,
     pub(crate) rates: RateLimiter,
+    /// The rate limits of rule results, which senders must not be able to use up.
+    pub(crate) rule_rates: RateLimiter,
     pub(crate) inflight: Arc<MemoryBudget>,
     pub(crate) concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Arc<Metrics>,
@@ -104,6 +106,7 @@ impl Distributor {
             clock: deps.clock,
             fingerprints: Fingerprints::new(deps.fingerprint_key),
             rates: RateLimiter::default(),
+            rule_rates: RateLimiter::default(),
             metrics: Arc::new(metrics),
             refusals_log: RateLimitedLog::new(log_interval),
             errors_log: RateLimitedLog::new(log_interval),

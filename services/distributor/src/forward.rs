@@ -22,7 +22,7 @@ use varve_wire::batch::SeriesId;
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 use varve_wire::v1::{AppendRequest, AppendResponse, Refusal};
 
-use crate::cache::{Entry, ReferenceCache};
+use crate::cache::{Entry, NO_METADATA, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::Identity;
@@ -49,6 +49,8 @@ pub(crate) struct Forwarder<'a> {
     pub(crate) fingerprints: &'a TenantFingerprints,
     pub(crate) generation: u32,
     pub(crate) shards: &'a Shards,
+    /// The tenant's series limit for this request, or 0.
+    pub(crate) max_series: u64,
     pub(crate) out_of_order_window_ms: i64,
     pub(crate) deadline: Instant,
     pub(crate) min_backoff: Duration,
@@ -135,7 +137,7 @@ impl Forwarder<'_> {
     }
 
     fn encode(&self, Route { partition, server, .. }: Route, pending: &Pending) -> AppendRequest {
-        let (max_series, range_bits) = self.shards.share(partition, self.limits.max_series);
+        let (max_series, range_bits) = self.shards.share(partition, self.max_series);
         let request = AppendRequest {
             partition,
             batch: pending.batch.encode(),
@@ -249,14 +251,14 @@ impl Forwarder<'_> {
             let reference = match series.id {
                 SeriesId::New(_) => new.next().copied().unwrap_or(0),
                 // Update the entry of a known series if its metadata changed.
-                SeriesId::Known(reference) if origin.metadata != 0 => reference,
+                SeriesId::Known(reference) if origin.metadata != NO_METADATA => reference,
                 SeriesId::Known(_) => 0,
             };
             if reference != 0
                 && let (Some(partition), Some(sender)) = (partition, route.sender)
             {
-                let (generation, metadata) = (self.generation, origin.metadata);
-                let entry = Entry { reference, metadata, partition, sender, generation };
+                let (generation, Origin { metadata, rank, .. }) = (self.generation, *origin);
+                let entry = Entry { reference, metadata, rank, partition, sender, generation };
                 self.references.insert(origin.fingerprint, entry);
             }
         }

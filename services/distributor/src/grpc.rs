@@ -21,9 +21,10 @@ pub fn service(distributor: Arc<Distributor>) -> WritersServer<impl Writers> {
 impl Writers for Service {
     async fn senders(
         &self,
-        _: Request<SendersRequest>,
+        request: Request<SendersRequest>,
     ) -> Result<Response<SendersResponse>, Status> {
-        let senders = self.0.senders.snapshot();
+        let senders =
+            self.0.senders.snapshot(request.get_ref().with_progress, self.0.clock.now_ms());
         Ok(Response::new(SendersResponse { senders, ..SendersResponse::default() }))
     }
 }

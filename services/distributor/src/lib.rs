@@ -21,6 +21,7 @@ mod limits;
 mod metrics;
 mod partitions;
 mod plan;
+mod progress;
 mod rate;
 mod refusal;
 mod reply;

@@ -12,7 +12,8 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::remote_write::{DecodeError, RawRequest, RawSeries, TenantFingerprints};
 
 use crate::Limits;
-use crate::cache::{Entry, ReferenceCache, metadata_tag};
+use crate::cache::{Entry, MetadataTag, NO_METADATA, ReferenceCache, metadata_tag};
+use crate::progress;
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
 use crate::shard::Shards;
@@ -80,8 +81,10 @@ pub(crate) struct Origin {
     /// The index of the series in the request.
     pub(crate) ordinal: u32,
     pub(crate) fingerprint: u128,
-    /// The tag of the series' metadata, or 0 if the metadata is absent or unchanged.
-    pub(crate) metadata: u32,
+    /// The tag of the series' metadata, unless the metadata is absent or unchanged.
+    pub(crate) metadata: MetadataTag,
+    /// The [`progress::rank`] of the series.
+    pub(crate) rank: u8,
 }
 
 impl Planner<'_> {
@@ -104,6 +107,8 @@ impl Planner<'_> {
                 return Ok(());
             }
             let newest = newest_time(raw, self.times.newest);
+            // The ID is needed only for new series and for the series whose progress is sampled.
+            let mut progress_id = None;
             let (id, route) = match cached {
                 Some(entry) => {
                     plan.sender_stats.add(entry.sender, samples, newest);
@@ -113,6 +118,9 @@ impl Planner<'_> {
                     }
                     let sender = self.known_senders.get(usize::from(entry.sender));
                     let server = sender.map_or(0, |sender| sender.server);
+                    if sender.is_none_or(|sender| sender.samples_rank(entry.rank)) {
+                        progress_id = raw.labels(budget)?.ok().as_deref().map(progress::series_id);
+                    }
                     let (partition, sender) = (u32::from(entry.partition), Some(entry.sender));
                     (SeriesId::Known(entry.reference), Route { partition, server, sender })
                 }
@@ -120,6 +128,7 @@ impl Planner<'_> {
                     let (mut server, mut sender) = (0, None);
                     let labels = match raw.labels(budget)? {
                         Ok(mut pairs) => {
+                            progress_id = Some(progress::series_id(&pairs));
                             let replica_labels = &self.limits.ha_replica_labels;
                             let identity =
                                 Identity::extract(self.tenant, &mut pairs, replica_labels);
@@ -154,7 +163,12 @@ impl Planner<'_> {
                 }
             };
             plan.lookups[usize::from(cached.is_some())] += 1;
-            self.series(&mut plan, ordinal, raw, (id, route), cached);
+            if let Some((sender, id)) = route.sender.zip(progress_id) {
+                let observed = progress::observe(id, raw, self.times.newest);
+                plan.sender_stats.progress.extend(observed.map(|observed| (sender, observed)));
+            }
+            let rank = progress_id.map(progress::rank).or(cached.map(|entry| entry.rank));
+            self.series(&mut plan, (ordinal, rank.unwrap_or(0)), raw, (id, route), cached);
             Ok(())
         })?;
         for (family, metadata) in families {
@@ -169,13 +183,13 @@ impl Planner<'_> {
     fn series(
         &self,
         plan: &mut Plan,
-        ordinal: u32,
+        (ordinal, rank): (u32, u8),
         raw: &mut RawSeries<'_>,
         (id, route): (SeriesId, Route),
         cached: Option<Entry>,
     ) {
-        let cached_metadata = cached.map_or(0, |k| k.metadata);
-        let mut metadata = 0;
+        let cached_metadata = cached.map_or(NO_METADATA, |k| k.metadata);
+        let mut metadata = NO_METADATA;
         if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != cached_metadata) {
             metadata = metadata_tag(m.fingerprint);
             let family = family(&String::from_utf8_lossy(raw.metric_name()), m.kind).to_owned();
@@ -194,7 +208,7 @@ impl Planner<'_> {
         if series.is_empty() {
             return;
         }
-        let origin = Origin { ordinal, fingerprint: raw.fingerprint, metadata };
+        let origin = Origin { ordinal, fingerprint: raw.fingerprint, metadata, rank };
         plan.pending(self.tenant, route).push(series, origin);
     }
 

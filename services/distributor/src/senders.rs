@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use varve_model::TenantId;
 use varve_wire::v1;
 use xxhash_rust::xxh64::xxh64;
 
+use crate::progress::SeriesSample;
 use crate::refusal::Refusals;
 
 /// The external labels that conventionally identify a Prometheus server, as set by users and the
@@ -65,17 +67,57 @@ pub(crate) struct Sender {
     identity: Identity,
     /// The cached result of [`Identity::server`].
     pub(crate) server: u64,
+    /// A copy of [`SeriesSample::level`] that can be read without the lock.
+    sampling_level: AtomicU8,
     stats: Mutex<SenderStats>,
 }
 
+impl Sender {
+    /// Returns whether the progress of a series with this rank is sampled.
+    pub(crate) fn samples_rank(&self, rank: u8) -> bool {
+        rank >= self.sampling_level.load(Ordering::Relaxed)
+    }
+
+    fn to_proto(&self, with_progress: bool, now_ms: i64) -> v1::Sender {
+        let mut stats = self.stats.lock();
+        stats.sample.expire(now_ms);
+        self.sampling_level.store(stats.sample.level(), Ordering::Relaxed);
+        let Identity { tenant, cluster, prometheus, replica } = self.identity.clone();
+        let refused = stats.refused.iter().map(|(reason, n)| ((*reason).to_owned(), *n));
+        v1::Sender {
+            tenant: tenant.to_string(),
+            cluster,
+            prometheus,
+            replica,
+            newest_ms: stats.newest_ms,
+            seen_ms: stats.seen_ms,
+            samples: stats.samples,
+            refused: refused.collect(),
+            last_refusal: stats.last_refusal.clone(),
+            writes_alone: !stats.shares_requests,
+            progress: with_progress.then(|| v1::SenderProgress {
+                level: stats.sample.level().into(),
+                series: stats.sample.series(),
+                failed_ms: stats.failed_ms,
+            }),
+            ..v1::Sender::default()
+        }
+    }
+}
+
 /// The statistics of one sender. Timestamps are milliseconds since the Unix epoch.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct SenderStats {
     samples: u64,
     newest_ms: i64,
     seen_ms: i64,
     refused: BTreeMap<&'static str, u64>,
     last_refusal: String,
+    /// The time of the last write that failed because Varve was unavailable.
+    failed_ms: i64,
+    /// Whether any request had series of this and of another sender.
+    shares_requests: bool,
+    sample: SeriesSample,
 }
 
 /// All senders, indexed by ID. IDs are never reused.
@@ -112,12 +154,13 @@ impl Senders {
         let number = u16::try_from(registry.list.len()).ok()?;
         let (identity, server) = (identity.clone(), identity.server());
         registry.numbers.insert(identity.clone(), number);
-        let sender = Sender { identity, server, stats: Mutex::default() };
+        let sender =
+            Sender { identity, server, sampling_level: AtomicU8::new(0), stats: Mutex::default() };
         Arc::make_mut(&mut registry.list).push(Arc::new(sender));
         Some(number)
     }
 
-    /// Adds the statistics of a processed request.
+    /// Adds the statistics of a request that the sender will not retry.
     pub(crate) fn record(
         &self,
         sender_stats: &RequestSenderStats,
@@ -127,13 +170,14 @@ impl Senders {
     ) {
         let all = self.all();
         let largest =
-            sender_stats.0.iter().max_by_key(|(_, samples, _)| *samples).map(|(n, ..)| *n);
-        for (number, samples, newest) in &sender_stats.0 {
+            sender_stats.totals.iter().max_by_key(|(_, samples, _)| *samples).map(|(n, ..)| *n);
+        for (number, samples, newest) in &sender_stats.totals {
             let Some(sender) = all.get(usize::from(*number)) else { continue };
             let mut stats = sender.stats.lock();
             stats.samples += samples;
             stats.newest_ms = stats.newest_ms.max(*newest);
             stats.seen_ms = stats.seen_ms.max(now_ms);
+            stats.shares_requests |= sender_stats.totals.len() > 1;
             // Attribute refusals to the sender with the most samples. A request almost always has
             // only one sender.
             if Some(*number) == largest && !refusals.is_empty() {
@@ -142,6 +186,21 @@ impl Senders {
                 }
                 message.clone_into(&mut stats.last_refusal);
             }
+        }
+        for series in sender_stats.progress.chunk_by(|(a, _), (b, _)| a == b) {
+            let Some(sender) = all.get(usize::from(series[0].0)) else { continue };
+            let sample = &mut sender.stats.lock().sample;
+            series.iter().for_each(|(_, progress)| sample.record(*progress, now_ms));
+            sender.sampling_level.store(sample.level(), Ordering::Relaxed);
+        }
+    }
+
+    /// Records a request that failed because Varve was unavailable.
+    pub(crate) fn record_failure(&self, sender_stats: &RequestSenderStats, now_ms: i64) {
+        let all = self.all();
+        for sender in sender_stats.totals.iter().filter_map(|(n, ..)| all.get(usize::from(*n))) {
+            let mut stats = sender.stats.lock();
+            (stats.seen_ms, stats.failed_ms) = (stats.seen_ms.max(now_ms), now_ms);
         }
     }
 
@@ -153,7 +212,7 @@ impl Senders {
         now_ms: i64,
     ) {
         let all = self.all();
-        for (number, samples, _) in &sender_stats.0 {
+        for (number, samples, _) in &sender_stats.totals {
             let Some(sender) = all.get(usize::from(*number)) else { continue };
             let mut stats = sender.stats.lock();
             stats.seen_ms = stats.seen_ms.max(now_ms);
@@ -163,39 +222,29 @@ impl Senders {
     }
 
     /// Returns the statistics of every sender since this process started.
-    pub(crate) fn snapshot(&self) -> Vec<v1::Sender> {
-        let to_proto = |sender: &Arc<Sender>| {
-            let stats = sender.stats.lock().clone();
-            let Identity { tenant, cluster, prometheus, replica } = sender.identity.clone();
-            let refused = stats.refused.iter().map(|(reason, n)| ((*reason).to_owned(), *n));
-            v1::Sender {
-                tenant: tenant.to_string(),
-                cluster,
-                prometheus,
-                replica,
-                newest_ms: stats.newest_ms,
-                seen_ms: stats.seen_ms,
-                samples: stats.samples,
-                refused: refused.collect(),
-                last_refusal: stats.last_refusal,
-                ..v1::Sender::default()
-            }
-        };
-        self.all().iter().map(to_proto).filter(|sender| sender.seen_ms > 0).collect()
+    pub(crate) fn snapshot(&self, with_progress: bool, now_ms: i64) -> Vec<v1::Sender> {
+        let all = self.all();
+        let reports = all.iter().map(|sender| sender.to_proto(with_progress, now_ms));
+        reports.filter(|sender| sender.seen_ms > 0).collect()
     }
 }
 
-/// The per-sender statistics of one request: sender ID, sample count and newest timestamp.
+/// The per-sender statistics of one request.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RequestSenderStats(Vec<(u16, u64, i64)>);
+pub(crate) struct RequestSenderStats {
+    /// The ID, sample count and newest timestamp of each sender.
+    totals: Vec<(u16, u64, i64)>,
+    /// The progress of the series that may be sampled, each with the ID of its sender.
+    pub(crate) progress: Vec<(u16, v1::SeriesProgress)>,
+}
 
 impl RequestSenderStats {
     pub(crate) fn add(&mut self, sender: u16, samples: u64, newest: i64) {
         // Search from the end, because adjacent series usually have the same sender.
-        let entry = self.0.iter_mut().rev().find(|(number, ..)| *number == sender);
+        let entry = self.totals.iter_mut().rev().find(|(number, ..)| *number == sender);
         match entry {
             Some((_, all, last)) => (*all, *last) = (*all + samples, newest.max(*last)),
-            None => self.0.push((sender, samples, newest)),
+            None => self.totals.push((sender, samples, newest)),
         }
     }
 }

@@ -16,11 +16,12 @@ use varve_model::TenantId;
 use varve_otlp::DeltaPolicy;
 use varve_runtime::Reservation;
 use varve_runtime::trace::Span;
-use varve_service::{Admission, RequestMemory, WriteFailure, WriteResult, Writer};
+use varve_service::{Admission, Producer, RequestMemory, WriteFailure, WriteResult, Writer};
 use varve_wire::remote_write::RawRequest;
 
 use crate::forward::{Forwarder, Outcome};
 use crate::plan::Planner;
+use crate::rate::RateLimiter;
 use crate::shard::Shards;
 use crate::validate::TimeBounds;
 use crate::{Distributor, Limits, Metrics, RateLimitStatus, WriteError, reply};
@@ -28,6 +29,9 @@ use crate::{Distributor, Limits, Metrics, RateLimitStatus, WriteError, reply};
 /// Time after which a request releases its concurrency permit. A request that takes this long is
 /// waiting for an ingester, not using CPU.
 const MAX_PERMIT_HOLD: Duration = Duration::from_secs(2);
+
+/// Rule results may exceed `max_series` by this share of the limit.
+const RULE_SERIES_RESERVE_PERCENT: u64 = 20;
 
 /// The memory reservation of one in-flight request.
 struct InflightMemory {
@@ -74,24 +78,29 @@ impl Writer for Distributor {
     }
 
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
-        self.handle(tenant, request, true).await
+        self.handle(tenant, request, None).await
     }
 
-    async fn write_results(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
-        self.handle(tenant, request, false).await
+    async fn write_results(
+        &self,
+        tenant: TenantId,
+        request: RawRequest,
+        producer: Producer,
+    ) -> WriteResult {
+        self.handle(tenant, request, Some(producer)).await
     }
 }
 
 impl Distributor {
     /// Handles a request. Errors are logged and reported in the returned `WriteResult`.
     ///
-    /// `from_sender` is false for rule results and other internal writes, which do not count toward
-    /// sender statistics.
+    /// `producer` is `None` for the request of a sender. Other writes do not count toward sender
+    /// statistics.
     async fn handle(
         &self,
         tenant: TenantId,
         request: RawRequest,
-        from_sender: bool,
+        producer: Option<Producer>,
     ) -> WriteResult {
         if let Err(error) = self.tenants.deleted.check_write(&tenant) {
             return WriteFailure::from(error).into();
@@ -99,7 +108,7 @@ impl Distributor {
         let started = self.clock.monotonic();
         self.references.set_time(started);
         let written =
-            self.process_with_permit(&tenant, &request, from_sender).await.unwrap_or_else(|e| {
+            self.process_with_permit(&tenant, &request, producer).await.unwrap_or_else(|e| {
                 self.log_error(&tenant, &e);
                 reply::failure(&e, self.config.retry_after.0).into()
             });
@@ -114,7 +123,7 @@ impl Distributor {
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        from_sender: bool,
+        producer: Option<Producer>,
     ) -> Result<WriteResult, WriteError> {
         let request_timeout = self.config.request_timeout.0;
         let deadline = Instant::now() + request_timeout;
@@ -126,7 +135,7 @@ impl Distributor {
             return Err(WriteError::Busy(self.config.max_concurrent));
         };
         drop(queued);
-        let mut work = pin!(self.process(tenant, request, from_sender, deadline));
+        let mut work = pin!(self.process(tenant, request, producer, deadline));
         if let Ok(written) = timeout(MAX_PERMIT_HOLD, &mut work).await {
             return written;
         }
@@ -139,7 +148,7 @@ impl Distributor {
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        from_sender: bool,
+        producer: Option<Producer>,
         deadline: Instant,
     ) -> Result<WriteResult, WriteError> {
         let limits = self.limits.borrow().tenant(tenant).clone();
@@ -165,9 +174,16 @@ impl Distributor {
         Span::current().set_number("varve.samples", received);
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
-        self.check_rate(tenant, &limits, received).inspect_err(|error| {
+        let (rates, series_reserve) = match producer {
+            Some(Producer::Ruler) => {
+                let reserve = limits.max_series.saturating_mul(RULE_SERIES_RESERVE_PERCENT);
+                (&self.rule_rates, reserve.div_ceil(100))
+            }
+            Some(Producer::Pushgateway) | None => (&self.rates, 0),
+        };
+        self.check_rate(rates, tenant, &limits, received).inspect_err(|error| {
             self.tenants.usage.record_write(tenant, 0, [("rate_limited", received)]);
-            if from_sender {
+            if producer.is_none() {
                 self.senders.record_rate_limited(
                     &plan.sender_stats,
                     &error.to_string(),
@@ -186,6 +202,7 @@ impl Distributor {
             fingerprints: &fingerprints,
             generation,
             shards: &shards,
+            max_series: limits.max_series.saturating_add(series_reserve),
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
             deadline,
             min_backoff: self.config.min_backoff.0,
@@ -208,21 +225,26 @@ impl Distributor {
 
         if !outcome.errors.is_empty() {
             // Refund the rate limit tokens, because the sender will retry the whole request.
-            self.rates.refund(tenant, received);
+            rates.refund(tenant, received);
         }
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
         self.note_limited_metric(tenant, &outcome.refusals);
-        if from_sender {
+        if producer.is_none() {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
-            self.senders.record(&plan.sender_stats, refusals, message, self.clock.now_ms());
+            let (stats, now_ms) = (&plan.sender_stats, self.clock.now_ms());
+            match outcome.errors.is_empty() {
+                true => self.senders.record(stats, refusals, message, now_ms),
+                false => self.senders.record_failure(stats, now_ms),
+            }
         }
         Ok(written)
     }
 
     fn check_rate(
         &self,
+        rates: &RateLimiter,
         tenant: &TenantId,
         limits: &Limits,
         samples: u64,
@@ -230,9 +252,13 @@ impl Distributor {
         let (rate, burst) = (limits.ingestion_rate, limits.burst());
         let drops = limits.rate_limit_status_code == RateLimitStatus::TooManyRequests;
         let now = self.clock.monotonic();
-        self.rates
-            .take(tenant, (rate, burst), samples, now)
-            .map_err(|retry_after| WriteError::Rate { samples, rate, burst, retry_after, drops })
+        rates.take(tenant, (rate, burst), samples, now).map_err(|retry_after| WriteError::Rate {
+            samples,
+            rate,
+            burst,
+            retry_after,
+            drops,
+        })
     }
 
     fn report(&self, tenant: &TenantId, outcome: &Outcome, written: &WriteResult) {

@@ -2,7 +2,7 @@
 
 use varve_model::{Error, Labels, TenantId};
 use varve_promql::value::Value;
-use varve_service::{OutputSample, Writer, try_write_samples};
+use varve_service::{OutputSample, Producer, Writer, write_samples};
 
 /// Size of the label sets at which a request is sent, in bytes.
 const REQUEST_BYTES: usize = 512 << 10;
@@ -59,7 +59,9 @@ impl<'a> SampleWriter<'a> {
     async fn flush(&mut self) {
         let samples = std::mem::take(&mut self.pending);
         self.pending_bytes = 0;
-        match try_write_samples(self.writer, self.tenant, samples, self.time_ms).await {
+        match write_samples(self.writer, Producer::Pushgateway, self.tenant, samples, self.time_ms)
+            .await
+        {
             Ok(refused) => {
                 self.outcome.has_duplicates |= refused.duplicates > 0;
                 if refused.samples > refused.duplicates {

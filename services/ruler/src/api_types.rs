@@ -2,7 +2,7 @@
 
 use varve_wire::v1;
 
-use crate::group::{GroupState, RuleState};
+use crate::group::{GroupRunner, GroupState, RuleState};
 use crate::rules::{Group, GroupKey, Kind, Rule};
 use varve_alerting::alerts::Alert;
 
@@ -13,6 +13,14 @@ impl GroupKey {
             Some(each) => format!("{} ({}={:?})", self.file, each.label, each.value),
             None => self.file.clone(),
         }
+    }
+}
+
+impl From<&GroupRunner> for v1::RuleGroup {
+    fn from(runner: &GroupRunner) -> Self {
+        let wait = runner.wait().map(|wait| (wait.input, wait.since_ms));
+        let (waiting_for, waiting_since_ms) = wait.unwrap_or_default();
+        Self { waiting_for, waiting_since_ms, ..runner.current_state().into() }
     }
 }
 
@@ -31,6 +39,7 @@ impl From<GroupState> for v1::RuleGroup {
             rules: rules.iter().zip(states).map(|(rule, state)| rule_to_api(rule, state)).collect(),
             last_evaluation_ms: started_ms,
             evaluation_time: duration.as_secs_f64(),
+            ..Self::default()
         }
     }
 }

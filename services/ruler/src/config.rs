@@ -43,8 +43,12 @@ pub struct Config {
     /// ruler is running or a query fails. Must not exceed the `out_of_order_window` limit.
     pub catch_up_window: HumanDuration,
     /// Time without samples after which a sender is considered down. The `SenderDown` alert then
-    /// fires, and `for_each: cluster` rules for the sender's cluster are paused.
+    /// fires. After an outage of Varve, rules stop waiting for a sender that stays silent this long.
     pub sender_down_after: HumanDuration,
+    /// Maximum time for which rules wait for a sender that is behind, if that delays the rules of
+    /// other senders. This applies after an outage of Varve, and to the servers and queues of one
+    /// cluster. Rules then continue without the missing samples. 0 disables these waits.
+    pub max_sender_wait: HumanDuration,
     /// Increase in a sender's series count within an hour that fires the `SenderCardinalitySpike`
     /// alert. The count must also have grown by at least 50%. 0 disables the alert.
     pub series_growth_threshold: u64,
@@ -71,6 +75,7 @@ impl Default for Config {
             resend_delay: HumanDuration::from_secs(60),
             catch_up_window: HumanDuration::from_secs(3600),
             sender_down_after: HumanDuration::from_secs(300),
+            max_sender_wait: HumanDuration::from_secs(900),
             series_growth_threshold: 100_000,
             push_ttl: HumanDuration::from_secs(0),
             max_push_group_size: ByteSize(64 << 20),

@@ -4,32 +4,34 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use varve_model::TenantId;
 
 use crate::Ruler;
 use crate::for_each::{CLUSTER_LABEL, LabelQuery, LabelValues};
-use crate::rules::{CachedFile, ForEachValue, Group, GroupConfig, GroupKey, RuleStore, paths};
+use crate::kubernetes::Selection;
+use crate::rules::{CachedFile, ForEachValue, Group, GroupConfig, GroupKey, UploadedGroups, paths};
 
-/// Interval between reads of the uploaded rules, in case a change notification was lost.
-const UPLOADED_REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// Timeout for updating the values of one `for_each` label.
+const LABEL_VALUES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rule groups by key.
 pub(crate) type Groups = BTreeMap<GroupKey, Arc<Group>>;
 
 /// The rules read from files and from the bucket, cached between discovery runs.
+#[derive(Default)]
 pub(crate) struct DiscoveryCache {
-    store: RuleStore,
-    uploaded: BTreeMap<(TenantId, String), Vec<GroupConfig>>,
-    uploaded_read_at: Option<Instant>,
+    uploaded: UploadedGroups,
     files: HashMap<PathBuf, CachedFile>,
     /// The `for_each` values, by tenant and label.
     label_values: BTreeMap<(TenantId, String), LabelValues>,
     /// Whether any discovery has read all uploaded rules and `for_each` values.
     pub(crate) has_succeeded: bool,
+    /// Whether the last discovery has read all sources without errors.
+    pub(crate) is_complete: bool,
     /// The result of the last discovery.
-    groups: Groups,
+    groups: Arc<Groups>,
     /// The sources that the last discovery read.
     sources: Vec<Source>,
     /// Path patterns for which a warning about missing files has been logged.
@@ -68,25 +70,6 @@ impl Source {
 }
 
 impl DiscoveryCache {
-    pub(crate) fn new(store: RuleStore) -> Self {
-        Self {
-            store,
-            uploaded: BTreeMap::new(),
-            uploaded_read_at: None,
-            sources: Vec::new(),
-            unmatched: BTreeSet::new(),
-            files: HashMap::new(),
-            label_values: BTreeMap::new(),
-            has_succeeded: false,
-            groups: BTreeMap::new(),
-        }
-    }
-
-    /// Forces the next discovery to read the uploaded rules again.
-    pub(crate) fn invalidate_uploaded(&mut self) {
-        self.uploaded_read_at = None;
-    }
-
     /// Returns the `for_each` values of `source`, or a single `None` if `for_each` is not set.
     fn for_each_values(&self, source: &Source) -> Vec<Option<ForEachValue>> {
         let Some(label) = &source.for_each else { return vec![None] };
@@ -118,8 +101,9 @@ impl DiscoveryCache {
 }
 
 impl Ruler {
-    /// Returns the groups of all tenants, regardless of which ruler owns them.
-    pub(crate) async fn discover(&self, cache: &mut DiscoveryCache) -> Groups {
+    /// Returns the groups of all tenants, regardless of which ruler owns them. The result is the
+    /// same allocation as long as no group changes.
+    pub(crate) async fn discover(&self, cache: &mut DiscoveryCache) -> Arc<Groups> {
         let mut errors = Vec::new();
         let mut sources = Vec::new();
         for files in &self.config.rule_files {
@@ -151,25 +135,21 @@ impl Ruler {
             if !self.has_role {
                 selection.invalidate();
             }
-            errors.extend(selection.restore(&self.shared.bucket).await.err());
+            errors.extend(selection.restore(&self.shared).await.err());
             let (tenant, for_each) = (selection.tenant.clone(), selection.for_each.clone());
             sources.push(Source { tenant, for_each, files: selection.files() });
         }
-        let now = self.shared.clock.monotonic();
-        if cache.uploaded_read_at.is_none_or(|uploaded_read_at| {
-            now.saturating_duration_since(uploaded_read_at) > UPLOADED_REFRESH_INTERVAL
-        }) {
-            match cache.store.read().await {
-                Ok(uploaded) => (cache.uploaded, cache.uploaded_read_at) = (uploaded, Some(now)),
-                Err(error) => errors.push(format!("failed to load uploaded rules: {error}")),
-            }
+        if !self.has_role {
+            self.uploaded.refresh().await;
         }
-        // The cached uploads of a purged tenant must not return if its name is restored.
-        cache.uploaded.retain(|(tenant, _), _| !self.shared.tenants.deleted.is_purged(tenant));
+        errors.extend(self.uploaded.error());
+        self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
+        let uploaded = self.uploaded.groups();
+        cache.uploaded = uploaded.as_deref().cloned().unwrap_or_default();
         self.refresh_label_values(cache, &sources, &mut errors).await;
-        cache.has_succeeded |= errors.len() == file_errors;
+        cache.has_succeeded |= errors.len() == file_errors && uploaded.is_some();
 
-        let previous = std::mem::take(&mut cache.groups);
+        let previous = Arc::clone(&cache.groups);
         let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
         for source in &sources {
             let each = cache.for_each_values(source);
@@ -195,8 +175,14 @@ impl Ruler {
             tracing::error!("{text}; keeping the last valid rules");
         }
         cache.sources = sources;
-        cache.groups.clone_from(&collector.groups);
-        collector.groups
+        cache.is_complete = errors.is_empty()
+            && uploaded.is_some()
+            && self.selections.iter().all(Selection::is_known);
+        let groups = collector.groups;
+        if !groups.values().map(Arc::as_ptr).eq(previous.values().map(Arc::as_ptr)) {
+            cache.groups = Arc::new(groups);
+        }
+        Arc::clone(&cache.groups)
     }
 
     /// Returns the current definitions of a tenant's groups, including the `for_each` groups whose
@@ -258,9 +244,10 @@ impl Ruler {
         for key in keys {
             let ((tenant, label), recorded) = (&key, cache.recorded_metrics(sources, &key));
             let query = LabelQuery { shared: &self.shared, tenant, label, recorded };
-            if let Err(error) =
-                cache.label_values.entry(key.clone()).or_default().refresh(&query).await
-            {
+            let refresh = cache.label_values.entry(key.clone()).or_default().refresh(&query);
+            let result = tokio::time::timeout(LABEL_VALUES_TIMEOUT, refresh).await;
+            let result = result.map_err(|_| format!("timed out after {LABEL_VALUES_TIMEOUT:?}"));
+            if let Err(error) = result.and_then(|result| result.map_err(|error| error.message)) {
                 errors.push(format!("failed to query the values of label {label:?}: {error}"));
             }
         }

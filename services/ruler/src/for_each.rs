@@ -8,14 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
 use varve_promql::value::QueryValue;
-use varve_service::{LabelOrigin, SeriesQuery, builtin_querier, internal_query, label_origin};
+use varve_service::{
+    LabelOrigin, Querier, SeriesQuery, builtin_querier, internal_query, label_origin,
+};
 
 use crate::group::Shared;
+use crate::rules::GroupKey;
 
 /// The label that identifies the cluster of a sender.
 pub(crate) const CLUSTER_LABEL: &str = "cluster";
 /// Time for which a value stays active without samples.
 const LOOKBACK_MS: i64 = 3_600_000;
+/// Time in which a value that is in use normally has samples.
+const RECENT_MS: i64 = 120_000;
 /// Maximum interval between checks of an active value.
 const ACTIVE_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
 /// Maximum interval between checks of an inactive value.
@@ -28,8 +33,9 @@ const CHECK_CONCURRENCY: usize = 8;
 pub(crate) struct LabelValues {
     /// The last check of each value with recent samples, or `None` before the first refresh.
     checks: Option<BTreeMap<String, Check>>,
-    /// The clusters whose groups are paused. They stay active without samples.
-    paused: BTreeSet<String>,
+    /// The values that stay active without samples: the clusters that have stopped sending, and
+    /// until the first refresh, the values that had groups before this process started.
+    kept: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -66,7 +72,7 @@ impl LabelValues {
     /// Returns the active values, sorted.
     pub(crate) fn active(&self) -> BTreeSet<&String> {
         let active = self.checks.iter().flatten().filter(|(_, check)| check.is_active);
-        active.map(|(value, _)| value).chain(&self.paused).collect()
+        active.map(|(value, _)| value).chain(&self.kept).collect()
     }
 
     /// Updates the values.
@@ -78,10 +84,15 @@ impl LabelValues {
         let now = shared.clock.now_ms();
         let inactive = shared.inactive_clusters.borrow().clone();
         let inactive = inactive.filter(|_| label == CLUSTER_LABEL).unwrap_or_default();
-        let paused = inactive.stale.into_iter().filter(|(owner, _)| owner == tenant);
-        self.paused = paused.map(|(_, cluster)| cluster).collect();
+        let stale = inactive.stale.into_iter().filter(|(owner, _)| owner == tenant);
+        let stale: BTreeSet<String> = stale.map(|(_, cluster)| cluster).collect();
+        self.kept.clone_from(&stale);
+        if self.checks.is_none() {
+            self.kept.extend(query.previous_values());
+        }
 
         let values = query.recent_values(now).await?;
+        self.kept = stale;
         let is_first_refresh = self.checks.is_none();
         let checks = self.checks.get_or_insert_default();
         checks.retain(|value, _| values.contains(value));
@@ -103,6 +114,7 @@ impl LabelValues {
                 Ok(None) => false,
                 Ok(Some(_)) if label != CLUSTER_LABEL => true,
                 Ok(Some(LabelOrigin::Scraper)) => true,
+                Ok(Some(LabelOrigin::Exporter)) if query.is_independent(&value) => true,
                 Ok(Some(LabelOrigin::Exporter)) => {
                     if previous.is_none_or(|check| check.is_active) {
                         tracing::info!(%tenant, label, value, "skipping for_each groups for a label value that an exporter has set");
@@ -125,6 +137,20 @@ impl LabelValues {
 }
 
 impl LabelQuery<'_> {
+    /// Returns the values of the groups that any ruler has evaluated recently.
+    fn previous_values(&self) -> Vec<String> {
+        let ids = self.shared.checkpoints.ids();
+        let keys = ids.iter().filter_map(|id| GroupKey::from_id(id));
+        let values = keys.filter(|key| key.tenant == *self.tenant).filter_map(|key| key.each);
+        values.filter(|each| each.label == self.label).map(|each| each.value).collect()
+    }
+
+    /// Returns whether the series of a cluster arrive in requests of their own.
+    fn is_independent(&self, cluster: &str) -> bool {
+        let all = self.shared.progress.borrow().clone().unwrap_or_default();
+        all.get(self.tenant).is_some_and(|progress| progress.independent.contains(cluster))
+    }
+
     /// Returns the values of the label in all recent series, including rule output.
     async fn recent_values(&self, now: i64) -> Result<BTreeSet<String>, Error> {
         let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
@@ -139,8 +165,8 @@ impl LabelQuery<'_> {
         Ok(values)
     }
 
-    /// Returns the origin of a value, or `None` if only rule output has it. For a forgotten
-    /// cluster, also returns `None` if the cluster has no samples after `forgotten_ms`.
+    /// Returns the origin of a value, or `None` if it has no recent samples except rule output. For a
+    /// forgotten cluster, only samples after `forgotten_ms` count.
     async fn origin(
         &self,
         value: &str,
@@ -149,19 +175,38 @@ impl LabelQuery<'_> {
     ) -> Result<Option<LabelOrigin>, Error> {
         let querier = &*builtin_querier(&self.shared.storage.querier);
         let is_input = self.input_matcher()?;
-        if let Some(forgotten_ms) = forgotten_ms {
-            // Series lists match time ranges only approximately, so this check reads samples.
-            let range = (now - forgotten_ms).clamp(1, LOOKBACK_MS);
-            let has_value = Matcher::equal(self.label, value);
-            let expr = format!("group(last_over_time({{{has_value},{is_input}}}[{range}ms]))");
-            let query = internal_query(querier, self.tenant, &expr, now, true)?;
-            let result = querier.instant(self.tenant.clone(), query).await?.value;
-            if matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
-                return Ok(None);
-            }
+        let range_ms = forgotten_ms.map_or(LOOKBACK_MS, |at| (now - at).clamp(1, LOOKBACK_MS));
+        if !self.has_samples(querier, (value, &is_input), range_ms, now).await? {
+            return Ok(None);
         }
         let range = TimeRange { start: now - LOOKBACK_MS, end: now };
         label_origin(querier, self.tenant, (self.label, value), &[is_input], range).await
+    }
+
+    /// Returns whether a value has input samples in the last `range_ms`. Series lists match time
+    /// ranges only approximately, so this check reads samples, the cheapest selection first.
+    async fn has_samples(
+        &self,
+        querier: &dyn Querier,
+        (value, is_input): (&str, &Matcher),
+        range_ms: i64,
+        now: i64,
+    ) -> Result<bool, Error> {
+        let (has_value, is_up) =
+            (Matcher::equal(self.label, value), Matcher::equal(METRIC_NAME, "up"));
+        let recent_ms = range_ms.min(RECENT_MS);
+        for (name, range_ms) in [(&is_up, range_ms), (is_input, recent_ms), (is_input, range_ms)] {
+            let expr =
+                format!("group(last_over_time({{{has_value},{is_input},{name}}}[{range_ms}ms]))");
+            let mut query = internal_query(querier, self.tenant, &expr, now, true)?;
+            // The tenant's read limits must not remove its groups.
+            (query.query.limits.series, query.query.limits.samples) = (0, 0);
+            let result = querier.instant(self.tenant.clone(), query).await?.value;
+            if !matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns a matcher that excludes alert series and the recorded metrics.

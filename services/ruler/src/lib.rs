@@ -1,13 +1,15 @@
 //! Evaluates recording and alerting rules as Prometheus does.
 //!
 //! `discovery` collects the rule groups from files, the bucket and `kubernetes`. Each group is
-//! owned by one ruler of the cluster, which evaluates it in a dedicated task (`group`) at times
-//! derived from its name (`schedule`). Alert state is saved in the bucket (`state`), so it survives
-//! restarts and changes of owner. `docs/query/rules.md` lists the differences from Prometheus.
+//! owned by one ruler of the cluster (`supervisor`), which evaluates it in a dedicated task (`group`)
+//! at times derived from its name (`schedule`). The alerts (`state`) and the position (`checkpoint`)
+//! of a group survive restarts and changes of owner.
+//! `docs/query/rules.md` lists the differences from Prometheus.
 
 mod api_types;
 mod backfill;
 mod check;
+mod checkpoint;
 mod config;
 mod discovery;
 mod for_each;
@@ -15,12 +17,17 @@ mod group;
 mod kubernetes;
 mod listing;
 mod metrics;
+mod removed;
 mod ruler;
 mod rules;
 mod schedule;
 mod service;
+#[cfg(test)]
+mod simulation;
 mod state;
 mod storage;
+mod supervisor;
+mod uploaded;
 
 pub use backfill::{BackfillHost, Backfiller};
 pub use check::check;

@@ -1,6 +1,6 @@
 //! Lists the rule groups of the whole cluster.
 //!
-//! Every ruler knows all group definitions, and each group's alerts are saved in the bucket. A
+//! Every ruler knows all group definitions, and each group's alerts are in the state store. A
 //! group whose owner is restarting or changing is therefore listed from its saved state.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
-use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use varve_cluster::Address;
 use varve_model::{Error, ErrorKind, TenantId};
@@ -25,32 +23,29 @@ use crate::rules::Group;
 const LOCAL_GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for fetching all groups from a ruler, and for this ruler's first discovery.
 const ALL_GROUPS_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of saved states that one request reads concurrently.
-const READ_CONCURRENCY: usize = 16;
 
 /// The group of built-in alerts, which the ruler lists but does not evaluate.
-#[async_trait]
 pub trait BuiltinGroup: Send + Sync {
     /// Returns the tenant's group if this node evaluates it. The group may have no rules.
     fn local(&self, tenant: &TenantId) -> Option<RuleGroup>;
 
     /// Returns the tenant's group as it was last saved. The group may have no rules.
-    async fn saved(&self, tenant: &TenantId) -> Result<RuleGroup, Error>;
+    fn saved(&self, tenant: &TenantId) -> RuleGroup;
 }
 
 impl Ruler {
     /// Returns the tenant's groups that this node evaluates. Handles the `Groups` RPC.
     pub fn local_groups(&self, tenant: &TenantId) -> GroupsResponse {
-        let states = self.runners(tenant).into_iter().filter_map(|runner| runner.current_state());
-        let groups = states.map(RuleGroup::from).collect();
+        let mut runners = self.supervisor.runners();
+        runners.retain(|runner| runner.group().key.tenant == *tenant);
+        let groups = runners.iter().map(|runner| RuleGroup::from(&**runner)).collect();
         GroupsResponse { groups, builtin: self.builtin_group.local(tenant) }
     }
 
     /// Returns all groups of the tenant, sorted by file and name. Handles the `AllGroups` RPC.
     ///
     /// # Errors
-    /// Returns `Unavailable` if this ruler has not loaded its rules yet. Fails if a group has no
-    /// responding owner and the bucket cannot be read.
+    /// Returns `Unavailable` if this ruler has not loaded its rules yet.
     pub async fn all_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
         let Some(known) = self.shared.groups.borrow().clone() else {
             return Err(Error::new(ErrorKind::Unavailable, "the ruler is still loading its rules"));
@@ -65,21 +60,18 @@ impl Ruler {
             groups.extend(response.groups);
             builtin = response.builtin.or(builtin);
         }
-        let builtin = match builtin {
-            Some(group) => group,
-            None => self.builtin_group.saved(tenant).await?,
-        };
-        groups.extend(Some(builtin).filter(|group| !group.rules.is_empty()));
         // A group briefly has two owners when it moves. Keep the later evaluation.
         groups.sort_by_key(|group| group.last_evaluation_ms);
         let entry = |group: RuleGroup| ((group.file.clone(), group.name.clone()), group);
         let mut listed: BTreeMap<_, _> = groups.into_iter().map(entry).collect();
         let missing = missing_groups(&known, tenant, &listed);
-        let loads = stream::iter(missing).map(|group| self.shared.load_state(group));
-        let mut states = loads.buffer_unordered(READ_CONCURRENCY);
-        while let Some(state) = states.try_next().await? {
-            listed.extend([entry(state.into())]);
+        if !missing.is_empty() || builtin.is_none() {
+            self.shared.refresh_state().await;
         }
+        let saved = missing.iter().map(|group| self.shared.load_state(group).into());
+        let builtin = builtin.unwrap_or_else(|| self.builtin_group.saved(tenant));
+        listed
+            .extend(saved.chain(Some(builtin).filter(|group| !group.rules.is_empty())).map(entry));
         Ok(listed.into_values().collect())
     }
 

@@ -1,6 +1,10 @@
 //! Metrics for rule evaluation.
 
-use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{
+    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+};
+
+use crate::group::{Cause, Wait};
 
 pub(crate) struct Metrics {
     pub(crate) evaluations: IntCounterVec,
@@ -8,6 +12,7 @@ pub(crate) struct Metrics {
     pub(crate) lag: Histogram,
     pub(crate) missed: IntCounter,
     pub(crate) groups: IntGauge,
+    waiting: IntGaugeVec,
     pub(crate) load_errors: IntGauge,
     pub(crate) invalid_objects: IntGauge,
     pub(crate) failed_listings: IntGauge,
@@ -37,7 +42,14 @@ impl Metrics {
             "Total number of group evaluations skipped because earlier ones took too long.",
         )?;
         registry.register(Box::new(missed.clone()))?;
+        let waiting = Opts::new(
+            "varve_ruler_waiting_groups",
+            "Number of rule groups whose evaluation waits for input, by cause (cluster, outage or group).",
+        );
+        let waiting = IntGaugeVec::new(waiting, &["cause"])?;
+        registry.register(Box::new(waiting.clone()))?;
         Ok(Self {
+            waiting,
             evaluations,
             group_duration: histogram(
                 "varve_ruler_group_duration_seconds",
@@ -65,5 +77,16 @@ impl Metrics {
                 "Number of listings of PrometheusRule objects that failed in the last attempt.",
             )?,
         })
+    }
+
+    /// Sets the number of waiting groups.
+    pub(crate) fn set_waiting(&self, waits: impl Iterator<Item = Wait>) {
+        let causes: Vec<Cause> = waits.map(|wait| wait.cause).collect();
+        let labels =
+            [(Cause::Cluster, "cluster"), (Cause::Outage, "outage"), (Cause::Group, "group")];
+        for (cause, label) in labels {
+            let groups = causes.iter().filter(|other| **other == cause).count();
+            self.waiting.with_label_values(&[label]).set(groups as i64);
+        }
     }
 }

@@ -1,39 +1,47 @@
-//! The ruler's main loop, which keeps one task running for each rule group that this node owns.
+//! The ruler's dependencies and its main loop, which applies changes of the rules and of ownership.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::join4;
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
-use varve_model::{LabelSet, Labels, TenantId};
+use varve_ruler_state::StateStore;
 use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{InactiveClusters, Querier, TenantRegistry, Writer};
+use varve_service::{InactiveClusters, Progress, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
+use crate::checkpoint::Checkpoints;
 use crate::discovery::DiscoveryCache;
-use crate::group::{GroupRunner, SearchCache, Shared};
+use crate::group::{Cause, Shared};
 use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
-use crate::rules::{Group, GroupKey, MetadataFeatures, RuleStore};
+use crate::removed::DeletedGroups;
+use crate::rules::{Kind, MetadataFeatures};
 use crate::storage::Storage;
+use crate::supervisor::Supervisor;
+use crate::uploaded::Uploaded;
 use crate::{Backfiller, BuiltinGroup, Config};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// Interval between checks of rule files, `for_each` label values and group ownership.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
-/// notice if the rule has only moved.
-const MIN_REMOVAL_DELAY_MS: i64 = 10_000;
+/// Interval between checks of whether contact with the majority has resumed.
+const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which the first synchronization waits for the uploaded rules.
+const UPLOADED_WAIT: Duration = Duration::from_secs(3);
+/// Time for which a reload waits for the first synchronization.
+const STARTUP_WAIT: Duration = Duration::from_secs(15);
+/// Time after which a group that waits for an outage or another group is reported as a problem.
+const REPORTED_WAIT_MS: i64 = 120_000;
 
 /// The dependencies of a [`Ruler`].
 pub struct Deps {
@@ -43,17 +51,22 @@ pub struct Deps {
     pub writer: Arc<dyn Writer>,
     /// The notifier that sends alerts; see [`Config::notifier`].
     pub notifier: Arc<Notifier>,
-    /// The bucket that stores uploaded rules and alert state.
+    /// The bucket that stores uploaded rules.
     pub bucket: Bucket,
-    /// The live nodes with the ruler role, among which the groups are distributed.
+    /// The store for alert state. The groups are distributed among its rulers.
+    pub store: Arc<StateStore>,
+    /// The live nodes with the ruler role, to which API requests are sent.
     pub rulers: RoleMembersFn,
     /// Connections to other rulers.
     pub pool: Arc<Pool>,
     /// The source of evaluation times.
     pub clock: Arc<dyn Clock>,
-    /// The clusters whose `for_each: cluster` groups are paused or removed. The receiver holds
+    /// The clusters whose `for_each: cluster` groups are kept or removed. The receiver holds
     /// `None` until they have been determined for the first time.
     pub inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
+    /// The progress of the senders, which is `None` until it is known, and a signal that requests an
+    /// early update.
+    pub progress: (watch::Receiver<Option<Arc<Progress>>>, Arc<Notify>),
     /// The usage counters and the deleted tenants.
     pub tenants: Arc<TenantRegistry>,
     /// The group of built-in alerts.
@@ -90,10 +103,11 @@ pub struct Ruler {
     pub(crate) has_role: bool,
     /// Whether this node has discovered all groups at least once.
     pub(crate) knows_all_groups: AtomicBool,
-    /// The tasks of the groups that this node evaluates.
-    tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
-    /// The deleted groups whose alerts are not resolved yet.
-    deleted: Mutex<BTreeMap<GroupKey, Arc<GroupRunner>>>,
+    pub(crate) notifier: Arc<Notifier>,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) uploaded: Uploaded,
+    /// The groups that have been deleted but not ended yet.
+    deleted: tokio::sync::Mutex<DeletedGroups>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
     pub(crate) discovery: tokio::sync::Mutex<DiscoveryCache>,
     /// The selected `PrometheusRule` objects.
@@ -102,53 +116,56 @@ pub struct Ruler {
     pub(crate) load_errors: Mutex<Vec<String>>,
 }
 
-struct GroupTask {
-    runner: Arc<GroupRunner>,
-    stop: CancellationToken,
-    handle: JoinHandle<()>,
-}
-
 /// Creates a ruler. Call [`Ruler::run`] to start evaluating rules.
 ///
 /// # Errors
 /// Fails if a setting is invalid or the metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
-    let shared = Shared {
+    let shared = Arc::new(Shared {
         storage: Storage { querier: deps.querier, writer: deps.writer },
         bucket: deps.bucket.clone(),
-        notifier: deps.notifier,
+        store: Arc::clone(&deps.store),
+        checkpoints: Checkpoints::new(),
+        alerts: Arc::clone(&deps.notifier) as _,
         clock: deps.clock,
         metrics: Metrics::new(&deps.registry)?,
         permits: Semaphore::new(config.concurrency),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
         inactive_clusters: deps.inactive_clusters,
+        progress: deps.progress.0,
+        progress_wanted: deps.progress.1,
         tenants: deps.tenants,
         groups: watch::Sender::new(None),
-        search_cache: tokio::sync::Mutex::default(),
+        state_cache: Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
+        external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
         resend_delay: config.resend_delay.as_ms(),
         catch_up_window: config.catch_up_window.as_ms(),
-    };
+        max_wait: config.max_sender_wait.as_ms(),
+    });
     Ok(Ruler {
         selections: kubernetes::selections(&config.kubernetes),
         config,
-        shared: Arc::new(shared),
+        supervisor: Supervisor::new(Arc::clone(&shared)),
+        shared,
+        notifier: deps.notifier,
+        uploaded: Uploaded::new(deps.bucket, deps.store),
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
         backfiller: deps.backfiller,
         has_role: deps.has_role,
         knows_all_groups: AtomicBool::new(false),
-        tasks: Mutex::default(),
-        deleted: Mutex::default(),
-        discovery: tokio::sync::Mutex::new(DiscoveryCache::new(RuleStore::new(deps.bucket))),
+        deleted: tokio::sync::Mutex::default(),
+        discovery: tokio::sync::Mutex::default(),
         load_errors: Mutex::default(),
     })
 }
 
 impl Ruler {
-    /// Returns one problem for each failing Alertmanager and each error in loading the rules.
+    /// Returns one problem for each failing Alertmanager, each error in loading the rules, and each
+    /// input that groups have long been waiting for.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
             summary,
@@ -157,7 +174,7 @@ impl Ruler {
             group: group.to_owned(),
             ..Default::default()
         };
-        let send_errors = self.shared.notifier.failing().into_iter().map(|(address, error)| {
+        let send_errors = self.notifier.failing().into_iter().map(|(address, error)| {
             problem(
                 "Alertmanagers are failing",
                 format!("failed to send alerts to {address}: {error}"),
@@ -174,123 +191,83 @@ impl Ruler {
                 "fix the error; the rules are reloaded automatically",
             )
         });
-        send_errors.chain(load_errors).chain(self.kubernetes_problems()).collect()
+        // A cluster that is behind has its own alerts and problems.
+        let reported_ms = self.shared.clock.now_ms() - REPORTED_WAIT_MS;
+        let waits = self.supervisor.runners().into_iter().filter_map(|runner| {
+            let wait =
+                runner.wait().filter(|w| w.cause != Cause::Cluster && w.since_ms < reported_ms)?;
+            Some(format!(
+                "rules of tenant {} are waiting for {}",
+                runner.group().key.tenant,
+                wait.input
+            ))
+        });
+        let waits = waits.collect::<BTreeSet<_>>().into_iter().map(|summary| {
+            problem(
+                "inputs of rules are late",
+                summary,
+                "alerts keep their state, and recorded series end until the rules have caught up",
+                "check the Senders page; the wait ends after ruler.max_sender_wait at the latest",
+            )
+        });
+        send_errors.chain(load_errors).chain(waits).chain(self.kubernetes_problems()).collect()
     }
 
     /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then
     /// finish, and the state of each group is saved.
     pub async fn run(&self, shutdown: ShutdownToken) {
-        let work = async {
-            // Wait until the paused clusters are known, because evaluating a group whose cluster is
-            // down would resolve its alerts. If the channel is closed, continue without them.
+        let sync = async {
+            // Evaluating a group whose cluster is behind would resolve its alerts. If a channel is
+            // closed, continue without its value.
+            let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
             let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
+            let _ = timeout(UPLOADED_WAIT, self.uploaded.first_read()).await;
+            self.shared.checkpoints.load(&self.shared.store);
             let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
+            let term = || self.shared.store.rulers().filter(|r| r.is_current).map(|r| r.term);
             loop {
+                let synced_term = term();
                 self.sync_groups().await;
-                self.resolve_removed_alerts().await;
-                if let Ok(mut cache) = self.shared.search_cache.try_lock() {
-                    *cache = SearchCache::default();
-                }
                 watchdog.completed();
-                tokio::time::sleep(SYNC_INTERVAL).await;
+                let due = Instant::now() + SYNC_INTERVAL;
+                while Instant::now() < due && term() == synced_term {
+                    sleep(TERM_CHECK_INTERVAL).await;
+                }
             }
         };
-        shutdown.token().run_until_cancelled(join(work, Box::pin(self.poll_kubernetes()))).await;
-        let tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.values().for_each(|task| task.stop.cancel());
-        for task in tasks.into_values() {
-            let _ = task.handle.await;
-        }
+        let work = join4(sync, self.supervisor.run(), self.uploaded.poll(), self.poll_kubernetes());
+        shutdown.token().run_until_cancelled(Box::pin(work)).await;
+        self.supervisor.shut_down().await;
     }
 
     /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
     /// `Reload` RPC.
     pub async fn reload(&self) {
-        self.discovery.lock().await.invalidate_uploaded();
         if self.has_role {
-            self.sync_groups().await;
+            self.uploaded.refresh().await;
+            // Before the first synchronization, the progress of the senders is unknown.
+            let mut known = self.shared.groups.subscribe();
+            if timeout(STARTUP_WAIT, known.wait_for(Option::is_some)).await.is_ok_and(|k| k.is_ok())
+            {
+                self.sync_groups().await;
+            }
         }
     }
 
-    /// Returns the runners of the tenant's groups that this node evaluates.
-    pub(crate) fn runners(&self, tenant: &TenantId) -> Vec<Arc<GroupRunner>> {
-        let tasks = self.tasks.lock();
-        let tenant_tasks = tasks.iter().filter(|(key, _)| key.tenant == *tenant);
-        tenant_tasks.map(|(_, task)| Arc::clone(&task.runner)).collect()
-    }
-
-    /// Starts, updates and stops tasks to match the groups that this node currently owns.
+    /// Discovers the groups, and starts, updates and ends them accordingly.
     async fn sync_groups(&self) {
         let mut cache = self.discovery.lock().await;
-        let groups = Arc::new(self.discover(&mut cache).await);
+        let groups = self.discover(&mut cache).await;
         self.shared.groups.send_replace(Some(Arc::clone(&groups)));
         self.knows_all_groups.store(cache.has_succeeded, Ordering::Release);
-        let rulers = (self.rulers)();
-        let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.owns(&key.id());
-        // Stop tasks first, so that rules that have moved to a new group find their latest state.
-        let lost: Vec<_> = self.tasks.lock().extract_if(.., |key, _| !is_owned(key)).collect();
-        lost.iter().for_each(|(_, task)| task.stop.cancel());
-        for (key, GroupTask { runner, handle, .. }) in lost {
-            let _ = handle.await;
-            if !groups.contains_key(&key) {
-                runner.remove_rules().await;
-                self.deleted.lock().insert(key, runner);
-            }
+        let alerting = groups
+            .values()
+            .filter(|group| group.rules.iter().any(|rule| matches!(rule.kind, Kind::Alert { .. })));
+        if self.shared.store.has_several_tenants(alerting.map(|group| group.key.tenant.as_str())) {
+            self.notifier.label_tenants();
         }
-        // A group that has reappeared continues from its saved state.
-        self.deleted.lock().retain(|key, _| !groups.contains_key(key));
-        let finished =
-            |_: &GroupKey, runner: &mut Arc<GroupRunner>| !runner.has_removed_alerts(i64::MAX);
-        let finished: Vec<_> = self.deleted.lock().extract_if(.., finished).collect();
-        for (_, runner) in finished {
-            runner.delete_state().await;
-        }
-        let mut tasks = self.tasks.lock();
-        for (key, group) in groups.iter().filter(|(key, _)| is_owned(key)) {
-            match tasks.get(key) {
-                Some(task) if Arc::ptr_eq(&task.runner.group(), group) => {}
-                Some(task) => task.runner.replace(Arc::clone(group)),
-                None => {
-                    tasks.insert(key.clone(), GroupTask::spawn(&self.shared, Arc::clone(group)));
-                }
-            }
-        }
-        self.shared.metrics.groups.set(tasks.len() as i64);
-    }
-
-    /// Resolves the alerts of rules that were removed long enough ago, unless another rule of the
-    /// tenant continues them.
-    async fn resolve_removed_alerts(&self) {
-        let delay = self.shared.resend_delay.max(MIN_REMOVAL_DELAY_MS);
-        let until_ms = self.shared.clock.now_ms() - delay;
-        let mut runners: Vec<_> = self.deleted.lock().values().cloned().collect();
-        runners.extend(self.tasks.lock().values().map(|task| Arc::clone(&task.runner)));
-        let mut by_tenant: BTreeMap<TenantId, Vec<_>> = BTreeMap::new();
-        for runner in runners.into_iter().filter(|runner| runner.has_removed_alerts(until_ms)) {
-            by_tenant.entry(runner.group().key.tenant.clone()).or_default().push(runner);
-        }
-        for (tenant, runners) in by_tenant {
-            let groups = match self.all_groups(&tenant).await {
-                Ok(groups) => groups,
-                Err(error) => {
-                    tracing::warn!(%tenant, %error, "failed to resolve the alerts of removed rules, retrying");
-                    continue;
-                }
-            };
-            let alerts = groups.iter().flat_map(|group| &group.rules).flat_map(|rule| &rule.alerts);
-            let active: LabelSet =
-                alerts.filter_map(|alert| Labels::from_pairs(&alert.labels).ok()).collect();
-            runners.iter().for_each(|runner| runner.resolve_removed_alerts(until_ms, &active));
-        }
-    }
-}
-
-impl GroupTask {
-    fn spawn(shared: &Arc<Shared>, group: Arc<Group>) -> Self {
-        let runner = Arc::new(GroupRunner::new(Arc::clone(shared), group));
-        let stop = CancellationToken::new();
-        let (task_runner, task_stop) = (Arc::clone(&runner), stop.clone());
-        let handle = tokio::spawn(async move { task_runner.run_until(task_stop).await });
-        Self { runner, stop, handle }
+        let stopped = self.supervisor.assign(&groups).await;
+        let mut deleted = self.deleted.lock().await;
+        self.end_removed(&mut deleted, (&groups, cache.is_complete), stopped).await;
     }
 }

@@ -48,6 +48,11 @@ impl Schedule {
         (number * self.interval + self.phase).div_euclid(NS_PER_MS)
     }
 
+    /// Returns the first slot after any time.
+    pub(crate) fn first_after(&self, time_ms: i64) -> i64 {
+        self.after(self.last(time_ms))
+    }
+
     /// Returns the slot that follows `slot_ms`, which must be a slot of this schedule.
     pub(crate) fn after(&self, slot_ms: i64) -> i64 {
         self.last(slot_ms + (self.interval + NS_PER_MS - 1) / NS_PER_MS)

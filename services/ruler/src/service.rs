@@ -67,7 +67,7 @@ impl Rules for Ruler {
     }
 
     fn alertmanagers(&self, tenant: &TenantId) -> Vec<String> {
-        self.shared.notifier.addresses(tenant.as_str())
+        self.notifier.addresses(tenant.as_str())
     }
 
     async fn backfill(

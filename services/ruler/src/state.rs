@@ -1,10 +1,9 @@
 //! The persistent state of a group: its alerts and its last evaluation time.
 //!
-//! The state is stored in the bucket, so that the next owner of the group can continue from it.
+//! The state is kept in the state store, so that the next owner of the group can continue from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
@@ -13,7 +12,7 @@ use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
 use xxhash_rust::xxh64::xxh64;
 
-use crate::rules::{GroupKey, Signature};
+use crate::rules::Signature;
 
 /// Maximum size of a state object, enough for several hundred thousand alerts.
 const MAX_BYTES: u64 = 256 << 20;
@@ -21,14 +20,49 @@ const MAX_BYTES: u64 = 256 << 20;
 const READ_CONCURRENCY: usize = 8;
 
 /// The saved state of a group. Times are in milliseconds since the epoch.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(into = "StateObject", try_from = "StateObject")]
 pub(crate) struct SavedState {
-    /// The group's [`GroupKey::id`]. The object name is only a hash of it.
+    /// The ID of the group's key. The object name is only a hash of it.
     pub(crate) group: String,
     /// The last evaluated slot, or 0.
     pub(crate) evaluated_ms: i64,
     /// The alerting rules, including removed rules whose alerts are not resolved yet.
     pub(crate) rules: Vec<RuleAlerts>,
+    /// The output of the last evaluation. Release 0.1.0 does not save it.
+    pub(crate) output: Option<Output>,
+}
+
+/// A description of the samples that one evaluation has written.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Output {
+    pub(crate) metrics: BTreeSet<String>,
+    /// The timestamp of the samples.
+    pub(crate) time_ms: i64,
+}
+
+impl SavedState {
+    pub(crate) fn has_active_alerts(&self) -> bool {
+        self.rules.iter().flat_map(|rule| rule.alerts.values()).any(Alert::is_active)
+    }
+
+    /// Returns a text that changes with the fields that affect the next evaluation. Annotations and
+    /// send times do not. The text is empty for a group without alerts.
+    pub(crate) fn fingerprint(&self) -> String {
+        let alert_fields = |alert: &Alert| {
+            let Alert { labels, active_ms, fired_ms, resolved_ms, keep_firing_since_ms, .. } =
+                alert;
+            format!("{:?}", (labels, active_ms, fired_ms, resolved_ms, keep_firing_since_ms))
+        };
+        let mut fingerprint = String::new();
+        if self.rules.iter().any(|rule| !rule.alerts.is_empty()) {
+            for rule in &self.rules {
+                fingerprint.push_str(&format!("{:?}", (&rule.signature, rule.removed_ms)));
+                fingerprint.extend(rule.alerts.values().map(alert_fields));
+            }
+        }
+        fingerprint
+    }
 }
 
 /// The alerts of one rule.
@@ -49,6 +83,7 @@ struct StateObject {
     alerts: BTreeMap<String, Vec<Alert>>,
     /// The rules. Only the objects of builds before 0.1.0 lack this field.
     rules: Option<Vec<RuleEntry>>,
+    output: Option<Output>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,8 +96,8 @@ struct RuleEntry {
 }
 
 impl From<SavedState> for StateObject {
-    fn from(SavedState { group, evaluated_ms, rules }: SavedState) -> Self {
-        let mut object = Self { group, evaluated_ms, alerts: BTreeMap::new(), rules: None };
+    fn from(SavedState { group, evaluated_ms, rules, output }: SavedState) -> Self {
+        let mut object = Self { group, evaluated_ms, alerts: BTreeMap::new(), rules: None, output };
         let entries = object.rules.insert(Vec::new());
         for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
             let identity = &signature.identity;
@@ -77,76 +112,52 @@ impl From<SavedState> for StateObject {
     }
 }
 
-fn decode(json: &[u8]) -> Result<SavedState, String> {
-    let StateObject { group, evaluated_ms, mut alerts, rules } =
-        serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    let rules =
-        rules.ok_or("alert state without `rules` predates release 0.1.0 and is not supported")?;
-    let rule = |RuleEntry { signature, key, removed_ms }| {
-        let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
-        let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
-        RuleAlerts { signature, removed_ms, alerts }
-    };
-    Ok(SavedState { group, evaluated_ms, rules: rules.into_iter().map(rule).collect() })
-}
+impl TryFrom<StateObject> for SavedState {
+    type Error = &'static str;
 
-pub(crate) fn path(key: &GroupKey) -> ObjectPath {
-    paths::rules_state().join(&format!("{:016x}.json", xxh64(key.id().as_bytes(), 0)))
-}
-
-/// Returns whether an object in the state directory belongs to a group.
-pub(crate) fn is_group_state(path: &ObjectPath) -> bool {
-    let hash = path.file_name().strip_suffix(".json");
-    hash.is_some_and(|hash| u64::from_str_radix(hash, 16).is_ok())
-}
-
-/// Reads a state object, or returns `None` if it does not exist.
-pub(crate) async fn read(bucket: &Bucket, path: &ObjectPath) -> Result<Option<SavedState>, Error> {
-    match bucket.get(path, MAX_BYTES).await {
-        Ok(bytes) => match decode(&bytes) {
-            Ok(state) => Ok(Some(state)),
-            Err(error) => {
-                tracing::error!(%path, %error, "failed to parse group state, ignoring its alerts");
-                Ok(None)
-            }
-        },
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.into()),
+    fn try_from(object: StateObject) -> Result<Self, Self::Error> {
+        let StateObject { group, evaluated_ms, mut alerts, rules, output } = object;
+        let rules = rules
+            .ok_or("alert state without `rules` predates release 0.1.0 and is not supported")?;
+        let rule = |RuleEntry { signature, key, removed_ms }| {
+            let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
+            let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
+            RuleAlerts { signature, removed_ms, alerts }
+        };
+        Ok(Self { group, evaluated_ms, rules: rules.into_iter().map(rule).collect(), output })
     }
 }
 
-/// Returns the paths of the objects that hold the state of a tenant's groups.
+/// Returns the name of the state object of the group with the given ID.
+pub(crate) fn name(id: &str) -> String {
+    format!("{:016x}.json", xxh64(id.as_bytes(), 0))
+}
+
+/// Returns whether an object of the state store belongs to a group.
+pub(crate) fn is_group_state(name: &str) -> bool {
+    name.strip_suffix(".json").is_some_and(|hash| u64::from_str_radix(hash, 16).is_ok())
+}
+
+/// Returns the paths of the objects in the bucket that hold the state of a tenant's groups.
 ///
 /// # Errors
 /// Fails if the bucket is unavailable.
 pub async fn state_objects(bucket: &Bucket, tenant: &TenantId) -> Result<Vec<ObjectPath>, Error> {
     let mut all: Vec<_> =
         bucket.list(&paths::rules_state()).await?.into_iter().map(|object| object.path).collect();
-    all.retain(is_group_state);
+    all.retain(|path| is_group_state(path.file_name()));
     let prefix = &format!("{tenant}\n");
     let reads = stream::iter(all).map(|path| async move {
-        let is_owned = read(bucket, &path).await?.is_some_and(|s| s.group.starts_with(prefix));
+        let saved = match bucket.get(&path, MAX_BYTES).await {
+            Ok(json) => serde_json::from_slice::<StateObject>(&json).ok(),
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error.into()),
+        };
+        let is_owned = saved.is_some_and(|saved| saved.group.starts_with(prefix));
         Ok::<_, Error>(is_owned.then_some(path))
     });
     let owned: Vec<_> = reads.buffer_unordered(READ_CONCURRENCY).try_collect().await?;
     Ok(owned.into_iter().flatten().collect())
-}
-
-/// Reads the state of a group, or returns `None` if it has none.
-pub(crate) async fn load(bucket: &Bucket, key: &GroupKey) -> Result<Option<SavedState>, Error> {
-    // Guard against hash collisions.
-    Ok(read(bucket, &path(key)).await?.filter(|state| state.group == key.id()))
-}
-
-pub(crate) async fn save(bucket: &Bucket, key: &GroupKey, state: SavedState) -> Result<(), Error> {
-    let json = serde_json::to_vec(&StateObject::from(state));
-    let json = json.map_err(|e| Error::invalid(e.to_string()))?;
-    Ok(bucket.put(&path(key), Bytes::from(json)).await?)
-}
-
-/// Deletes the state of a deleted group.
-pub(crate) async fn delete(bucket: &Bucket, key: &GroupKey) -> Result<(), Error> {
-    Ok(bucket.delete(&path(key)).await?)
 }
 
 #[cfg(test)]
@@ -159,7 +170,7 @@ mod tests {
         "expr":"up","for_ms":0,"key":"alert A {}","removed_ms":null}]}"#;
 
     fn parse(json: &str) -> SavedState {
-        decode(json.as_bytes()).unwrap()
+        serde_json::from_str(json).unwrap()
     }
 
     #[test]
@@ -171,7 +182,8 @@ mod tests {
 
     #[test]
     fn state_without_rules_is_rejected_unlike_an_empty_list() {
-        let error = decode(br#"{"group":"g","evaluated_ms":9,"alerts":{}}"#).unwrap_err();
+        let json = r#"{"group":"g","evaluated_ms":9,"alerts":{}}"#;
+        let error = serde_json::from_str::<SavedState>(json).unwrap_err().to_string();
         assert!(error.contains("without `rules` predates release 0.1.0"), "{error}");
         let empty = serde_json::to_string(&StateObject::from(SavedState::default())).unwrap();
         assert_eq!(parse(&empty), SavedState::default());

@@ -7,8 +7,8 @@ use varve_model::{Error, Labels, Series, TenantId};
 use varve_promql::parse::Options;
 use varve_promql::value::{InstantSample, QueryValue, Value};
 use varve_service::{
-    Caller, InstantQuery, OutputSample, Querier, QueryResponse, RangeQuery, Writer, internal_query,
-    write_samples,
+    Caller, InstantQuery, OutputSample, Producer, Querier, QueryResponse, RangeQuery,
+    RefusalSummary, Writer, internal_query, write_samples,
 };
 
 use crate::rules::{ForEachValue, Strategy};
@@ -143,7 +143,7 @@ impl Storage {
         tenant: &TenantId,
         samples: impl IntoIterator<Item = OutputSample>,
         at_ms: i64,
-    ) -> Result<(), Error> {
-        write_samples(&*self.writer, tenant, samples, at_ms).await
+    ) -> Result<RefusalSummary, Error> {
+        write_samples(&*self.writer, Producer::Ruler, tenant, samples, at_ms).await
     }
 }

@@ -43,12 +43,9 @@ pub(crate) fn find(senders: &[v1::Sender], now: i64, down_after_ms: i64) -> Cond
             true if seen_ms - newest_ms <= down_after_ms => continue,
             true => ((BEHIND_ALERT, "warning"), "Samples are missing", newest_ms),
         };
-        let names = [("Prometheus", prometheus), ("cluster", cluster)];
-        let names = names.into_iter().filter(|(_, name)| !name.is_empty());
-        let names: Vec<String> = names.map(|(noun, name)| format!("{noun} {name:?}")).collect();
         let summary = format!(
             "{problem} from {} since {}Z. Alerts on its data keep their current state.",
-            names.join(" in "),
+            describe(cluster, prometheus),
             CivilTime::from_unix(since_ms.div_euclid(1_000))
         );
         let seconds = (now - since_ms) / 1_000;
@@ -56,6 +53,16 @@ pub(crate) fn find(senders: &[v1::Sender], now: i64, down_after_ms: i64) -> Cond
         conditions.entry(tenant.to_owned()).or_default().extend(alert);
     }
     conditions
+}
+
+/// Returns the name of a server for an operator, such as `Prometheus "k8s" in cluster "eu"`.
+pub(crate) fn describe(cluster: &str, prometheus: &str) -> String {
+    match (cluster, prometheus) {
+        ("", "") => "a sender without external labels".to_owned(),
+        (_, "") => format!("cluster {cluster:?}"),
+        ("", _) => format!("Prometheus {prometheus:?}"),
+        _ => format!("Prometheus {prometheus:?} in cluster {cluster:?}"),
+    }
 }
 
 /// Returns the clusters that have stopped sending. A cluster is stale if its newest sample, over all

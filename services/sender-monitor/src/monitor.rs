@@ -6,23 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::join;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::watch;
-use varve_alerting::Notifier;
+use tokio::sync::{Notify, watch};
 use varve_alerting::alerts::Alerts;
-use varve_bucket::Bucket;
+use varve_alerting::{AlertSink, Notifier};
 use varve_cluster::{Address, Pool, RoleMembersFn};
 use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
+use varve_ruler_state::StateStore;
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{InactiveClusters, Querier, Senders, TenantRegistry, label_origin};
+use varve_service::{InactiveClusters, Progress, Querier, Senders, TenantRegistry, label_origin};
 use varve_wire::v1;
 
 use crate::builtin::{self, BuiltinAlert};
 use crate::liveness::inactive_clusters;
 use crate::metrics::Metrics;
+use crate::progress::Servers;
 use crate::tracker::{SenderId, Tracker, saved_alerts};
 use crate::{collision, growth, rpc};
 
@@ -47,6 +49,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Options {
     /// Time without samples after which a sender is down (`ruler.sender_down_after`).
     pub down_after: HumanDuration,
+    /// Maximum time for which rules wait for a sender that is behind (`ruler.max_sender_wait`).
+    pub max_wait: HumanDuration,
     /// Minimum hourly series growth that fires an alert (`ruler.series_growth_threshold`).
     /// 0 disables the alert.
     pub series_growth_threshold: u64,
@@ -60,10 +64,8 @@ pub struct Deps {
     pub querier: Arc<dyn Querier>,
     /// The notifier that sends the built-in alerts.
     pub notifier: Arc<Notifier>,
-    /// The bucket that stores the owner's state.
-    pub bucket: Bucket,
-    /// The live nodes with the ruler role, among which the owner is chosen.
-    pub rulers: RoleMembersFn,
+    /// The store for the owner's state. The owner is chosen among its rulers.
+    pub store: Arc<StateStore>,
     /// The live nodes with the distributor role.
     pub distributors: RoleMembersFn,
     /// The deleted tenants, whose senders are forgotten.
@@ -79,16 +81,20 @@ pub struct Deps {
 /// The sender monitor. Any node can report the status of senders. Only the owner tracks them and
 /// sends their alerts.
 pub struct SenderMonitor {
-    options: Options,
-    deps: Deps,
+    pub(crate) options: Options,
+    pub(crate) deps: Deps,
     metrics: Metrics,
-    /// The tracking state, or `None` if this node is not the owner. The lock is held for a whole
-    /// poll.
-    tracker: tokio::sync::Mutex<Option<Tracker>>,
+    /// The tracking state and the term in which it was loaded, or `None` if this node is not the
+    /// owner. The lock is held for a whole poll.
+    tracker: tokio::sync::Mutex<Option<(Tracker, Option<u64>)>>,
     /// The alerts of the last poll by tenant, readable without waiting for the current poll.
     /// `None` until this node has polled as the owner.
     alerts: Mutex<Option<BTreeMap<String, Alerts>>>,
     inactive_clusters: watch::Sender<Option<InactiveClusters>>,
+    /// The progress of all servers, or `None` until the saved progress is loaded.
+    pub(crate) servers: Mutex<Option<Servers>>,
+    pub(crate) progress: watch::Sender<Option<Arc<Progress>>>,
+    pub(crate) progress_wanted: Arc<Notify>,
 }
 
 impl SenderMonitor {
@@ -104,14 +110,18 @@ impl SenderMonitor {
             tracker: tokio::sync::Mutex::default(),
             alerts: Mutex::default(),
             inactive_clusters: watch::Sender::new(None),
+            servers: Mutex::default(),
+            progress: watch::Sender::new(None),
+            progress_wanted: Arc::default(),
         })
     }
 
-    /// Fetches the senders periodically and updates the inactive clusters. On the owner, this also
-    /// polls the distributors and sends alerts. Returns on shutdown.
+    /// Fetches the senders periodically and updates their progress and the inactive clusters. On the
+    /// owner, this also sends alerts. Returns on shutdown, after saving the state.
     pub async fn run(&self, shutdown: ShutdownToken) {
         let work = async {
             let watchdog = Watchdog::start("sender_monitor", TICK, LONGEST_ROUND);
+            let _ = self.progress.subscribe().wait_for(Option::is_some).await;
             let mut next_poll_ms = i64::MIN;
             loop {
                 let now = self.deps.clock.now_ms();
@@ -123,7 +133,16 @@ impl SenderMonitor {
                 tokio::time::sleep(TICK).await;
             }
         };
-        shutdown.token().run_until_cancelled(work).await;
+        shutdown.token().run_until_cancelled(join(work, self.follow_progress())).await;
+        self.poll_progress().await;
+        self.save_progress();
+        self.deps.store.flush().await;
+    }
+
+    /// Subscribes to the progress of the senders, which is `None` until the first poll. Also returns
+    /// a signal that requests an early poll.
+    pub fn progress(&self) -> (watch::Receiver<Option<Arc<Progress>>>, Arc<Notify>) {
+        (self.progress.subscribe(), Arc::clone(&self.progress_wanted))
     }
 
     /// Subscribes to the clusters that have stopped sending.
@@ -144,11 +163,8 @@ impl SenderMonitor {
     }
 
     /// Returns the tenant's built-in alerts as the owner last saved them.
-    ///
-    /// # Errors
-    /// Fails if the saved state cannot be read from the bucket.
-    pub async fn saved_rule_group(&self, tenant: &TenantId) -> Result<v1::RuleGroup, Error> {
-        Ok(builtin::rule_group(&saved_alerts(&self.deps.bucket, tenant).await?, &self.options))
+    pub fn saved_rule_group(&self, tenant: &TenantId) -> v1::RuleGroup {
+        builtin::rule_group(&saved_alerts(&self.deps.store, tenant), &self.options)
     }
 
     /// Returns one problem for each active built-in alert. Empty unless this node is the owner.
@@ -165,50 +181,51 @@ impl SenderMonitor {
     ///
     /// Polls the distributors and sends alerts first if a poll is due. Never forwards the
     /// request, even if this node considers another node to be the owner.
-    ///
-    /// # Errors
-    /// Fails if the saved state cannot be read from the bucket.
-    pub async fn local_senders(&self) -> Result<v1::SendersResponse, Error> {
-        let now = self.deps.clock.now_ms();
-        let mut guard = self.tracker.lock().await;
-        let tracker = match &mut *guard {
-            Some(tracker) => tracker,
-            empty @ None => {
-                let (down_after, metrics) = (self.options.down_after.as_ms(), self.metrics.clone());
-                empty.insert(Tracker::load(&self.deps.bucket, now, down_after, metrics).await?)
-            }
-        };
+    pub async fn local_senders(&self) -> v1::SendersResponse {
+        let (store, mut guard) = (&self.deps.store, self.tracker.lock().await);
+        // In a new term, another ruler may have been the owner in the meantime.
+        let term = store.rulers().map(|rulers| rulers.term);
+        if guard.take_if(|(_, loaded_in)| *loaded_in != term).is_some() || guard.is_none() {
+            store.refresh().await;
+        }
+        let (now, down_after) = (self.deps.clock.now_ms(), self.options.down_after.as_ms());
+        let load = || (Tracker::load(store, now, down_after, self.metrics.clone()), term);
+        let (tracker, _) = guard.get_or_insert_with(load);
         if tracker.is_poll_due(now, self.poll_interval_ms()) {
             self.poll(tracker, now).await;
+            if term.is_some_and(|term| store.is_sole_owner(term)) {
+                self.send_alerts(tracker, now);
+            }
         }
-        Ok(tracker.status(now))
+        tracker.status(now)
     }
 
     /// Stops tracking `sender`, acting as the owner, and saves the state. Handles the `Forget`
     /// RPC.
     ///
     /// # Errors
-    /// Returns `NotFound` if the sender is unknown. Fails if the saved state cannot be read.
+    /// Returns `NotFound` if the sender is unknown.
     pub async fn forget_local(&self, sender: &v1::Sender) -> Result<(), Error> {
-        self.local_senders().await?;
+        self.local_senders().await;
         let now = self.deps.clock.now_ms();
         let mut tracker = self.tracker.lock().await;
         let not_found = || Error::new(ErrorKind::NotFound, "sender not found");
-        let tracker = tracker.as_mut().ok_or_else(not_found)?;
+        let (tracker, _) = tracker.as_mut().ok_or_else(not_found)?;
         if !tracker.forget(sender, now) {
             return Err(not_found());
         }
-        tracker.save(&self.deps.bucket, now, false).await;
+        tracker.save(&self.deps.store, false);
         self.publish_inactive_clusters(&tracker.status(now), now);
+        self.deps.store.flush().await;
         Ok(())
     }
 
-    fn poll_interval_ms(&self) -> i64 {
+    pub(crate) fn poll_interval_ms(&self) -> i64 {
         (self.options.down_after.as_ms() / 10).clamp(1, 30_000)
     }
 
-    fn remote_owner(&self) -> Option<Address> {
-        (self.deps.rulers)().remote_owner(OWNERSHIP_KEY).cloned()
+    pub(crate) fn remote_owner(&self) -> Option<Address> {
+        self.deps.store.rulers()?.members.remote_owner(OWNERSHIP_KEY).cloned()
     }
 
     async fn update_inactive_clusters(&self, now: i64) {
@@ -224,22 +241,25 @@ impl SenderMonitor {
     }
 
     fn publish_inactive_clusters(&self, status: &v1::SendersResponse, now: i64) {
+        self.adopt_status(status);
         let since_ms = now - self.options.down_after.as_ms();
         self.inactive_clusters.send_replace(Some(inactive_clusters(status, since_ms)));
     }
 
     /// Returns the senders of all tenants. Drops the local state if another node is the owner.
     async fn all_senders(&self) -> Result<v1::SendersResponse, Error> {
-        let Some(owner) = self.remote_owner() else { return self.local_senders().await };
+        let Some(owner) = self.remote_owner() else { return Ok(self.local_senders().await) };
         *self.tracker.lock().await = None;
         *self.alerts.lock() = None;
         rpc::senders(&self.deps.pool, &owner).await
     }
 
-    /// Polls the distributors, evaluates and sends the alerts, and saves the state.
+    /// Polls the distributors and runs the checks that need queries.
     async fn poll(&self, tracker: &mut Tracker, now: i64) {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
-        tracker.record_reports(rpc::poll_distributors(&self.deps.pool, &distributors).await, now);
+        let reports = rpc::poll_distributors(&self.deps.pool, &distributors, false, rpc::TIMEOUT);
+        tracker.record_reports(reports.await, now);
+        self.servers.lock().iter().for_each(|servers| tracker.classify(servers));
         for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))
         {
             tracker.forget_tenant(tenant, now);
@@ -250,19 +270,28 @@ impl SenderMonitor {
         if tokio::time::timeout(QUERY_TIMEOUT, self.query_tenants(tracker, now)).await.is_err() {
             tracing::debug!("sender checks timed out, skipping the remaining tenants");
         }
+    }
+
+    /// Evaluates and sends the alerts, and saves the state.
+    fn send_alerts(&self, tracker: &mut Tracker, now: i64) {
         let by_tenant = tracker.update_alerts(now);
+        let alerting = by_tenant.iter().filter(|(_, alerts)| !alerts.is_empty());
+        if self.deps.store.has_several_tenants(alerting.map(|(tenant, _)| tenant.as_str())) {
+            self.deps.notifier.label_tenants();
+        }
+        let sink: &dyn AlertSink = &*self.deps.notifier;
         let timing = (self.poll_interval_ms(), self.options.resend_delay.as_ms());
         for (tenant, alerts) in &mut *by_tenant {
             for BuiltinAlert { name, .. } in builtin::ALERTS {
                 let named =
                     alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
                 let expr = builtin::display_expr(name, &self.options);
-                self.deps.notifier.send_due(tenant, named, now, timing, &expr);
+                sink.send_due(tenant, named, now, timing, &expr);
             }
         }
         let previous = self.alerts.lock().replace(by_tenant.clone()).unwrap_or_default();
         let changed = active_alerts(by_tenant) != active_alerts(&previous);
-        tracker.save(&self.deps.bucket, now, changed).await;
+        tracker.save(&self.deps.store, changed);
     }
 
     /// Returns the querier for local series. Federated clusters monitor their own senders.

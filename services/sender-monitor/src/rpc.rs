@@ -11,15 +11,19 @@ use varve_wire::v1::writers_client::WritersClient;
 use varve_wire::{status, v1};
 
 /// Timeout for fetching senders, so that one unresponsive node does not stall polling.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fetches the sender statistics of all `distributors` concurrently, keyed by address.
 /// Distributors that fail to respond are skipped.
 pub(crate) async fn poll_distributors(
     pool: &Pool,
     distributors: &[Address],
+    with_progress: bool,
+    timeout: Duration,
 ) -> Vec<(String, Vec<v1::Sender>)> {
-    let responses = join_all(distributors.iter().map(|address| poll_distributor(pool, address)));
+    let request = v1::SendersRequest { with_progress };
+    let poll = |address| poll_distributor(pool, address, request, timeout);
+    let responses = join_all(distributors.iter().map(poll));
     let mut reports = Vec::new();
     for (address, response) in distributors.iter().zip(responses.await) {
         match response {
@@ -32,16 +36,22 @@ pub(crate) async fn poll_distributors(
     reports
 }
 
-async fn poll_distributor(pool: &Pool, address: &Address) -> Result<Vec<v1::Sender>, Error> {
-    let mut client = WritersClient::new(channel(pool, address)?);
-    let response = with_timeout(client.senders(v1::SendersRequest {})).await;
+async fn poll_distributor(
+    pool: &Pool,
+    address: &Address,
+    request: v1::SendersRequest,
+    timeout: Duration,
+) -> Result<Vec<v1::Sender>, Error> {
+    let mut client =
+        WritersClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE);
+    let response = with_timeout(timeout, client.senders(request)).await;
     Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner().senders)
 }
 
 /// Fetches the senders of all tenants from the owner.
 pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<v1::SendersResponse, Error> {
     let mut client = ruler_client(pool, owner)?;
-    let response = with_timeout(client.watched(v1::SendersRequest {})).await;
+    let response = with_timeout(TIMEOUT, client.watched(v1::SendersRequest::default())).await;
     Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
 }
 
@@ -59,7 +69,10 @@ fn channel(pool: &Pool, address: &Address) -> Result<Channel, Error> {
     pool.channel(address).map_err(|e| Error::new(ErrorKind::Unavailable, e.to_string()))
 }
 
-async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let timed_out = |_| Status::deadline_exceeded(format!("timed out after {TIMEOUT:?}"));
-    tokio::time::timeout(TIMEOUT, call).await.map_err(timed_out)?
+async fn with_timeout<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let timed_out = |_| Status::deadline_exceeded(format!("timed out after {timeout:?}"));
+    tokio::time::timeout(timeout, call).await.map_err(timed_out)?
 }

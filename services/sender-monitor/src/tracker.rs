@@ -1,31 +1,28 @@
 //! The statistics and alerts of every sender. The node that tracks the senders (the owner) holds
-//! this state and saves it in the bucket as JSON.
+//! this state and saves it in the state store.
 //!
 //! All times are in milliseconds since the epoch.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{self, Alert, Alerts, Conditions, Durations};
-use varve_bucket::Bucket;
-use varve_bucket::paths::{self, ObjectPath};
-use varve_model::{Error, TenantId};
+use varve_model::TenantId;
+use varve_ruler_state::{StateStore, Upload};
 use varve_service::LabelOrigin;
 use varve_wire::v1;
 
 use crate::metrics::Metrics;
+use crate::progress::{Properties, Servers};
 use crate::rate_history::RateHistory;
 use crate::{collision, growth, liveness};
 
 /// Time without samples after which a sender is no longer tracked.
-const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
+pub(crate) const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
 /// Maximum interval between checks of the origin of a sender's `cluster` label.
 const ORIGIN_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
-/// Interval between saves while the active alerts do not change.
-const SAVE_INTERVAL_MS: i64 = 5 * 60_000;
-/// Maximum size of the saved state.
-const MAX_OBJECT_BYTES: u64 = 64 << 20;
+/// The name of the saved state.
+const OBJECT: &str = "senders.json";
 
 /// The tenant and external labels that identify a sender.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -75,13 +72,19 @@ struct SenderStats {
     /// The times of this owner's first and last check of `origin`.
     #[serde(skip)]
     origin_checked_ms: Option<(i64, i64)>,
+    /// The time at which the sender was first seen again after a pause.
+    #[serde(skip)]
+    resumed_ms: i64,
+    #[serde(default)]
+    properties: Properties,
 }
 
 impl SenderStats {
     /// Returns whether the entry represents a sender. Distributors also report one entry for each
-    /// `cluster` label that an exporter has set.
+    /// `cluster` label that an exporter has set, and for targets that were removed on purpose.
     fn is_sender(&self) -> bool {
-        self.origin != Some(LabelOrigin::Exporter)
+        let Properties { is_independent, has_ended, .. } = self.properties;
+        (self.origin != Some(LabelOrigin::Exporter) || is_independent) && !has_ended
     }
 
     /// Returns whether the origin is not final and new samples may have changed it. The interval
@@ -102,6 +105,8 @@ pub(crate) type ConditionsByTenant = BTreeMap<String, Conditions>;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct SavedState {
+    /// The version, which the state store sets.
+    #[serde(skip_serializing)]
     saved_ms: i64,
     senders: Vec<(SenderId, SenderStats)>,
     alerts: BTreeMap<String, Vec<Alert>>,
@@ -117,7 +122,8 @@ pub(crate) struct Tracker {
     previous_owner_until_ms: i64,
     down_after_ms: i64,
     polled_ms: i64,
-    saved_ms: i64,
+    /// Whether a sender was added or forgotten since the last save.
+    has_other_senders: bool,
     growth_checked_ms: i64,
     senders: BTreeMap<SenderId, SenderStats>,
     /// Senders that were forgotten on request, with the time of the request. Distributors keep
@@ -133,25 +139,20 @@ pub(crate) struct Tracker {
     metrics: Metrics,
 }
 
-fn path() -> ObjectPath {
-    paths::rules_state().join("senders.json")
-}
-
-impl SavedState {
-    /// Reads the state. A missing or invalid object is treated as an empty state.
-    async fn read(bucket: &Bucket) -> Result<Self, Error> {
-        match bucket.get(&path(), MAX_OBJECT_BYTES).await {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
-            Err(error) if error.is_not_found() => Ok(Self::default()),
-            Err(error) => Err(error.into()),
-        }
-    }
-}
-
 /// Returns the tenant's alerts as the owner last saved them.
-pub(crate) async fn saved_alerts(bucket: &Bucket, tenant: &TenantId) -> Result<Alerts, Error> {
-    let mut saved = SavedState::read(bucket).await?;
-    Ok(by_labels(saved.alerts.remove(tenant.as_str()).unwrap_or_default()))
+pub(crate) fn saved_alerts(store: &StateStore, tenant: &TenantId) -> Alerts {
+    let mut saved: SavedState = store.get(OBJECT).unwrap_or_default();
+    by_labels(saved.alerts.remove(tenant.as_str()).unwrap_or_default())
+}
+
+/// Returns the identities and times of the senders as the owner last saved them.
+pub(crate) fn saved_status(store: &StateStore) -> v1::SendersResponse {
+    let SavedState { senders, forgotten, .. } = store.get(OBJECT).unwrap_or_default();
+    let senders = senders.iter().filter(|(_, stats)| stats.is_sender()).map(|(id, stats)| {
+        v1::Sender { newest_ms: stats.newest_ms, seen_ms: stats.seen_ms, ..id.to_proto() }
+    });
+    let forgotten = forgotten.iter().map(|(id, at)| v1::Sender { seen_ms: *at, ..id.to_proto() });
+    v1::SendersResponse { senders: senders.collect(), forgotten: forgotten.collect() }
 }
 
 fn by_labels(alerts: Vec<Alert>) -> Alerts {
@@ -160,13 +161,8 @@ fn by_labels(alerts: Vec<Alert>) -> Alerts {
 
 impl Tracker {
     /// Loads the state that the previous owner saved.
-    pub(crate) async fn load(
-        bucket: &Bucket,
-        now: i64,
-        down_after_ms: i64,
-        metrics: Metrics,
-    ) -> Result<Self, Error> {
-        Ok(Self::new(SavedState::read(bucket).await?, now, down_after_ms, metrics))
+    pub(crate) fn load(store: &StateStore, now: i64, down_after_ms: i64, metrics: Metrics) -> Self {
+        Self::new(store.get(OBJECT).unwrap_or_default(), now, down_after_ms, metrics)
     }
 
     fn new(saved: SavedState, now: i64, down_after_ms: i64, metrics: Metrics) -> Self {
@@ -181,7 +177,7 @@ impl Tracker {
             previous_owner_until_ms: saved.saved_ms,
             down_after_ms,
             polled_ms: now,
-            saved_ms: now,
+            has_other_senders: false,
             growth_checked_ms: i64::MIN,
             senders: saved.senders.into_iter().collect(),
             forgotten: saved.forgotten.into_iter().collect(),
@@ -220,6 +216,7 @@ impl Tracker {
                     continue;
                 }
                 let values = id.label_values();
+                self.has_other_senders |= !self.senders.contains_key(&id);
                 let stats = self.senders.entry(id.clone()).or_default();
                 let new = increase(sender.samples, samples_before);
                 stats.samples += new;
@@ -242,6 +239,9 @@ impl Tracker {
                     *stats.refused.entry(reason).or_default() += new;
                 }
                 stats.newest_ms = stats.newest_ms.max(sender.newest_ms);
+                if stats.seen_ms > 0 && sender.seen_ms - stats.seen_ms > self.down_after_ms / 2 {
+                    stats.resumed_ms = now;
+                }
                 stats.seen_ms = stats.seen_ms.max(sender.seen_ms);
             }
         }
@@ -261,6 +261,16 @@ impl Tracker {
             );
             let lag = (now - stats.newest_ms) as f64 / 1_000.0;
             self.metrics.lag.with_label_values(&id.label_values()).set(lag);
+        }
+    }
+
+    /// Copies the properties of senders that their progress reveals.
+    pub(crate) fn classify(&mut self, servers: &Servers) {
+        for (id, stats) in &mut self.senders {
+            stats.properties = servers.properties(id.label_values());
+            if !stats.is_sender() {
+                self.metrics.remove(id.label_values(), stats.refused.keys());
+            }
         }
     }
 
@@ -358,7 +368,7 @@ impl Tracker {
         for (id, stats) in self.senders.extract_if(.., |id, _| matches(id)) {
             self.metrics.remove(id.label_values(), stats.refused.keys());
             self.forgotten.insert(id, now);
-            (self.saved_ms, was_tracked) = (i64::MIN, true);
+            (self.has_other_senders, was_tracked) = (true, true);
         }
         was_tracked
     }
@@ -388,7 +398,16 @@ impl Tracker {
 
     /// Updates the alerts from the latest statistics and checks, and returns them by tenant.
     pub(crate) fn update_alerts(&mut self, now: i64) -> &mut BTreeMap<String, Alerts> {
-        let mut by_tenant = liveness::find(&self.senders(now), now, self.down_after_ms);
+        let mut senders = self.senders(now);
+        // A sender is not behind while it recovers from an outage of Varve, or has only just begun
+        // to deliver its backlog.
+        for sender in &mut senders {
+            let SenderStats { properties, resumed_ms, .. } = self.senders[&SenderId::new(sender)];
+            if properties.is_recovering || now - resumed_ms < self.down_after_ms / 5 {
+                sender.newest_ms = sender.seen_ms;
+            }
+        }
+        let mut by_tenant = liveness::find(&senders, now, self.down_after_ms);
         // Include tenants without conditions, so that their alerts resolve.
         for tenant in self.alerts.keys() {
             by_tenant.entry(tenant.clone()).or_default();
@@ -403,26 +422,21 @@ impl Tracker {
         &mut self.alerts
     }
 
-    /// Saves the state if `alerts_changed`, if a sender was forgotten, or if the save interval
-    /// has passed. Errors are logged.
-    pub(crate) async fn save(&mut self, bucket: &Bucket, now: i64, alerts_changed: bool) {
-        let is_empty = self.senders.is_empty() && self.forgotten.is_empty();
-        if is_empty || !alerts_changed && now < self.saved_ms.saturating_add(SAVE_INTERVAL_MS) {
+    /// Saves the state. It is uploaded at once if `alerts_changed` or the set of senders has changed.
+    pub(crate) fn save(&mut self, store: &StateStore, alerts_changed: bool) {
+        if self.senders.is_empty() && self.forgotten.is_empty() {
             return;
         }
         let alerts = self.alerts.iter().filter(|(_, alerts)| !alerts.is_empty());
         let alerts = alerts.map(|(tenant, map)| (tenant.clone(), map.values().cloned().collect()));
         let state = SavedState {
-            saved_ms: now,
+            saved_ms: 0,
             senders: self.senders.clone().into_iter().collect(),
             forgotten: self.forgotten.clone().into_iter().collect(),
             alerts: alerts.collect(),
         };
-        let json = serde_json::to_vec(&state).unwrap_or_default();
-        match bucket.put(&path(), Bytes::from(json)).await {
-            Ok(()) => self.saved_ms = now,
-            Err(error) => tracing::warn!(%error, "failed to save the state of senders"),
-        }
+        let is_urgent = std::mem::take(&mut self.has_other_senders) || alerts_changed;
+        store.put(OBJECT, &state, if is_urgent { Upload::Now } else { Upload::Periodically });
     }
 }
 

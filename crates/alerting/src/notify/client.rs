@@ -20,6 +20,9 @@ use crate::metrics::Metrics;
 /// at shorter intervals, so a persistent failure stays visible.
 const FAILURE_RETENTION: Duration = Duration::from_secs(300);
 
+/// The header by which a multi-tenant Alertmanager, such as that of Mimir, identifies the tenant.
+const TENANT_HEADER: &str = "X-Scope-OrgID";
+
 /// Maximum length of the part of an error response that is reported, in bytes.
 const MAX_ERROR_BYTES: usize = 500;
 
@@ -110,7 +113,7 @@ impl Client {
         self.metrics.alerts_dropped.with_label_values(&[address]).inc_by(alerts);
     }
 
-    /// Sends alerts to one Alertmanager, without retries.
+    /// Sends alerts of one tenant to one Alertmanager, without retries.
     pub(super) async fn post(&self, address: &str, alerts: &[PostableAlert]) {
         let result = self.try_post(address, alerts).await;
         let counter = match &result {
@@ -133,8 +136,9 @@ impl Client {
     }
 
     async fn try_post(&self, address: &str, alerts: &[PostableAlert]) -> Result<(), String> {
+        let tenant = alerts.first().map_or("", |alert| &alert.tenant);
         let request = match &**self.transport.borrow() {
-            Ok(transport) => transport.request(address).json(alerts),
+            Ok(transport) => transport.request(address).header(TENANT_HEADER, tenant).json(alerts),
             Err(error) => return Err(error.clone()),
         };
         let mut response = request.send().await.map_err(|error| with_causes(&error))?;

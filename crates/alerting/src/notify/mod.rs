@@ -7,37 +7,31 @@ mod targets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use prometheus::Registry;
 use serde::Serialize;
-use varve_model::Labels;
 use varve_model::date::CivilTime;
+use varve_model::{Labels, TenantId};
 use varve_relabel::{Rule as Relabel, relabel};
 use varve_runtime::Files;
 
-use crate::alerts::Alert;
 use crate::metrics::Metrics;
-use crate::{AlertingConfig, AlertmanagerConfig};
+use crate::{AlertSink, AlertingConfig, AlertmanagerConfig, OutgoingAlert};
 use client::{Client, Transport};
 use routing::Routing;
 use targets::Targets;
 
-/// An alert that is due to be sent, before relabeling.
-#[derive(Clone, Debug)]
-struct OutgoingAlert {
-    labels: Labels,
-    annotations: BTreeMap<String, String>,
-    starts_ms: i64,
-    ends_ms: i64,
-    /// The expression of the alerting rule, for the generator URL.
-    expr: String,
-}
+/// The label that distinguishes the alerts of different tenants.
+const TENANT_LABEL: &str = "varve_tenant";
 
 /// An alert in the format of the Alertmanager v2 API.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PostableAlert {
+    #[serde(skip)]
+    tenant: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     annotations: BTreeMap<String, String>,
     ends_at: String,
@@ -62,6 +56,7 @@ pub struct Notifier {
     /// The Alertmanagers of `ruler.alerting`, for the tenants whose limits list none.
     shared: Vec<Arc<Targets>>,
     routing: RwLock<Arc<Routing>>,
+    labels_tenants: AtomicBool,
     metrics: Metrics,
 }
 
@@ -92,6 +87,7 @@ impl Notifier {
             relabel: alert_relabel_configs.clone(),
             shared: alertmanagers.iter().map(set).collect::<Result<_, String>>()?,
             routing: RwLock::default(),
+            labels_tenants: AtomicBool::new(false),
             metrics,
         })
     }
@@ -107,6 +103,12 @@ impl Notifier {
     ) {
         let updated = self.routing().updated(default, tenants, &self.metrics);
         *self.routing.write() = Arc::new(updated);
+    }
+
+    /// Adds the label `varve_tenant` to all later alerts, so that equal alerts of two tenants do not
+    /// resolve each other. The alerts of the tenant `anonymous` never have the label.
+    pub fn label_tenants(&self) {
+        self.labels_tenants.store(true, Ordering::Relaxed);
     }
 
     fn routing(&self) -> Arc<Routing> {
@@ -136,35 +138,24 @@ impl Notifier {
         failing
     }
 
-    /// Queues the tenant's `alerts` that are due at `at` and marks them as sent. All times are in
-    /// milliseconds.
-    ///
-    /// The end time of a firing alert is set to four times `interval` or `resend_delay` (whichever
-    /// is longer) in the future. The alert therefore stays active through two failed evaluations
-    /// and two failed requests. If it is not resent by its end time, the Alertmanager resolves it.
-    pub fn send_due<'a>(
-        &self,
-        tenant: &str,
-        alerts: impl Iterator<Item = &'a mut Alert>,
-        at: i64,
-        (interval, resend_delay): (i64, i64),
-        expr: &str,
-    ) {
-        let until = at + 4 * interval.max(resend_delay);
-        let due = alerts.filter(|alert| alert.is_due(at, resend_delay));
-        let outgoing = due.map(|alert| {
-            alert.sent_ms = Some(at);
-            OutgoingAlert {
-                labels: alert.labels.clone(),
-                annotations: alert.annotations.clone(),
-                starts_ms: alert.fired_ms.unwrap_or(at),
-                ends_ms: alert.resolved_ms.unwrap_or(until),
-                expr: expr.to_owned(),
-            }
-        });
-        self.send(tenant, outgoing.collect());
+    fn to_postable(&self, tenant: &str, labels: &Labels, alert: &OutgoingAlert) -> PostableAlert {
+        let expr = varve_template::query_escape(&alert.expr);
+        let base_url = self.external_url.trim_end_matches('/');
+        PostableAlert {
+            tenant: tenant.to_owned(),
+            annotations: alert.annotations.clone(),
+            ends_at: rfc3339(alert.ends_ms),
+            starts_at: rfc3339(alert.starts_ms),
+            generator_url: format!("{base_url}/graph?g0.expr={expr}&g0.tab=1"),
+            labels: labels
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        }
     }
+}
 
+impl AlertSink for Notifier {
     /// Relabels and queues alerts. Failed requests are not retried, because alerts that are still
     /// relevant are resent anyway.
     fn send(&self, tenant: &str, alerts: Vec<OutgoingAlert>) {
@@ -178,30 +169,19 @@ impl Notifier {
                     labels.set(name, value);
                 }
             }
+            if self.labels_tenants.load(Ordering::Relaxed) {
+                let is_anonymous = tenant == TenantId::anonymous().as_str();
+                labels.set(TENANT_LABEL, if is_anonymous { "" } else { tenant });
+            }
             Some((relabel(&labels.build(), &self.relabel)?, alert.clone()))
         };
         let alerts: Vec<(Labels, OutgoingAlert)> = alerts.iter().filter_map(relabeled).collect();
         for targets in self.targets_of(tenant) {
             let postable = alerts.iter().filter_map(|(labels, alert)| {
                 let labels = relabel(labels, targets.alert_relabeling())?;
-                Some(self.to_postable(&labels, alert))
+                Some(self.to_postable(tenant, &labels, alert))
             });
             targets.send(&postable.collect::<Vec<_>>());
-        }
-    }
-
-    fn to_postable(&self, labels: &Labels, alert: &OutgoingAlert) -> PostableAlert {
-        let expr = varve_template::query_escape(&alert.expr);
-        let base_url = self.external_url.trim_end_matches('/');
-        PostableAlert {
-            annotations: alert.annotations.clone(),
-            ends_at: rfc3339(alert.ends_ms),
-            starts_at: rfc3339(alert.starts_ms),
-            generator_url: format!("{base_url}/graph?g0.expr={expr}&g0.tab=1"),
-            labels: labels
-                .iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
         }
     }
 }

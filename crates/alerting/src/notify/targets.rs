@@ -137,7 +137,10 @@ async fn refresh_dns(targets: Weak<Targets>, interval: Duration) {
 async fn deliver(client: Client, address: String, mut queue: mpsc::Receiver<PostableAlert>) {
     let mut alerts = Vec::with_capacity(MAX_BATCH_SIZE);
     while queue.recv_many(&mut alerts, MAX_BATCH_SIZE).await > 0 {
-        client.post(&address, &alerts).await;
+        alerts.sort_by(|a, b| a.tenant.cmp(&b.tenant));
+        for batch in alerts.chunk_by(|a, b| a.tenant == b.tenant) {
+            client.post(&address, batch).await;
+        }
         alerts.clear();
     }
 }

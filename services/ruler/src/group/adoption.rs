@@ -1,16 +1,9 @@
 //! Finds the alerts of a rule that has moved from another group or file.
 //!
 //! The old and the new group can have different owners, and the move can happen while no ruler is
-//! running. The new owner therefore searches the saved states in the bucket.
+//! running. The new owner therefore searches the saved states of all groups.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use futures::{StreamExt, TryStreamExt, stream};
-use parking_lot::Mutex;
-use varve_bucket::paths::{self, ObjectPath};
-use varve_model::Error;
 
 use super::results::alert_samples;
 use super::{GroupState, Shared};
@@ -23,37 +16,22 @@ const MAX_STATE_AGE_MS: i64 = 3_600_000;
 /// Time by which a move may delay an evaluation without restarting `for`, in addition to two
 /// evaluation intervals.
 const MOVE_TOLERANCE_MS: i64 = 5_000;
-/// Timeout for a search, during which the group is not evaluated.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of state objects that are read concurrently.
-const READ_CONCURRENCY: usize = 16;
 
-/// The saved states that recent searches have read. Groups that start together share one listing.
-#[derive(Default)]
-pub(crate) struct SearchCache {
-    listed_at: Option<Instant>,
-    /// The recent state objects, with the key of their group if that group still exists.
-    objects: Vec<(ObjectPath, Option<GroupKey>)>,
-    states: HashMap<ObjectPath, Option<Arc<SavedState>>>,
-}
+/// The saved states of all groups, or `None` if they are not parsed yet. Groups that start
+/// together share them.
+pub(crate) type StateCache = Option<Vec<(GroupKey, Arc<SavedState>)>>;
 
 impl Shared {
-    /// Returns the saved state of a group, including the alerts of rules that have moved into it.
-    ///
-    /// # Errors
-    /// Fails if the group's own state cannot be read.
-    pub(crate) async fn load_state(&self, group: Arc<Group>) -> Result<GroupState, Error> {
-        let saved = state::load(&self.bucket, &group.key).await?.unwrap_or_default();
-        let state = Mutex::new(GroupState::new(group, saved, self.clock.now_ms()));
-        self.adopt_alerts(&state).await;
-        Ok(state.into_inner())
+    /// Makes the next search read the saved states again.
+    pub(crate) fn clear_state_cache(&self) {
+        *self.state_cache.lock() = None;
     }
 
     /// Gives each new alerting rule of the group the alerts that it had in another group.
-    pub(super) async fn adopt_alerts(&self, state: &Mutex<GroupState>) {
-        let group = Arc::clone(&state.lock().group);
+    pub(super) fn adopt_alerts(&self, state: &mut GroupState) {
+        let group = Arc::clone(&state.group);
         let mut new_rules = Vec::new();
-        for (i, (rule, state)) in group.rules.iter().zip(&mut state.lock().rules).enumerate() {
+        for (i, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
             if std::mem::take(&mut state.is_new) && matches!(rule.kind, Kind::Alert { .. }) {
                 new_rules.push((i, rule));
             }
@@ -61,21 +39,8 @@ impl Shared {
         if new_rules.is_empty() {
             return;
         }
-        let search = tokio::time::timeout(SEARCH_TIMEOUT, self.other_states(&group.key)).await;
-        let others = match search.map_err(|e| e.to_string()).and_then(|r| r.map_err(|e| e.message))
-        {
-            Ok(others) => others,
-            Err(error) => {
-                tracing::warn!(
-                    group = group.key.name,
-                    error,
-                    "failed to search for the alerts of moved rules; new rules start without alerts"
-                );
-                return;
-            }
-        };
+        let others = self.other_states(&group.key);
         let continuous_since = self.clock.now_ms() - 2 * group.interval - MOVE_TOLERANCE_MS;
-        let mut state = state.lock();
         for (i, rule) in new_rules {
             let Some((source, evaluated_ms)) = self.find_source(&group, rule, &others) else {
                 continue;
@@ -106,45 +71,30 @@ impl Shared {
             .filter(|(old, _)| old.signature.identity == signature.identity)
             .filter(|(old, _)| {
                 let exists = |r: &Rule| r.name == rule.name && r.signature() == old.signature;
-                old.signature == signature || !self.has_rule(&group.key, exists)
+                let still_exists =
+                    group.rules.iter().any(exists) || self.other_group_has_rule(&group.key, exists);
+                old.signature == signature || !still_exists
             })
             .max_by_key(|(old, at)| (old.signature == signature, !old.alerts.is_empty(), *at))
     }
 
     /// Returns the recent saved states of the other groups with the tenant and `for_each` value of
     /// `key`, including deleted groups.
-    async fn other_states(&self, key: &GroupKey) -> Result<Vec<Arc<SavedState>>, Error> {
-        let requested_at = self.clock.monotonic();
-        let mut cache = self.search_cache.lock().await;
-        if cache.listed_at.is_none_or(|listed_at| listed_at < requested_at) {
-            let listed_at = Some(self.clock.monotonic());
-            let objects = self.list_states().await?;
-            *cache = SearchCache { listed_at, objects, states: HashMap::new() };
-        }
-        let is_candidate = |other: &GroupKey| other != key && other.has_scope_of(key);
-        let candidates = cache.objects.iter().filter(|(_, k)| k.as_ref().is_none_or(is_candidate));
-        let paths: Vec<ObjectPath> = candidates.map(|(path, _)| path.clone()).collect();
-        let mut unread = paths.clone();
-        unread.retain(|path| !cache.states.contains_key(path));
-        let read = |path: ObjectPath| async move {
-            let saved = state::read(&self.bucket, &path).await?;
-            Ok::<_, Error>((path, saved.map(Arc::new)))
+    fn other_states(&self, key: &GroupKey) -> Vec<Arc<SavedState>> {
+        let read = |(name, _): (String, i64)| {
+            let id =
+                state::is_group_state(&name).then(|| self.store.get::<SavedState>(&name))??.group;
+            Some((GroupKey::from_id(&id)?, Arc::new(self.saved_state(&id))))
         };
-        let mut reads = stream::iter(unread).map(read).buffer_unordered(READ_CONCURRENCY);
-        while let Some((path, saved)) = reads.try_next().await? {
-            cache.states.insert(path, saved);
-        }
-        let states = paths.iter().filter_map(|path| cache.states.get(path)?.clone());
-        Ok(states.filter(|state| key.has_scope_of_id(&state.group)).collect())
-    }
-
-    async fn list_states(&self) -> Result<Vec<(ObjectPath, Option<GroupKey>)>, Error> {
-        let mut objects = self.bucket.list(&paths::rules_state()).await?;
+        let mut cache = self.state_cache.lock();
+        let all =
+            cache.get_or_insert_with(|| self.store.list().into_iter().filter_map(read).collect());
+        // A group that waits for its cluster keeps its last evaluation time.
         let oldest = self.clock.now_ms() - MAX_STATE_AGE_MS;
-        objects.retain(|object| object.modified_ms > oldest && state::is_group_state(&object.path));
-        let groups = self.groups.borrow().clone().unwrap_or_default();
-        let mut keys: HashMap<_, _> = groups.keys().map(|key| (state::path(key), key)).collect();
-        let key = |path: ObjectPath| (path.clone(), keys.remove(&path).cloned());
-        Ok(objects.into_iter().map(|object| object.path).map(key).collect())
+        let is_recent = |state: &SavedState| {
+            state.evaluated_ms.max(self.store.version(&state::name(&state.group))) > oldest
+        };
+        let others = all.iter().filter(|(other, _)| other != key && other.has_scope_of(key));
+        others.map(|(_, state)| Arc::clone(state)).filter(|state| is_recent(state)).collect()
     }
 }

@@ -3,46 +3,49 @@
 //! The replay has its own copy of the group's state, so live evaluation can continue meanwhile.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use parking_lot::Mutex;
 use varve_alerting::alerts::Alert;
 
 use super::GroupRunner;
 use super::state::{Gap, GroupState, RuleState};
+use crate::checkpoint::Failure;
+use crate::schedule::Schedule;
 
 /// The missed slots that still have to be evaluated.
 pub(super) struct CatchUp {
     pub(super) slots: VecDeque<i64>,
     /// The state of the group before the first of `slots`.
     pub(super) state: Mutex<GroupState>,
-    /// The last slot that the group's previous owner evaluated. It is cleared once this ruler has
-    /// determined which series were written at that slot.
-    previous_owner_slot: Option<i64>,
+}
+
+/// The result of an attempt to catch up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replay {
+    Finished,
+    Interrupted,
+    Failed,
 }
 
 impl CatchUp {
     /// Creates a catch-up that starts from `state` and has no slots yet.
     pub(super) fn new(state: GroupState) -> Self {
-        Self { slots: VecDeque::new(), state: Mutex::new(state), previous_owner_slot: None }
+        Self { slots: VecDeque::new(), state: Mutex::new(state) }
     }
 
-    /// Creates the catch-up from a saved state to the slot `next`. Slots up to `oldest` are
-    /// skipped.
-    pub(super) fn after_takeover(saved: GroupState, oldest: i64, next: i64) -> Self {
-        let (schedule, evaluated_ms) = (saved.group.schedule, saved.evaluated_ms);
-        let after = |time| schedule.after(schedule.last(time));
-        let mut catch_up = Self::new(saved);
-        // The previous owner's series need staleness markers if they no longer exist.
-        catch_up.previous_owner_slot = Some(evaluated_ms).filter(|last| *last > oldest);
-        let mut slot = after(evaluated_ms.max(oldest));
-        if after(evaluated_ms) < slot.min(next) {
-            catch_up.skip();
+    /// Adds the slots in `missed`. Slots up to `oldest` are skipped.
+    pub(super) fn add(&mut self, schedule: Schedule, missed: Range<i64>, oldest: i64) {
+        let mut slot = missed.start;
+        if slot <= oldest {
+            self.slots.clear();
+            self.skip();
+            slot = schedule.first_after(oldest);
         }
-        while slot < next {
-            catch_up.slots.push_back(slot);
+        while slot < missed.end {
+            self.slots.push_back(slot);
             slot = schedule.after(slot);
         }
-        catch_up
     }
 
     /// Restarts the `for` period of pending alerts, because a slot is too old to be evaluated.
@@ -55,31 +58,36 @@ impl CatchUp {
 
 impl GroupRunner {
     /// Replays missed slots until one fails or `may_continue` returns `false`. After the last slot,
-    /// corrects the live state and clears `pending`.
+    /// corrects the live state and clears `pending`. `next_live` is the next live slot.
     pub(super) async fn catch_up(
         &self,
         pending: &mut Option<CatchUp>,
+        next_live: i64,
         may_continue: impl Fn() -> bool,
-    ) {
-        let Some(catch_up) = pending else { return };
-        if let Some(last) = catch_up.previous_owner_slot {
-            if !may_continue() || !self.recover_written_series(&catch_up.state, last).await {
-                return;
-            }
-            catch_up.previous_owner_slot = None;
-        }
+    ) -> Replay {
+        let Some(catch_up) = pending else { return Replay::Finished };
         while let Some(slot) = catch_up.slots.front().copied() {
             if slot < self.shared.clock.now_ms() - self.shared.catch_up_window {
                 catch_up.skip();
-            } else if !may_continue() || !self.evaluate(&catch_up.state, slot, false).await {
-                return;
+            } else if !self.wait_for_groups(slot, &may_continue).await || !may_continue() {
+                return Replay::Interrupted;
+            } else if !self.evaluate(&catch_up.state, slot, false).await {
+                self.report_position(next_live);
+                return Replay::Failed;
             }
             catch_up.slots.pop_front();
+            self.report_position(catch_up.slots.front().copied().unwrap_or(next_live));
         }
-        let Some(replayed) = pending.take().map(|done| done.state.into_inner()) else { return };
-        for (live, rule) in self.state.lock().rules.iter_mut().zip(replayed.rules) {
-            live.close_gap(rule, replayed.evaluated_ms);
+        if let Some(replayed) = pending.take().map(|done| done.state.into_inner()) {
+            let mut state = self.state.lock();
+            if replayed.evaluated_ms > state.evaluated_ms {
+                state.previous_output = replayed.previous_output;
+            }
+            for (live, rule) in state.rules.iter_mut().zip(replayed.rules) {
+                live.close_gap(rule, replayed.evaluated_ms);
+            }
         }
+        Replay::Finished
     }
 }
 
@@ -88,6 +96,8 @@ impl RuleState {
     ///
     /// Only a live evaluation fires or resolves an alert, because only it sends notifications.
     fn close_gap(&mut self, replayed: Self, replayed_ms: i64) {
+        // The failure has ended, so the groups that read this rule's output can catch up too.
+        self.failure.take_if(|failure| *failure == Failure::Unavailable);
         match self.gap.take() {
             None => {}
             Some(Gap::Open) => {

@@ -10,9 +10,11 @@ use parking_lot::Mutex;
 use varve_model::{Error, LabelSet};
 use varve_promql::value::InstantSample;
 
+use super::failure::RuleError;
 use super::results::alert_samples;
 use super::state::Gap;
 use super::{GroupRunner, GroupState, RuleState};
+use crate::checkpoint::Failure;
 use crate::rules::{Group, Kind, Rule};
 use varve_alerting::alerts::{self, Durations};
 use varve_service::OutputSample;
@@ -25,7 +27,7 @@ impl GroupRunner {
     /// Evaluates all rules for the slot `at`, after waiting for a concurrency permit.
     ///
     /// Returns `false` if a rule failed with a retryable error. Alerts are sent only if `is_live`,
-    /// which is false for catch-up and backfill.
+    /// which is false for catch-up.
     pub(super) async fn evaluate(&self, state: &Mutex<GroupState>, at: i64, is_live: bool) -> bool {
         let Ok(_permit) = self.shared.permits.acquire().await else { return false };
         let (group, started) = (Arc::clone(&state.lock().group), self.shared.clock.monotonic());
@@ -37,18 +39,21 @@ impl GroupRunner {
         let (mut failed, mut next) = (0, 0);
         while next < group.rules.len() {
             for outcome in self.evaluate_batch(&group, next, state, at, is_live).await {
-                failed += usize::from(outcome.as_ref().is_err_and(|e| e.kind.is_retryable()));
+                failed += usize::from(outcome.as_ref().is_err_and(RuleError::is_retryable));
                 self.record_outcome(&group, next, state, at, outcome);
                 next += 1;
             }
         }
-        self.mark_orphans_stale(state, at).await;
+        let has_result = failed == 0 || failed < group.rules.len();
+        if has_result {
+            self.end_previous_series(state, at).await;
+        }
         let duration = self.shared.clock.monotonic().saturating_duration_since(started);
         self.shared.metrics.group_duration.observe(duration.as_secs_f64());
         let mut state = state.lock();
         (state.started_ms, state.duration) = (started_ms, duration);
         // If every rule failed, the next owner must catch up on this slot.
-        if failed == 0 || failed < group.rules.len() {
+        if has_result {
             state.evaluated_ms = at;
         }
         failed == 0
@@ -63,7 +68,7 @@ impl GroupRunner {
         state: &Mutex<GroupState>,
         at: i64,
         is_live: bool,
-    ) -> Vec<Result<(), Error>> {
+    ) -> Vec<Result<(), RuleError>> {
         let rules = group.rules[first..].iter().take(MAX_BATCH_RULES);
         let rules: Vec<&Rule> = rules.take_while(|rule| rule.depends_on_first <= first).collect();
         let exprs = rules.iter().map(|rule| rule.expr.as_str());
@@ -74,8 +79,19 @@ impl GroupRunner {
             let result = results.next().await;
             let result =
                 result.unwrap_or_else(|| Err(Error::execution("the querier returned no result")));
-            let samples = self.apply_result(group, (first + i, rule), result, state, at, is_live);
-            outcomes.push(samples.map(|samples| output.push((i, samples))));
+            // A result that is computed from missing input could not be replaced later.
+            let lacking = self.lacking_input(group, (first, rule), state);
+            let blocking = lacking.clone().filter(RuleError::is_retryable);
+            let result = blocking.as_ref().map_or(result, |lacking| Err(lacking.error.clone()));
+            outcomes.push(
+                match self.apply_result(group, (first + i, rule), result, state, at, is_live) {
+                    Ok(samples) => {
+                        output.push((i, samples));
+                        lacking.map_or(Ok(()), Err)
+                    }
+                    Err(error) => Err(blocking.unwrap_or_else(|| error.into())),
+                },
+            );
             let duration = self.shared.clock.monotonic().saturating_duration_since(started);
             if let Some(state) = state.lock().rules.get_mut(first + i) {
                 (state.started_ms, state.duration) = (started_ms, duration);
@@ -91,25 +107,32 @@ impl GroupRunner {
         &self,
         group: &Group,
         output: Vec<(usize, Vec<OutputSample>)>,
-        outcomes: &mut [Result<(), Error>],
+        outcomes: &mut [Result<(), RuleError>],
         at: i64,
         is_live: bool,
     ) {
         let write = async |samples: Vec<OutputSample>| {
             let tenant = &group.key.tenant;
-            let result = self.shared.storage.write(tenant, samples, at - group.offset).await;
-            // Ignore refused samples during catch-up and backfill, because the samples of a past
-            // slot may already exist.
-            result.or_else(|e| if is_live || e.kind.is_retryable() { Err(e) } else { Ok(()) })
+            let refused = self.shared.storage.write(tenant, samples, at - group.offset).await?;
+            // Ignore refused samples during catch-up, because the samples of a past slot may already
+            // exist.
+            if refused.samples == 0 || !is_live {
+                return Ok(());
+            }
+            let failure = (refused.samples > refused.duplicates).then_some(Failure::Refused);
+            Err(RuleError { failure, ..Error::execution(refused.message).into() })
         };
         let all = output.iter().flat_map(|(_, samples)| samples.iter().cloned()).collect();
         let Err(error) = write(all).await else { return };
         let is_single_rule = output.len() == 1;
         for (rule, samples) in output {
-            outcomes[rule] = match is_single_rule || error.kind.is_retryable() {
+            let written = match is_single_rule || error.is_retryable() {
                 true => Err(error.clone()),
                 false => write(samples).await,
             };
+            if written.is_err() {
+                outcomes[rule] = written;
+            }
         }
     }
 
@@ -120,19 +143,22 @@ impl GroupRunner {
         i: usize,
         state: &Mutex<GroupState>,
         at: i64,
-        outcome: Result<(), Error>,
+        outcome: Result<(), RuleError>,
     ) {
         let label = if outcome.is_ok() { "ok" } else { "failed" };
         self.shared.metrics.evaluations.with_label_values(&[label]).inc();
         self.shared.tenants.usage.record_evaluation(&group.key.tenant, outcome.is_err());
-        if let Err(error) = &outcome
+        if let Err(RuleError { error, .. }) = &outcome
             && let Some(suppressed) = self.shared.failure_log.pass(self.shared.clock.monotonic())
         {
             let (group, rule) = (&group.key.name, &group.rules[i].name);
             tracing::warn!(group, rule, at, suppressed, %error, "failed to evaluate rule");
         }
         if let Some(state) = state.lock().rules.get_mut(i) {
-            state.error = outcome.err().map(|error| error.message);
+            let failed = outcome.err();
+            state.failure = failed.as_ref().and_then(|failed| failed.failure);
+            state.lacks_input = failed.as_ref().is_some_and(|failed| failed.lacks_input);
+            state.error = failed.map(|failed| failed.error.message);
         }
     }
 
@@ -168,14 +194,9 @@ impl GroupRunner {
                 let conditions = match conditions {
                     Ok(conditions) => conditions,
                     Err(error) => {
-                        // Keep sending the firing alerts although the evaluation failed. Only a
-                        // successful evaluation can resolve them.
-                        if is_live {
-                            let mut state = state.lock();
-                            if error.kind.is_retryable() {
-                                state.rules[i].gap.get_or_insert(Gap::Open);
-                            }
-                            self.send_alerts(&mut state, i, at);
+                        // The alerts keep their state. Only a successful evaluation resolves them.
+                        if is_live && error.kind.is_retryable() {
+                            state.lock().rules[i].gap.get_or_insert(Gap::Open);
                         }
                         return Err(error);
                     }
@@ -198,7 +219,7 @@ impl GroupRunner {
                     }
                 });
                 if is_live {
-                    self.send_alerts(&mut state.lock(), i, at);
+                    self.send_alerts(&mut state.lock(), i);
                 }
                 output?
             }
@@ -211,34 +232,5 @@ impl GroupRunner {
         });
         let markers = stale.into_iter().map(|labels| OutputSample::new(labels, None));
         Ok(samples.into_iter().chain(markers).collect())
-    }
-
-    /// Determines which series the group's previous owner (the ruler that evaluated it before this
-    /// one) wrote at `at`, by repeating the queries. Returns `false` after a retryable error.
-    pub(super) async fn recover_written_series(&self, state: &Mutex<GroupState>, at: i64) -> bool {
-        let Ok(_permit) = self.shared.permits.acquire().await else { return false };
-        let group = Arc::clone(&state.lock().group);
-        let exprs = group.rules.iter().map(|rule| rule.expr.as_str());
-        let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
-        for (i, rule) in group.rules.iter().enumerate() {
-            let Some(result) = results.next().await else { return false };
-            let mut state = state.lock();
-            let Some(state) = state.rules.get_mut(i) else { continue };
-            let written = match &rule.kind {
-                Kind::Record(metadata) => result.and_then(|samples| {
-                    self.shared.recording_samples(rule, metadata, samples, group.limit)
-                }),
-                Kind::Alert { .. } => Ok(alert_samples(rule, &state.alerts)),
-            };
-            match written {
-                Ok(samples) => {
-                    state.written = samples.into_iter().map(|sample| sample.labels).collect();
-                }
-                Err(error) if error.kind.is_retryable() => return false,
-                // The rule failed for the previous owner too, so it wrote nothing.
-                Err(_) => {}
-            }
-        }
-        true
     }
 }

@@ -40,7 +40,7 @@ impl Shared {
             let data = Data {
                 labels: &sample.labels,
                 external_labels: &self.external_labels,
-                external_url: self.notifier.external_url(),
+                external_url: &self.external_url,
                 value: &sample.value,
                 now_ms: at,
                 query: &run_query,

@@ -7,8 +7,9 @@ use std::time::Duration;
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_model::LabelSet;
 
+use crate::checkpoint::Failure;
 use crate::rules::{Group, Kind, Rule, Signature, predecessors};
-use crate::state::{RuleAlerts, SavedState};
+use crate::state::{Output, RuleAlerts, SavedState};
 
 /// The state of a rule between evaluations.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,10 @@ pub(crate) struct RuleState {
     pub(super) written: LabelSet,
     pub(crate) alerts: Alerts,
     pub(crate) error: Option<String>,
+    /// The reason why the last result is missing for the rules that read it.
+    pub(super) failure: Option<Failure>,
+    /// Whether `failure` is inherited from a rule whose result this rule reads.
+    pub(super) lacks_input: bool,
     /// Start of the last evaluation, in milliseconds since the epoch.
     pub(crate) started_ms: i64,
     pub(crate) duration: Duration,
@@ -51,8 +56,8 @@ pub(crate) struct GroupState {
     pub(crate) duration: Duration,
     /// Removed rules with active alerts. The rules may reappear in another group.
     pub(super) removed: Vec<RuleAlerts>,
-    /// Series of removed rules, which still need staleness markers.
-    pub(super) orphaned_series: Vec<(Signature, LabelSet)>,
+    /// The last output of an earlier owner or definition, whose series may need staleness markers.
+    pub(super) previous_output: Option<Output>,
 }
 
 impl GroupState {
@@ -65,8 +70,9 @@ impl GroupState {
             started_ms: saved.evaluated_ms,
             duration: Duration::ZERO,
             removed: saved.rules,
-            orphaned_series: Vec::new(),
+            previous_output: saved.output,
         };
+        state.previous_output = state.last_output();
         state.assign(&group.rules, now);
         state
     }
@@ -74,14 +80,23 @@ impl GroupState {
     /// Changes the group's definition. Each rule keeps the state of its predecessor.
     pub(super) fn switch_to(&mut self, group: &Arc<Group>, now: i64) {
         if !Arc::ptr_eq(&self.group, group) {
+            self.previous_output = self.last_output();
             self.assign(&group.rules, now);
             self.group = Arc::clone(group);
         }
     }
 
-    /// Distributes the state of the current and the removed rules among `rules`. State without a
-    /// successor moves to `removed` and `orphaned_series`.
-    pub(super) fn assign(&mut self, rules: &[Rule], now: i64) {
+    /// Returns the last output whose series have not been ended, or `None` if there is none.
+    pub(super) fn last_output(&self) -> Option<Output> {
+        let (metrics, time_ms) = (&self.group.outputs, self.evaluated_ms - self.group.offset);
+        let has_output = self.evaluated_ms > 0 && !metrics.is_empty();
+        let current = || has_output.then(|| Output { metrics: metrics.clone(), time_ms });
+        self.previous_output.clone().or_else(current)
+    }
+
+    /// Distributes the state of the current and the removed rules among `rules`. Alerts without a
+    /// successor move to `removed`.
+    fn assign(&mut self, rules: &[Rule], now: i64) {
         let (mut signatures, mut old) = (Vec::new(), Vec::new());
         for (rule, state) in self.group.rules.iter().zip(self.rules.drain(..)) {
             signatures.push(rule.signature());
@@ -104,10 +119,7 @@ impl GroupState {
             self.rules.push(state);
         }
         for (signature, (state, removed_ms)) in signatures.into_iter().zip(old) {
-            let RuleState { written, alerts, .. } = state;
-            if !written.is_empty() {
-                self.orphaned_series.push((signature.clone(), written));
-            }
+            let alerts = state.alerts;
             if alerts.values().any(Alert::is_active) {
                 let removed_ms = removed_ms.or(Some(now));
                 self.removed.push(RuleAlerts { signature, removed_ms, alerts });
@@ -115,7 +127,7 @@ impl GroupState {
         }
     }
 
-    /// Returns the part of the state that is stored in the bucket.
+    /// Returns the part of the state that is saved.
     pub(super) fn to_saved(&self) -> SavedState {
         let rules = self.group.rules.iter().zip(&self.rules);
         let alerting = rules.filter(|(rule, _)| matches!(rule.kind, Kind::Alert { .. }));
@@ -125,6 +137,7 @@ impl GroupState {
             alerts: state.alerts.clone(),
         });
         let rules = current.chain(self.removed.iter().cloned()).collect();
-        SavedState { group: self.group.key.id(), evaluated_ms: self.evaluated_ms, rules }
+        let (group, output) = (self.group.key.id(), self.last_output());
+        SavedState { group, evaluated_ms: self.evaluated_ms, rules, output }
     }
 }

@@ -1,17 +1,22 @@
 //! The objects that one selector matches in one namespace, or in all namespaces.
 //!
-//! The last valid version of each object is saved in the bucket. A ruler therefore has the rules
-//! even if it starts while the API server is unreachable or an object is invalid.
+//! The last valid version of each object is saved in the bucket and in the state store. A ruler
+//! therefore has the rules even if it starts while the API server and the bucket are unreachable, or
+//! while an object is invalid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::time::timeout;
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::TenantId;
+use varve_ruler_state::Upload;
 use xxhash_rust::xxh64::xxh64;
 
 use super::client::{Client, MAX_LISTING_BYTES};
@@ -25,6 +30,14 @@ use crate::rules::{ForEachValue, Group, GroupConfig, GroupKey};
 const MAX_SAVED_BYTES: u64 = 2 * MAX_LISTING_BYTES as u64;
 /// Maximum number of characters of an object's error, which can list many rules.
 const MAX_ERROR_LENGTH: usize = 500;
+/// Timeout for reading or writing the saved objects.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The copy of the objects in the state store.
+#[derive(Serialize, Deserialize)]
+struct Replica {
+    objects: Objects,
+}
 
 /// The last valid groups of each object, by `<namespace>/<name>`.
 type Objects = BTreeMap<String, Vec<GroupConfig>>;
@@ -89,18 +102,28 @@ impl Selection {
         self.state.lock().objects = None;
     }
 
-    /// Reads the saved objects from the bucket, unless the objects are already known.
-    pub(crate) async fn restore(&self, bucket: &Bucket) -> Result<(), String> {
-        if self.state.lock().objects.is_some() {
+    /// Returns whether the objects have been listed or restored.
+    pub(crate) fn is_known(&self) -> bool {
+        self.state.lock().objects.is_some()
+    }
+
+    /// Reads the saved objects from the state store or the bucket, unless they are already known.
+    pub(crate) async fn restore(&self, shared: &Shared) -> Result<(), String> {
+        if self.is_known() {
+            return Ok(());
+        }
+        if let Some(Replica { objects }) = shared.store.get(&self.replica_name()) {
+            self.state.lock().objects.get_or_insert(Arc::new(objects));
             return Ok(());
         }
         let path = self.path();
-        let bytes = match bucket.get(&path, MAX_SAVED_BYTES).await {
+        let failed =
+            |error: String| format!("failed to read the saved PrometheusRule objects: {error}");
+        let read = timeout(BUCKET_TIMEOUT, shared.bucket.get(&path, MAX_SAVED_BYTES)).await;
+        let bytes = match read.map_err(|e| failed(e.to_string()))? {
             Ok(bytes) => bytes,
             Err(error) if error.is_not_found() => return Ok(()),
-            Err(error) => {
-                return Err(format!("failed to read the saved PrometheusRule objects: {error}"));
-            }
+            Err(error) => return Err(failed(error.to_string())),
         };
         let objects = serde_json::from_slice::<Objects>(&bytes).unwrap_or_else(|error| {
             tracing::error!(%path, %error, "failed to parse the saved PrometheusRule objects, ignoring them");
@@ -124,11 +147,14 @@ impl Selection {
     ) {
         // The purge of a tenant deletes the saved objects, so they must not be written again.
         if shared.tenants.deleted.is_purged(&self.tenant) {
-            *self.state.lock() = State::default();
+            if std::mem::take(&mut *self.state.lock()).objects.is_some() {
+                shared.store.delete(&self.replica_name());
+            }
             return;
         }
         let listed = async {
-            self.restore(&shared.bucket).await?;
+            // Discovery reports a failure. It must not prevent the listing.
+            let _ = self.restore(shared).await;
             client.as_ref()?.list(self.namespace.as_deref(), &self.label_selector).await
         };
         let previous = self.errors();
@@ -180,6 +206,10 @@ impl Selection {
                 }
             }
         }
+        let name = self.replica_name();
+        if objects != *previous || shared.store.version(&name) == 0 {
+            shared.store.put(&name, &Replica { objects: objects.clone() }, Upload::Never);
+        }
         self.state.lock().objects = Some(Arc::new(objects));
         errors
     }
@@ -213,9 +243,14 @@ impl Selection {
         if json.len() as u64 > MAX_SAVED_BYTES {
             return Err(format!("they exceed {MAX_SAVED_BYTES} bytes; fix the invalid objects"));
         }
-        bucket.put(&self.path(), Bytes::from(json)).await.map_err(|e| e.to_string())?;
+        let written = timeout(BUCKET_TIMEOUT, bucket.put(&self.path(), Bytes::from(json))).await;
+        written.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
         self.state.lock().saved = Some(objects);
         Ok(())
+    }
+
+    fn replica_name(&self) -> String {
+        format!("kubernetes-{:016x}.json", xxh64(self.path().as_str().as_bytes(), 0))
     }
 
     /// Returns the path of the saved objects. The hashed text must not change between builds.

@@ -1,6 +1,6 @@
 //! Rule groups with parsed expressions and templates, ready for evaluation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::{Labels, METRIC_NAME, Matcher, TenantId};
 use varve_promql::ast::{Expr, VectorSelector};
@@ -8,6 +8,7 @@ use varve_promql::parse::{Options, parse_expr};
 use varve_runtime::config::HumanDuration;
 use varve_template::Template;
 
+use super::dependencies::Inputs;
 use super::format::{GroupConfig, RuleConfig, Strategy};
 use super::metadata::RuleMetadata;
 use crate::Config;
@@ -45,6 +46,8 @@ pub(crate) struct Group {
     pub(crate) limit: usize,
     pub(crate) strategy: Strategy,
     pub(crate) rules: Vec<Rule>,
+    /// The names of the metrics that the rules write.
+    pub(crate) outputs: BTreeSet<String>,
     /// The definition from which the group was compiled.
     pub(crate) config: GroupConfig,
 }
@@ -62,6 +65,7 @@ pub(crate) struct Rule {
     /// Number of rules at the start of the group that must be evaluated and written before this
     /// rule, because it may read their output.
     pub(crate) depends_on_first: usize,
+    pub(crate) inputs: Inputs,
 }
 
 /// Label or annotation templates by name. Plain text is a template without actions.
@@ -91,10 +95,20 @@ impl GroupKey {
         (&self.tenant, &self.each) == (&other.tenant, &other.each)
     }
 
-    /// Like [`Self::has_scope_of`], for a group of which only the [`Self::id`] is known.
-    pub(crate) fn has_scope_of_id(&self, id: &str) -> bool {
-        id.starts_with(&format!("{}\n", self.tenant))
-            && id.ends_with(&format!("\n{}", self.each_text()))
+    /// Parses the result of [`Self::id`]. The tenant and the `for_each` value are reliable. The file
+    /// and the name are ambiguous if either contains a line break.
+    pub(crate) fn from_id(id: &str) -> Option<Self> {
+        let (tenant, rest) = id.split_once('\n')?;
+        let (rest, each) = rest.rsplit_once('\n')?;
+        let (file, name) = rest.split_once('\n')?;
+        let each = each.split_once('=');
+        Some(Self {
+            tenant: TenantId::new(tenant).ok()?,
+            file: file.to_owned(),
+            name: name.to_owned(),
+            each: each
+                .map(|(label, value)| ForEachValue { label: label.into(), value: value.into() }),
+        })
     }
 
     fn each_text(&self) -> String {
@@ -146,6 +160,7 @@ impl Group {
             offset: ms_or(config.offset()?, settings.query_offset),
             limit: limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(0),
             strategy: config.partial_response_strategy,
+            outputs: rules.iter().flat_map(Rule::outputs).collect(),
             rules,
             config: config.clone(),
             key,
@@ -235,7 +250,14 @@ impl Rule {
         let reads_any = text.contains("info(") || kind.has_queries();
         let reads = |earlier: &Self| reads_any || earlier.is_read_by(&expr);
         let depends_on_first = earlier.iter().rposition(reads).map_or(0, |last| last + 1);
-        Ok(Self { name: name.clone(), expr: text, labels, kind, depends_on_first })
+        Ok(Self {
+            name: name.clone(),
+            expr: text,
+            labels,
+            kind,
+            depends_on_first,
+            inputs: Inputs::of(&expr),
+        })
     }
 
     /// Returns whether `expr` may read this rule's output.

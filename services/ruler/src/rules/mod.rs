@@ -2,6 +2,7 @@
 //! (files and uploads).
 
 mod compiled;
+mod dependencies;
 mod files;
 mod format;
 mod metadata;
@@ -16,4 +17,4 @@ pub(crate) use format::{GroupConfig, RuleFile, Strategy};
 pub use metadata::MetadataFeatures;
 pub(crate) use metadata::RuleMetadata;
 pub(crate) use signature::{Signature, predecessors};
-pub(crate) use stored::RuleStore;
+pub(crate) use stored::{RuleStore, UploadedGroups};

@@ -21,12 +21,6 @@ impl Rule {
         };
         Signature { identity: self.identity(), expr: self.expr.clone(), for_ms }
     }
-
-    /// Returns whether the rule has the identity and expression of `signature`, and therefore
-    /// writes the same series.
-    pub(crate) fn has_output_of(&self, signature: &Signature) -> bool {
-        self.expr == signature.expr && self.identity() == signature.identity
-    }
 }
 
 /// Returns the index of each new rule's predecessor in `old`. No index occurs twice.

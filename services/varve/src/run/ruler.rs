@@ -8,9 +8,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tonic::{Request, Response, Status};
 use varve_cluster::{RoleMembers, RoleMembersFn};
+use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
 use varve_ruler::{BuiltinGroup, Ruler};
+use varve_ruler_state::StateStore;
 use varve_sender_monitor::SenderMonitor;
 use varve_service::{Querier, Writer};
 use varve_wire::status::status;
@@ -29,6 +31,7 @@ pub(crate) struct RulerServices {
     pub(super) ruler: Arc<Ruler>,
     pub(super) pushgateway: Arc<Pushgateway>,
     pub(super) sender_monitor: Arc<SenderMonitor>,
+    store: Arc<StateStore>,
 }
 
 impl RulerServices {
@@ -41,6 +44,15 @@ impl RulerServices {
         let rulers = members(shared, Role::Ruler);
         let notifier = Arc::new(config.notifier(&shared.url, &shared.registry)?);
         alertmanagers::follow_limits(Arc::clone(&notifier), shared.overrides.clone());
+
+        let (cluster, directory) = (shared.cluster.clone(), shared.config.data_dir.join("ruler"));
+        let store = StateStore::new(varve_ruler_state::Deps {
+            bucket: shared.bucket.clone(),
+            directory: shared.config.has(Role::Ruler).then(|| (Arc::new(RealDisk) as _, directory)),
+            rulers: Arc::new(move || cluster.majority_view(Role::Ruler.name())),
+            peers: Arc::clone(&shared.pool) as _,
+            clock: Arc::clone(&shared.clock),
+        });
 
         let options = varve_pushgateway::Options {
             ttl_ms: config.push_ttl.as_ms(),
@@ -57,14 +69,14 @@ impl RulerServices {
 
         let options = varve_sender_monitor::Options {
             down_after: config.sender_down_after,
+            max_wait: config.max_sender_wait,
             series_growth_threshold: config.series_growth_threshold,
             resend_delay: config.resend_delay,
         };
         let deps = varve_sender_monitor::Deps {
             querier: varve_service::builtin_querier(&querier),
             notifier: Arc::clone(&notifier),
-            bucket: shared.bucket.clone(),
-            rulers: Arc::clone(&rulers),
+            store: Arc::clone(&store),
             distributors: members(shared, Role::Distributor),
             tenants: Arc::clone(&shared.tenants),
             pool: Arc::clone(&shared.pool),
@@ -79,10 +91,12 @@ impl RulerServices {
             writer,
             notifier,
             bucket: shared.bucket.clone(),
+            store: Arc::clone(&store),
             rulers,
             pool: Arc::clone(&shared.pool),
             clock: Arc::clone(&shared.clock),
             inactive_clusters: sender_monitor.inactive_clusters(),
+            progress: sender_monitor.progress(),
             tenants: Arc::clone(&shared.tenants),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
@@ -94,13 +108,16 @@ impl RulerServices {
             registry: shared.registry.clone(),
         };
         let ruler = Arc::new(varve_ruler::start(config.clone(), deps)?);
-        Ok(Self { ruler, pushgateway, sender_monitor })
+        Ok(Self { ruler, pushgateway, sender_monitor, store })
     }
 
     /// Starts the background tasks. They stop in the same shutdown stage as the listeners, so that
     /// ingesters still accept their final writes.
     pub(super) fn spawn(&self, shared: &SharedDeps) {
-        let Self { ruler, pushgateway, sender_monitor } = self.clone();
+        let Self { ruler, pushgateway, sender_monitor, store } = self.clone();
+        // The ruler and the sender monitor flush the store when they have stopped.
+        let token = shared.shutdown.register(STAGE_LISTENERS, "ruler-state");
+        tokio::spawn(async move { token.token().run_until_cancelled(store.run()).await });
         let token = shared.shutdown.register(STAGE_LISTENERS, "sender-monitor");
         tokio::spawn(async move { sender_monitor.run(token).await });
         let token = shared.shutdown.register(STAGE_LISTENERS, "pushgateway");
@@ -119,14 +136,13 @@ impl RulerServices {
 /// Presents the alerts of the sender monitor to the ruler.
 struct SenderAlerts(Arc<SenderMonitor>);
 
-#[async_trait]
 impl BuiltinGroup for SenderAlerts {
     fn local(&self, tenant: &TenantId) -> Option<v1::RuleGroup> {
         self.0.rule_group(tenant)
     }
 
-    async fn saved(&self, tenant: &TenantId) -> Result<v1::RuleGroup, Error> {
-        self.0.saved_rule_group(tenant).await
+    fn saved(&self, tenant: &TenantId) -> v1::RuleGroup {
+        self.0.saved_rule_group(tenant)
     }
 }
 
@@ -176,7 +192,14 @@ impl v1::ruler_server::Ruler for RulerServices {
         &self,
         _: Request<v1::SendersRequest>,
     ) -> Result<Response<v1::SendersResponse>, Status> {
-        Ok(Response::new(self.sender_monitor.local_senders().await.map_err(to_status)?))
+        Ok(Response::new(self.sender_monitor.local_senders().await))
+    }
+
+    async fn state(
+        &self,
+        request: Request<v1::StateRequest>,
+    ) -> Result<Response<v1::StateResponse>, Status> {
+        Ok(Response::new(self.store.changes(request.into_inner())))
     }
 
     async fn forget(

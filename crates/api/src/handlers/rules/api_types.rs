@@ -17,6 +17,16 @@ pub(super) struct Group {
     limit: i64,
     evaluation_time: f64,
     last_evaluation: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<Waiting>,
+}
+
+/// The input that the next evaluation of a group waits for. Prometheus has no such field.
+#[derive(Serialize)]
+struct Waiting {
+    #[serde(rename = "for")]
+    input: String,
+    since: String,
 }
 
 #[derive(Serialize)]
@@ -91,6 +101,8 @@ impl Group {
             limit: group.limit,
             evaluation_time: group.evaluation_time,
             last_evaluation: time(group.last_evaluation_ms),
+            waiting: (!group.waiting_for.is_empty())
+                .then(|| Waiting { input: group.waiting_for, since: time(group.waiting_since_ms) }),
         }
     }
 }

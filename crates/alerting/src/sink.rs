@@ -1,0 +1,59 @@
+//! Selects the alerts that are due, and passes them to their destination.
+
+use std::collections::BTreeMap;
+
+use varve_model::Labels;
+
+use crate::alerts::Alert;
+
+/// An alert that is due to be sent, before relabeling. Times are in milliseconds since the epoch.
+#[derive(Clone, Debug)]
+pub struct OutgoingAlert {
+    /// The labels that identify the alert within its tenant.
+    pub labels: Labels,
+    /// The expanded annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// The time at which the alert began to fire.
+    pub starts_ms: i64,
+    /// The time at which the alert was resolved, or at which it expires unless it is resent.
+    pub ends_ms: i64,
+    /// The expression of the alerting rule, for the generator URL.
+    pub expr: String,
+}
+
+/// A destination of alerts.
+pub trait AlertSink: Send + Sync {
+    /// Queues the alerts of a tenant without waiting. Delivery is not guaranteed.
+    fn send(&self, tenant: &str, alerts: Vec<OutgoingAlert>);
+}
+
+impl dyn AlertSink + '_ {
+    /// Queues the tenant's `alerts` that are due at `at` and marks them as sent. All times are in
+    /// milliseconds.
+    ///
+    /// The end time of a firing alert is set to four times `interval` or `resend_delay` (whichever
+    /// is longer) in the future. The alert therefore stays active through two failed evaluations
+    /// and two failed requests. If it is not resent by its end time, the Alertmanager resolves it.
+    pub fn send_due<'a>(
+        &self,
+        tenant: &str,
+        alerts: impl Iterator<Item = &'a mut Alert>,
+        at: i64,
+        (interval, resend_delay): (i64, i64),
+        expr: &str,
+    ) {
+        let until = at + 4 * interval.max(resend_delay);
+        let due = alerts.filter(|alert| alert.is_due(at, resend_delay));
+        let outgoing = due.map(|alert| {
+            alert.sent_ms = Some(at);
+            OutgoingAlert {
+                labels: alert.labels.clone(),
+                annotations: alert.annotations.clone(),
+                starts_ms: alert.fired_ms.unwrap_or(at),
+                ends_ms: alert.resolved_ms.unwrap_or(until),
+                expr: expr.to_owned(),
+            }
+        });
+        self.send(tenant, outgoing.collect());
+    }
+}

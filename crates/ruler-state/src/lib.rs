@@ -1,0 +1,22 @@
+//! The state that rulers share: small, named JSON objects, of which the newest version wins.
+//!
+//! Every ruler holds all objects in memory, so reads and writes never wait. Background tasks copy
+//! each change to three places, independently of each other:
+//!
+//! | Copy | Survives | Module |
+//! |---|---|---|
+//! | The data directory | A restart during a bucket outage | `local` |
+//! | The other rulers | A handover during a bucket outage | `peers` |
+//! | The bucket | The loss of all rulers | `bucket` |
+//!
+//! `docs/decisions/0057-replicated-ruler-state.md` gives the reasons.
+
+mod bucket;
+mod local;
+mod objects;
+mod peers;
+mod store;
+mod tenants;
+
+pub use peers::Peers;
+pub use store::{Deps, StateStore, Upload};

@@ -1,0 +1,119 @@
+//! Restores and saves the state of a group, without waiting for the disk or the bucket.
+//!
+//! The state is saved when an alert changes. The position of the group is part of the checkpoint.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use varve_ruler_state::Upload;
+
+use super::{GroupRunner, GroupState, Shared};
+use crate::checkpoint::Position;
+use crate::rules::{Group, Kind};
+use crate::state::{self, SavedState};
+
+/// The saved state that equals the state in memory.
+pub(super) struct LastSave {
+    version: i64,
+    fingerprint: String,
+    /// The last slot up to which the saved state is valid.
+    evaluated_ms: i64,
+}
+
+impl Shared {
+    /// Fetches the newest state of all groups; see `StateStore::refresh`.
+    pub(crate) async fn refresh_state(&self) {
+        self.store.refresh().await;
+        self.checkpoints.load(&self.store);
+        self.clear_state_cache();
+    }
+
+    /// Returns the saved state of a group, advanced to its last position. The state is empty if the
+    /// group has none.
+    pub(crate) fn saved_state(&self, id: &str) -> SavedState {
+        let (name, position) = (state::name(id), self.checkpoints.latest(id));
+        let version = self.store.version(&name);
+        // Guard against hash collisions.
+        let saved = self.store.get::<SavedState>(&name).filter(|saved| saved.group == id);
+        let is_deleted = saved.is_none() && version > 0;
+        let mut saved = saved.unwrap_or(SavedState { group: id.to_owned(), ..Default::default() });
+        // A position belongs to one version of the state. It outlives the deletion of a group.
+        if let Some(position) = position.filter(|at| at.evaluated_ms > saved.evaluated_ms)
+            && (position.state_version == version
+                || !is_deleted && position.state_version < version)
+        {
+            (saved.evaluated_ms, saved.output) = (position.evaluated_ms, position.output);
+        }
+        saved
+    }
+
+    /// Returns the IDs of the groups that have a saved state or position and are not in `existing`.
+    pub(crate) fn saved_ids(&self, existing: &BTreeSet<String>) -> Vec<String> {
+        let known: HashSet<String> = existing.iter().map(|id| state::name(id)).collect();
+        let names = self.store.list().into_iter().map(|(name, _)| name);
+        let unknown = names.filter(|name| state::is_group_state(name) && !known.contains(name));
+        let saved = unknown.filter_map(|name| Some(self.store.get::<SavedState>(&name)?.group));
+        let positioned = self.checkpoints.ids().into_iter();
+        let positioned =
+            positioned.filter(|id| !existing.contains(id) && self.saved_state(id).evaluated_ms > 0);
+        saved.chain(positioned).collect()
+    }
+
+    /// Returns the state of a group, including the alerts of rules that have moved into it.
+    pub(crate) fn load_state(&self, group: &Arc<Group>) -> GroupState {
+        let saved = self.saved_state(&group.key.id());
+        let mut state = GroupState::new(Arc::clone(group), saved, self.clock.now_ms());
+        self.adopt_alerts(&mut state);
+        state
+    }
+}
+
+impl LastSave {
+    pub(super) fn load(shared: &Shared, group: &Group) -> Self {
+        let id = group.key.id();
+        let (saved, version) = (shared.saved_state(&id), shared.store.version(&state::name(&id)));
+        Self { version, fingerprint: saved.fingerprint(), evaluated_ms: saved.evaluated_ms }
+    }
+}
+
+impl GroupRunner {
+    /// Saves the state if an alert has changed, or if another ruler has overwritten the state.
+    pub(super) fn save(&self) {
+        self.save_if(false);
+    }
+
+    /// Saves the state with its position, from which release 0.1.0 can continue too.
+    pub(super) fn save_for_handover(&self) {
+        let has_evaluated = self.state.lock().evaluated_ms > 0;
+        self.save_if(has_evaluated);
+        self.report_position(self.first_slot());
+    }
+
+    fn save_if(&self, force: bool) {
+        let (store, mut last) = (&self.shared.store, self.last_save.lock());
+        let saved = self.state.lock().to_saved();
+        let (name, fingerprint) = (state::name(&saved.group), saved.fingerprint());
+        if force || fingerprint != last.fingerprint || store.version(&name) != last.version {
+            if !store.is_sole_owner(self.term) {
+                return;
+            }
+            (last.version, last.fingerprint) = (store.put(&name, &saved, Upload::Now), fingerprint);
+        }
+        last.evaluated_ms = saved.evaluated_ms;
+    }
+
+    /// Publishes that the group has attempted all slots before `next_ms`.
+    pub(super) fn report_position(&self, next_ms: i64) {
+        let LastSave { version: state_version, evaluated_ms, .. } = *self.last_save.lock();
+        let state = self.state.lock();
+        // Inherited failures are omitted, or groups that read each other would never recover.
+        let rules = state.group.rules.iter().zip(&state.rules);
+        let own =
+            rules.filter(|(rule, at)| matches!(rule.kind, Kind::Record(_)) && !at.lacks_input);
+        let failures =
+            own.filter_map(|(rule, at)| Some((rule.name.clone(), at.failure?))).collect();
+        let output = state.last_output();
+        let position = Position { evaluated_ms, state_version, next_ms, output, failures };
+        self.shared.checkpoints.set(&state.group.key, position, self.shared.clock.now_ms());
+    }
+}

@@ -1,0 +1,111 @@
+//! Ends the alerts and series of deleted groups and removed rules.
+//!
+//! A deleted group is found from its saved state, so it may have been deleted while no ruler was
+//! running. Its state is kept until its series and alerts have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use varve_model::{LabelSet, Labels, TenantId};
+
+use crate::Ruler;
+use crate::discovery::Groups;
+use crate::rules::GroupKey;
+use crate::state;
+
+/// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
+/// notice if the rule has only moved.
+const MIN_REMOVAL_DELAY_MS: i64 = 10_000;
+
+/// The deleted groups that this node is ending, by ID.
+pub(crate) type DeletedGroups = BTreeMap<String, DeletedGroup>;
+
+pub(crate) struct DeletedGroup {
+    /// The time at which this node noticed the deletion.
+    since_ms: i64,
+    has_ended_series: bool,
+}
+
+impl Ruler {
+    /// Ends the groups that have a saved state but are not in `groups`, and resolves the alerts of
+    /// removed rules.
+    ///
+    /// `stopped` are the groups that this node has just seen disappear. Other groups count as deleted
+    /// only if `is_complete`, because a source of rules that fails to load has no groups either.
+    pub(crate) async fn end_removed(
+        &self,
+        deleted: &mut DeletedGroups,
+        (groups, is_complete): (&Groups, bool),
+        stopped: Vec<GroupKey>,
+    ) {
+        let (shared, now) = (&self.shared, self.shared.clock.now_ms());
+        let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
+        let mut ids: BTreeSet<String> = stopped.iter().map(GroupKey::id).collect();
+        if is_complete {
+            ids.extend(shared.saved_ids(&existing));
+        }
+        for id in ids {
+            deleted.entry(id).or_insert(DeletedGroup { since_ms: now, has_ended_series: false });
+        }
+        let Some(rulers) = shared.store.rulers().filter(|rulers| rulers.is_current) else { return };
+        deleted.retain(|id, _| !existing.contains(id) && rulers.members.owns(id));
+
+        let until_ms = now - shared.resend_delay.max(MIN_REMOVAL_DELAY_MS);
+        let mut active = ActiveAlerts { ruler: self, by_tenant: BTreeMap::new() };
+        let mut finished = Vec::new();
+        for (id, group) in &mut *deleted {
+            let Some(key) = GroupKey::from_id(id) else { continue };
+            let mut saved = shared.saved_state(id);
+            if !shared.tenants.deleted.is_purged(&key.tenant) {
+                // A `for_each` value may return with the backlog of a sender.
+                if key.each.is_some() && shared.is_recovering(&key.tenant) {
+                    group.since_ms = now;
+                    continue;
+                }
+                group.has_ended_series =
+                    group.has_ended_series || shared.end_series_of(&key, &saved).await;
+                if !group.has_ended_series
+                    || (saved.has_active_alerts() && group.since_ms > until_ms)
+                {
+                    continue;
+                }
+                if saved.has_active_alerts() {
+                    let Some(active) = active.of(&key.tenant).await else { continue };
+                    shared.resolve(&key.tenant, saved.rules.drain(..), active);
+                }
+            }
+            shared.store.delete(&state::name(id));
+            finished.push(id.clone());
+        }
+        deleted.retain(|id, _| !finished.contains(id));
+
+        for runner in self.supervisor.runners() {
+            if runner.has_removed_alerts(until_ms)
+                && let Some(active) = active.of(&runner.group().key.tenant).await
+            {
+                runner.resolve_removed_alerts(until_ms, active);
+            }
+        }
+    }
+}
+
+/// The active alerts of all rulers, fetched once per tenant.
+struct ActiveAlerts<'a> {
+    ruler: &'a Ruler,
+    by_tenant: BTreeMap<TenantId, Option<LabelSet>>,
+}
+
+impl ActiveAlerts<'_> {
+    async fn of(&mut self, tenant: &TenantId) -> Option<&LabelSet> {
+        if !self.by_tenant.contains_key(tenant) {
+            let groups = self.ruler.all_groups(tenant).await.inspect_err(|error| {
+                tracing::warn!(%tenant, %error, "failed to resolve the alerts of removed rules, retrying");
+            });
+            let labels = groups.ok().map(|groups| {
+                let alerts = groups.iter().flat_map(|group| &group.rules).flat_map(|r| &r.alerts);
+                alerts.filter_map(|alert| Labels::from_pairs(&alert.labels).ok()).collect()
+            });
+            self.by_tenant.insert(tenant.clone(), labels);
+        }
+        self.by_tenant[tenant].as_ref()
+    }
+}

@@ -1,0 +1,227 @@
+//! The clock, storage and Alertmanager of the simulation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use varve_alerting::{AlertSink, OutgoingAlert};
+use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_promql::explain::PlanNode;
+use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
+use varve_runtime::Clock;
+use varve_service::{
+    Admission, Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
+    LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, Querier, QueryLimits,
+    QueryResponse, RangeQuery, ReadLimits, RequestMemory, SamplesQuery, SeriesExemplars,
+    SeriesQuery, SeriesStream, StorageUsage, UsageQuery, WriteFailure, WriteResult, Writer,
+};
+use varve_wire::remote_write::RawRequest;
+
+/// The time at which each simulation starts, in milliseconds since the epoch.
+pub(super) const START_MS: i64 = 1_800_000_000_000;
+
+/// A clock that follows Tokio's paused time.
+#[derive(Clone, Copy)]
+pub(super) struct SimClock(pub(super) Instant);
+
+impl Clock for SimClock {
+    fn now_ms(&self) -> i64 {
+        START_MS + self.0.elapsed().as_millis() as i64
+    }
+
+    fn monotonic(&self) -> std::time::Instant {
+        Instant::now().into_std()
+    }
+}
+
+/// A record of the alerts that were sent, each with the time of sending.
+pub(super) struct Alertmanager {
+    pub(super) clock: SimClock,
+    pub(super) received: Mutex<Vec<(i64, OutgoingAlert)>>,
+}
+
+impl AlertSink for Alertmanager {
+    fn send(&self, _: &str, alerts: Vec<OutgoingAlert>) {
+        self.received.lock().extend(alerts.into_iter().map(|alert| (self.clock.now_ms(), alert)));
+    }
+}
+
+impl Alertmanager {
+    /// Returns the number of times that an alert began to fire, and whether it fires now. An alert
+    /// ends when it is resolved or expires.
+    pub(super) fn history(&self, name: &str) -> (usize, bool) {
+        let (mut periods, mut ends_ms) = (0, 0);
+        for (at, alert) in self.received.lock().iter() {
+            if alert.labels.get("alertname") == name {
+                periods += usize::from(ends_ms <= *at && alert.ends_ms > *at);
+                ends_ms = alert.ends_ms;
+            }
+        }
+        (periods, ends_ms > self.clock.now_ms())
+    }
+}
+
+/// The samples that all rulers share.
+#[derive(Default)]
+pub(super) struct Data {
+    /// The time up to which the metric `broken` has samples. All other metrics have none.
+    pub(super) broken_until_ms: i64,
+    /// The metric whose queries fail with a retryable error.
+    pub(super) failing: Option<&'static str>,
+    /// The expression and time of each successful rule query, in order.
+    pub(super) queries: Vec<(String, i64)>,
+}
+
+/// One ruler's access to the samples.
+pub(super) struct FakeStorage {
+    pub(super) data: Arc<Mutex<Data>>,
+    pub(super) is_reachable: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+type Response<T> = Result<QueryResponse<T>, Error>;
+
+fn unsupported<T>() -> Result<T, Error> {
+    Err(Error::invalid("rule evaluation does not use this request"))
+}
+
+#[async_trait]
+impl Querier for FakeStorage {
+    async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
+        let (text, time_ms) = (query.query.text, query.time);
+        let seconds = if text.contains("slow") { 5 } else { 0 };
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        if !(self.is_reachable)() {
+            tokio::time::sleep(Duration::from_secs(120)).await;
+            return Err(Error::new(ErrorKind::Timeout, "the query timed out"));
+        }
+        let mut data = self.data.lock();
+        if data.failing.is_some_and(|metric| text.starts_with(metric)) {
+            return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
+        }
+        let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
+        let sample = InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
+        data.queries.push((text, time_ms));
+        let samples = has_sample.then_some(sample).into_iter().collect();
+        Ok(QueryResponse::<()>::default().with_value(QueryValue::Vector(samples)))
+    }
+
+    fn query_limits(&self, _: &TenantId) -> QueryLimits {
+        QueryLimits::default()
+    }
+
+    fn read_limits(&self) -> ReadLimits {
+        ReadLimits { max_samples: 0, frame_bytes: 0 }
+    }
+
+    async fn range(&self, _: TenantId, _: RangeQuery) -> Response<QueryValue> {
+        unsupported()
+    }
+
+    async fn explain(&self, _: TenantId, _: RangeQuery) -> Response<PlanNode> {
+        unsupported()
+    }
+
+    async fn cost(&self, _: TenantId, _: RangeQuery) -> Response<ReadEstimate> {
+        unsupported()
+    }
+
+    async fn read(&self, _: TenantId, _: SamplesQuery) -> Result<SeriesStream, Error> {
+        unsupported()
+    }
+
+    async fn exemplars(
+        &self,
+        _: TenantId,
+        _: Vec<Vec<Matcher>>,
+        _: TimeRange,
+        _: ClusterOptions,
+    ) -> Response<Vec<SeriesExemplars>> {
+        unsupported()
+    }
+
+    async fn series(&self, _: TenantId, _: SeriesQuery) -> Response<Batches<Labels>> {
+        unsupported()
+    }
+
+    async fn labels(&self, _: TenantId, _: SeriesQuery) -> Response<Batches<String>> {
+        unsupported()
+    }
+
+    async fn label_values(
+        &self,
+        _: TenantId,
+        _: String,
+        _: SeriesQuery,
+    ) -> Response<Batches<String>> {
+        unsupported()
+    }
+
+    async fn blocks(&self, _: TenantId) -> Response<Vec<BlockSummary>> {
+        unsupported()
+    }
+
+    async fn cardinality(&self, _: TenantId, _: usize) -> Response<Cardinality> {
+        unsupported()
+    }
+
+    async fn label_names_cardinality(
+        &self,
+        _: TenantId,
+        _: CardinalityQuery,
+    ) -> Response<LabelNamesCardinality> {
+        unsupported()
+    }
+
+    async fn label_values_cardinality(
+        &self,
+        _: TenantId,
+        _: Vec<String>,
+        _: CardinalityQuery,
+    ) -> Response<LabelValuesCardinality> {
+        unsupported()
+    }
+
+    async fn active_series(
+        &self,
+        _: TenantId,
+        _: Vec<Matcher>,
+        _: TimeRange,
+    ) -> Response<Batches<Labels>> {
+        unsupported()
+    }
+
+    async fn usage(&self, _: TenantId, _: UsageQuery) -> Response<StorageUsage> {
+        unsupported()
+    }
+
+    async fn metadata(
+        &self,
+        _: TenantId,
+        _: MetadataQuery,
+    ) -> Response<BTreeMap<String, Vec<Metadata>>> {
+        unsupported()
+    }
+}
+
+struct UnlimitedMemory;
+
+impl RequestMemory for UnlimitedMemory {
+    fn grow(&mut self, _: u64) -> Result<(), WriteFailure> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Writer for FakeStorage {
+    fn admit(&self, _: &TenantId) -> Admission {
+        let memory = Box::new(UnlimitedMemory);
+        Admission { max_body: u64::MAX, max_decompressed: usize::MAX, memory }
+    }
+
+    async fn write(&self, _: TenantId, _: RawRequest) -> WriteResult {
+        WriteResult::default()
+    }
+}

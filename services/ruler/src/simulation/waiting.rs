@@ -1,0 +1,123 @@
+//! Tests that groups wait for their input, and then catch up in order.
+
+use varve_service::TenantProgress;
+
+use super::world::{MINUTE, World, groups};
+use crate::group::Cause;
+
+const BROKEN: &str = "{name: alerts, rules: [{alert: Broken, expr: broken}]}";
+
+fn cluster_progress(delivered_ms: i64) -> TenantProgress {
+    let clusters = [("eu".to_owned(), delivered_ms), ("us".to_owned(), i64::MAX)].into();
+    TenantProgress { clusters, ..TenantProgress::default() }
+}
+
+fn recovering(delivered_ms: i64) -> TenantProgress {
+    let recovering = Some(("cluster \"eu\"".to_owned(), delivered_ms));
+    TenantProgress { recovering, ..TenantProgress::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_waits_for_its_cluster_and_keeps_its_alert_firing() {
+    let mut all = groups("eu", BROKEN);
+    all.extend(groups("us", "{name: other, rules: [{record: copy, expr: load}]}"));
+    // This group reads the output of both clusters.
+    all.extend(groups(
+        "",
+        "{name: global, rules: [{record: total, expr: '{__name__=~\"copy|ALERTS\"}'}]}",
+    ));
+    let world = World::new(1, all);
+    world.run(3).await;
+    let cut_ms = world.now();
+    world.data.lock().broken_until_ms = cut_ms - 1;
+    world.set_progress(cluster_progress(cut_ms));
+    world.run(20).await;
+
+    let eu = r#"broken{cluster="eu"}"#;
+    assert!(world.evaluations(eu).iter().all(|time| *time < cut_ms));
+    assert_eq!(world.alertmanager.history("Broken"), (1, true));
+    let [wait] = &world.waits()[..] else { panic!("{:?}", world.waits()) };
+    assert_eq!((wait.cause, wait.input.as_str()), (Cause::Cluster, r#"samples from cluster "eu""#));
+    world.assert_no_gap(r#"load{cluster="us"}"#);
+    world.assert_no_gap(r#"{__name__=~"copy|ALERTS"}"#);
+
+    world.data.lock().broken_until_ms = i64::MAX;
+    world.set_progress(cluster_progress(i64::MAX));
+    world.run(1).await;
+    world.assert_no_gap(eu);
+    assert!(world.evaluations(eu).is_sorted_by(|a, b| a < b));
+    assert_eq!((world.alertmanager.history("Broken"), world.waits()), ((1, true), Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_failure_of_a_dead_cluster_does_not_block_its_readers() {
+    let mut all = groups("eu", "{name: input, rules: [{record: copy, expr: load}]}");
+    all.extend(groups("", "{name: global, rules: [{alert: Broken, expr: broken or copy}]}"));
+    let world = World::new(1, all);
+    world.data.lock().broken_until_ms = 0;
+    world.run(3).await;
+    world.data.lock().failing = Some("load");
+    world.run(2).await;
+    world.set_progress(cluster_progress(world.now() - MINUTE));
+    world.data.lock().broken_until_ms = i64::MAX;
+    world.run(4).await;
+    assert_eq!(world.alertmanager.history("Broken"), (1, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn alerts_of_a_slow_cluster_fire_and_resolve_late() {
+    let world = World::new(1, groups("eu", BROKEN));
+    world.data.lock().broken_until_ms = world.now() + 5 * MINUTE;
+    for (minutes, expected) in [(9, (0, false)), (6, (1, true)), (2, (1, false))] {
+        for _ in 0..minutes {
+            world.set_progress(cluster_progress(world.now() - 9 * MINUTE));
+            world.run(1).await;
+        }
+        assert_eq!(world.alertmanager.history("Broken"), expected, "after {minutes} more minutes");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_catch_up_after_their_inputs_on_any_ruler() {
+    let readers =
+        (0..6).map(|i| format!("{{name: r{i}, rules: [{{record: r{i}, expr: copy + {i}}}]}}"));
+    let input = "{name: input, rules: [{record: copy, expr: slow}]}".to_owned();
+    let mut world =
+        World::new(3, groups("", &readers.chain([input]).collect::<Vec<_>>().join(",")));
+    world.run(3).await;
+    let outage_ms = world.now();
+    (1..=3).for_each(|node| world.kill(node));
+    world.run(9).await;
+    world.set_progress(recovering(outage_ms));
+    (1..=3).for_each(|node| world.start(node));
+    world.run(1).await;
+    assert_eq!(world.waits().iter().filter(|wait| wait.cause == Cause::Outage).count(), 7);
+    assert!(world.data.lock().queries.iter().all(|(_, time)| *time < outage_ms));
+
+    world.set_progress(TenantProgress::default());
+    world.run(3).await;
+    (0..6).for_each(|i| world.assert_no_gap(&format!("copy + {i}")));
+    let mut input_ms = i64::MIN;
+    for (text, time) in world.data.lock().queries.iter().filter(|(_, time)| *time >= outage_ms) {
+        match text.as_str() {
+            "slow" => input_ms = input_ms.max(*time),
+            _ if text.starts_with("copy") => {
+                assert!(input_ms.max(outage_ms) + MINUTE >= *time, "{text} at {time}");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_that_read_each_other_catch_up() {
+    let rules =
+        "{name: a, rules: [{record: a, expr: b}]}, {name: b, rules: [{record: b, expr: a}]}";
+    let world = World::new(2, groups("", rules));
+    world.run(2).await;
+    world.set_progress(recovering(world.now()));
+    world.run(10).await;
+    world.set_progress(TenantProgress::default());
+    world.run(2).await;
+    ["a", "b"].into_iter().for_each(|expr| world.assert_no_gap(expr));
+}

@@ -1,0 +1,132 @@
+//! Keeps one task running for each rule group that this node owns, and resends their alerts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use varve_runtime::Watchdog;
+
+use crate::discovery::Groups;
+use crate::group::{GroupRunner, Shared};
+use crate::rules::{Group, GroupKey};
+
+/// Interval between checks for alerts that must be resent, and between exchanges of checkpoints.
+const TICK: Duration = Duration::from_secs(1);
+/// How long a round of resending may take before it is reported as stalled.
+const LONGEST_ROUND: Duration = Duration::from_secs(120);
+
+/// The tasks of the groups that this node evaluates.
+pub(crate) struct Supervisor {
+    shared: Arc<Shared>,
+    tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
+}
+
+struct GroupTask {
+    runner: Arc<GroupRunner>,
+    stop: CancellationToken,
+    handle: JoinHandle<()>,
+}
+
+impl Supervisor {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, tasks: Mutex::default() }
+    }
+
+    /// Returns the runners of the groups that this node evaluates.
+    pub(crate) fn runners(&self) -> Vec<Arc<GroupRunner>> {
+        self.tasks.lock().values().map(|task| Arc::clone(&task.runner)).collect()
+    }
+
+    /// Starts, updates and stops tasks to match the `groups` that this node owns. Returns the groups
+    /// that this node has evaluated until now and that no longer exist.
+    ///
+    /// A node that is cut off from the majority keeps its groups, but takes over no others. When
+    /// contact resumes, all tasks restart, because other rulers may have newer state.
+    pub(crate) async fn assign(&self, groups: &Groups) -> Vec<GroupKey> {
+        let Some(rulers) = self.shared.store.rulers() else { return Vec::new() };
+        let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.members.owns(&key.id());
+        // Stop tasks first, so that rules that have moved to a new group find their latest state.
+        let is_lost = |key: &GroupKey, task: &mut GroupTask| {
+            !is_owned(key) || task.runner.term != rulers.term
+        };
+        let (mut lost, tasks): (Vec<_>, Vec<_>) = self.tasks.lock().extract_if(.., is_lost).unzip();
+        stop(tasks).await;
+        lost.iter()
+            .filter(|key| !is_owned(key))
+            .for_each(|key| self.shared.checkpoints.remove(key));
+        lost.retain(|key| !groups.contains_key(key));
+
+        let mut new = Vec::new();
+        for (key, group) in groups.iter().filter(|(key, _)| is_owned(key)) {
+            match self.tasks.lock().get(key) {
+                Some(task) => task.runner.replace(group),
+                None => new.push(group),
+            }
+        }
+        if rulers.is_current && !new.is_empty() {
+            self.shared.refresh_state().await;
+            // All groups report their position before any of them waits for its inputs.
+            let restore =
+                |group: &Arc<Group>| GroupRunner::restore(&self.shared, group, rulers.term);
+            let runners: Vec<_> = new.into_iter().map(restore).collect();
+            self.tasks.lock().extend(runners.into_iter().map(GroupTask::spawn));
+        }
+        self.shared.clear_state_cache();
+        self.shared.metrics.groups.set(self.tasks.lock().len() as i64);
+        lost
+    }
+
+    /// Resends alerts and exchanges checkpoints. Neither waits for evaluations or for the bucket.
+    /// Never returns.
+    pub(crate) async fn run(&self) {
+        let resend = async {
+            let watchdog = Watchdog::start("alert_resend", TICK, LONGEST_ROUND);
+            loop {
+                let runners = self.runners();
+                runners.iter().for_each(|runner| runner.resend_alerts());
+                self.shared.metrics.set_waiting(runners.iter().filter_map(|runner| runner.wait()));
+                watchdog.completed();
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        let checkpoints = async {
+            loop {
+                self.shared.checkpoints.exchange(&self.shared.store, self.shared.clock.now_ms());
+                tokio::time::sleep(TICK).await;
+            }
+        };
+        join(resend, checkpoints).await;
+    }
+
+    /// Stops all tasks, and saves the state of their groups on disk and in the bucket.
+    pub(crate) async fn shut_down(&self) {
+        let tasks = std::mem::take(&mut *self.tasks.lock());
+        stop(tasks.into_values().collect()).await;
+        self.shared.checkpoints.save(&self.shared.store, self.shared.clock.now_ms());
+        self.shared.store.flush().await;
+    }
+
+    /// Ends all tasks at once, like a crash.
+    #[cfg(test)]
+    pub(crate) fn abort(&self) {
+        self.tasks.lock().values().for_each(|task| task.handle.abort());
+    }
+}
+
+async fn stop(tasks: Vec<GroupTask>) {
+    tasks.iter().for_each(|task| task.stop.cancel());
+    join_all(tasks.into_iter().map(|task| task.handle)).await;
+}
+
+impl GroupTask {
+    fn spawn(runner: GroupRunner) -> (GroupKey, Self) {
+        let (runner, stop) = (Arc::new(runner), CancellationToken::new());
+        let (task_runner, task_stop) = (Arc::clone(&runner), stop.clone());
+        let handle = tokio::spawn(async move { task_runner.run_until(task_stop).await });
+        (runner.group().key.clone(), Self { runner, stop, handle })
+    }
+}

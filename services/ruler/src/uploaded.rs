@@ -1,0 +1,115 @@
+//! The uploaded rule groups that are in effect.
+//!
+//! A task of its own reads them from the bucket. A copy in the state store lets a ruler start while
+//! the bucket is unavailable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use varve_bucket::Bucket;
+use varve_model::TenantId;
+use varve_ruler_state::{StateStore, Upload};
+
+use crate::rules::{GroupConfig, RuleStore, UploadedGroups};
+
+/// The name of the copy in the state store.
+const OBJECT: &str = "uploaded.json";
+/// Interval between reads of the bucket, in case a change notification was lost.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval between checks of whether a read is due or has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(crate) struct Uploaded {
+    bucket: tokio::sync::Mutex<RuleStore>,
+    store: Arc<StateStore>,
+    /// The groups, and the version of the copy that they equal or supersede.
+    current: Mutex<Option<(Arc<UploadedGroups>, i64)>>,
+    /// The outcome of the last read, or `None` until the first read has finished.
+    outcome: watch::Sender<Option<Result<(), String>>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Replica {
+    /// The tenant, name and groups of each namespace.
+    namespaces: Vec<(String, String, Vec<GroupConfig>)>,
+}
+
+impl Uploaded {
+    pub(crate) fn new(bucket: Bucket, store: Arc<StateStore>) -> Self {
+        let bucket = tokio::sync::Mutex::new(RuleStore::new(bucket));
+        Self { bucket, store, current: Mutex::default(), outcome: watch::Sender::new(None) }
+    }
+
+    /// Returns the newest known groups, or `None` if neither the bucket nor a copy has been read.
+    pub(crate) fn groups(&self) -> Option<Arc<UploadedGroups>> {
+        let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
+        if current.as_ref().is_none_or(|(_, known)| *known < version)
+            && let Some(Replica { namespaces }) = self.store.get(OBJECT)
+        {
+            let entry = |(tenant, name, groups): (String, _, _)| {
+                Some(((TenantId::new(&tenant).ok()?, name), groups))
+            };
+            *current =
+                Some((Arc::new(namespaces.into_iter().filter_map(entry).collect()), version));
+        }
+        current.as_ref().map(|(groups, _)| Arc::clone(groups))
+    }
+
+    /// Returns the error of the last read.
+    pub(crate) fn error(&self) -> Option<String> {
+        self.outcome.borrow().clone()?.err()
+    }
+
+    /// Waits until the first read has succeeded or failed.
+    pub(crate) async fn first_read(&self) {
+        let _ = self.outcome.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Reads the groups from the bucket. After a failure, the previous groups stay in effect.
+    pub(crate) async fn refresh(&self) {
+        let mut bucket = self.bucket.lock().await;
+        let outcome = bucket.read().await.map(|groups| self.replace(groups));
+        let outcome = outcome.map_err(|error| format!("failed to load uploaded rules: {error}"));
+        self.outcome.send_replace(Some(outcome));
+    }
+
+    /// Removes the groups of purged tenants, so that they do not return if a name is restored. Does
+    /// nothing while a read is in progress.
+    pub(crate) fn remove_tenants(&self, is_purged: impl Fn(&TenantId) -> bool) {
+        if let Ok(_no_read) = self.bucket.try_lock()
+            && let Some(mut groups) = self.groups()
+            && groups.keys().any(|(tenant, _)| is_purged(tenant))
+        {
+            Arc::make_mut(&mut groups).retain(|(tenant, _), _| !is_purged(tenant));
+            self.replace(Arc::unwrap_or_clone(groups));
+        }
+    }
+
+    /// Puts `groups` into effect, and updates the copy if they differ from it.
+    fn replace(&self, groups: UploadedGroups) {
+        let mut version = self.store.version(OBJECT);
+        if *self.groups().unwrap_or_default() != groups {
+            let entry = |((tenant, name), groups): (&(TenantId, String), &Vec<_>)| {
+                (tenant.to_string(), name.clone(), groups.clone())
+            };
+            let replica = Replica { namespaces: groups.iter().map(entry).collect() };
+            version = self.store.put(OBJECT, &replica, Upload::Never);
+        }
+        *self.current.lock() = Some((Arc::new(groups), version));
+    }
+
+    /// Reads the groups periodically. Never returns.
+    pub(crate) async fn poll(&self) {
+        loop {
+            self.refresh().await;
+            let due = tokio::time::Instant::now() + REFRESH_INTERVAL;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            while self.error().is_none() && tokio::time::Instant::now() < due {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
