@@ -9,6 +9,7 @@ use varve_model::{LabelSet, Labels, TenantId};
 
 use crate::Ruler;
 use crate::discovery::Groups;
+use crate::for_each::CLUSTER_LABEL;
 use crate::rules::GroupKey;
 use crate::state;
 
@@ -56,8 +57,9 @@ impl Ruler {
             let Some(key) = GroupKey::from_id(id) else { continue };
             let mut saved = shared.saved_state(id);
             if !shared.tenants.deleted.is_purged(&key.tenant) {
-                // A `for_each` value may return with the backlog of a sender.
-                if key.each.is_some() && shared.is_recovering(&key.tenant) {
+                // A `for_each` value may return with a backlog. Clusters are kept without samples.
+                let may_return = key.each.as_ref().is_some_and(|each| each.label != CLUSTER_LABEL);
+                if may_return && shared.is_recovering(&key.tenant) {
                     group.since_ms = now;
                     continue;
                 }

@@ -206,9 +206,8 @@ impl Servers {
                 for (prometheus, server) in servers {
                     let is_regular =
                         !cluster.is_empty() || !prometheus.is_empty() || server.is_regular();
-                    was_active.push(
-                        is_regular && server.has_delivered(previous - 3 * timing.normal_delay),
-                    );
+                    let since = (previous - 3 * timing.normal_delay).max(1);
+                    was_active.push(is_regular && server.has_delivered(since));
                     let seen_ms = server.latest(|replica| replica.seen_ms);
                     server.replicas.retain(|name, replica| {
                         let key = [tenant, cluster, prometheus, name].map(String::clone);

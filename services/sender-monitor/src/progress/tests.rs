@@ -188,6 +188,13 @@ fn tenant_waits_after_an_outage_until_all_queues_of_active_senders_have_returned
 }
 
 #[test]
+fn first_start_is_not_an_outage() {
+    let (now, mut servers) = (1_800_000_000_000, Servers::default());
+    servers.record(vec![vec![Fleet::new(&["eu"]).senders[0].write(now)]], now, TIMING);
+    assert!(servers.progress(TIMING).values().all(|tenant| tenant.recovering.is_none()));
+}
+
+#[test]
 fn wait_after_an_outage_has_a_limit() {
     for (delivery, minutes) in [(Delivery::Silent, 5), (Delivery::After(8 * MINUTE), 15)] {
         let mut fleet = Fleet::new(&["eu", "us"]);
