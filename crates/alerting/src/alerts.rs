@@ -6,6 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use varve_model::Labels;
 use varve_wire::v1;
 
+/// The label that distinguishes the alerts of different tenants.
+pub(crate) const TENANT_LABEL: &str = "varve_tenant";
 /// Time for which a resolved alert is retained and resent.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
 

@@ -17,14 +17,12 @@ use varve_model::{Labels, TenantId};
 use varve_relabel::{Rule as Relabel, relabel};
 use varve_runtime::Files;
 
+use crate::alerts::TENANT_LABEL;
 use crate::metrics::Metrics;
 use crate::{AlertSink, AlertingConfig, AlertmanagerConfig, OutgoingAlert};
 use client::{Client, Transport};
 use routing::Routing;
 use targets::Targets;
-
-/// The label that distinguishes the alerts of different tenants.
-const TENANT_LABEL: &str = "varve_tenant";
 
 /// An alert in the format of the Alertmanager v2 API.
 #[derive(Clone, Debug, PartialEq, Serialize)]
