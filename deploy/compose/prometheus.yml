@@ -20,3 +20,4 @@ scrape_configs:
 
 remote_write:
   - url: http://varve:9009/api/v1/write
+    send_native_histograms: true

@@ -21,6 +21,7 @@ ${h}`;return t=h,f})}function Jc(n,e){let{range:t,series:i}=e,r=b("div",{class:"
     remoteWrite:
       - url: ${e}/api/v1/write${t&&`
         headers: {X-Scope-OrgID: ${t}}`}
+        sendNativeHistograms: true
 `)];case"prometheus":return[b("p",null,"Add this to prometheus.yml, then reload Prometheus:"),ui(`global:
   external_labels:
     cluster: my-cluster
@@ -28,6 +29,7 @@ ${h}`;return t=h,f})}function Jc(n,e){let{range:t,series:i}=e,r=b("div",{class:"
 remote_write:
   - url: ${e}/api/v1/write${t&&`
     headers: {X-Scope-OrgID: ${t}}`}
+    send_native_histograms: true
 `)];case"collector":return[b("p",null,"Add this to the Collector's configuration, next to its existing receivers:"),ui(`processors:
   attributes/cluster:
     actions: [{key: cluster, value: my-cluster, action: upsert}]

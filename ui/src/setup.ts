@@ -55,6 +55,7 @@ function steps(kind: Kind, base: string): Child {
       cluster: my-cluster
     remoteWrite:
       - url: ${base}/api/v1/write${id && `\n        headers: {X-Scope-OrgID: ${id}}`}
+        sendNativeHistograms: true
 `,
         ),
       ];
@@ -68,6 +69,7 @@ function steps(kind: Kind, base: string): Child {
     prometheus: main
 remote_write:
   - url: ${base}/api/v1/write${id && `\n    headers: {X-Scope-OrgID: ${id}}`}
+    send_native_histograms: true
 `,
         ),
       ];
