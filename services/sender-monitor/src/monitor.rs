@@ -134,7 +134,6 @@ impl SenderMonitor {
             }
         };
         shutdown.token().run_until_cancelled(join(work, self.follow_progress())).await;
-        self.poll_progress().await;
         self.save_progress();
         self.deps.store.flush().await;
     }
@@ -258,7 +257,9 @@ impl SenderMonitor {
     async fn poll(&self, tracker: &mut Tracker, now: i64) {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, false, rpc::TIMEOUT);
-        tracker.record_reports(reports.await, now);
+        // Rules then wait for the queues of every sender that is listed.
+        let (reports, _) = join(reports, self.poll_progress()).await;
+        tracker.record_reports(reports, now);
         self.servers.lock().iter().for_each(|servers| tracker.classify(servers));
         for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))
         {

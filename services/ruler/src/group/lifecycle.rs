@@ -13,6 +13,9 @@ use crate::rules::Group;
 /// Time for which catching up may delay the first live evaluation after an interruption, if the
 /// group reads no rule output. The remaining slots are caught up between live evaluations.
 const MAX_RESUME_DELAY_MS: i64 = 5_000;
+/// Number of consecutive evaluations that may take longer than the interval before the group skips
+/// slots instead of catching up.
+const MAX_CAUGHT_UP_OVERRUNS: u32 = 2;
 /// Time for which an evaluation in progress may continue after the task was stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,7 +45,7 @@ impl GroupRunner {
         let until = |deadline: i64| move || !stop.is_cancelled() && now() < deadline;
         // `next` is the first slot that is neither evaluated nor part of the catch-up.
         let (mut next, mut catch_up) = (self.first_slot(), None::<CatchUp>);
-        let mut is_resuming = false;
+        let (mut is_resuming, mut overruns) = (false, 0);
         loop {
             let horizon = tokio::select! {
                 biased;
@@ -62,6 +65,7 @@ impl GroupRunner {
                 let catch_up = catch_up.get_or_insert_with(|| CatchUp::new(self.state()));
                 catch_up.add(schedule, next..slot, now() - self.shared.catch_up_window);
                 self.open_gap();
+                self.record_interruption(next);
                 is_resuming = true;
             }
             let mut replay = Replay::Finished;
@@ -83,8 +87,9 @@ impl GroupRunner {
             }
             is_resuming = self.state.lock().evaluated_ms != slot;
             next = schedule.after(slot);
-            if !is_missed {
-                // As in Prometheus, a group that takes longer than its interval skips slots.
+            overruns = if !is_missed && now() - started_ms > interval { overruns + 1 } else { 0 };
+            if overruns > MAX_CAUGHT_UP_OVERRUNS {
+                // As in Prometheus, a group that is too slow for its interval skips slots.
                 let reached = schedule.last(slot + (now() - started_ms)).max(next);
                 self.shared.metrics.missed.inc_by(((reached - next) / interval).unsigned_abs());
                 next = reached;

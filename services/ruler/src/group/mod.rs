@@ -88,6 +88,8 @@ pub(crate) struct GroupRunner {
     last_save: Mutex<LastSave>,
     wait: Mutex<Option<Wait>>,
     input_groups: Mutex<InputGroups>,
+    /// The end of the last interruption, in milliseconds since the epoch.
+    interrupted_until_ms: Mutex<i64>,
 }
 
 impl GroupRunner {
@@ -102,6 +104,7 @@ impl GroupRunner {
             state: Mutex::new(shared.load_state(group)),
             wait: Mutex::default(),
             input_groups: Mutex::default(),
+            interrupted_until_ms: Mutex::default(),
         };
         runner.report_position(runner.first_slot());
         runner

@@ -121,7 +121,7 @@ impl GroupRunner {
     }
 
     /// Waits until the groups whose output this group reads have passed `slot`, unless they are on
-    /// time. Returns `false` if `may_wait` ends the wait.
+    /// time and `slot` was not missed. Returns `false` if `may_wait` ends the wait.
     ///
     /// Groups that read each other cannot deadlock, because the earliest slot never waits.
     pub(super) async fn wait_for_groups(&self, slot: i64, may_wait: impl Fn() -> bool) -> bool {
@@ -141,11 +141,22 @@ impl GroupRunner {
         }
     }
 
+    /// Records that the slots since `missed` were not evaluated in time.
+    pub(super) fn record_interruption(&self, missed: i64) {
+        let (now, mut until) = (self.shared.clock.now_ms(), self.interrupted_until_ms.lock());
+        // Waiting for the position of another ruler misses further slots, which must not wait too.
+        if missed < now - ON_TIME_MS || missed > *until + ON_TIME_MS {
+            *until = now;
+        }
+    }
+
     fn is_late(&self, input: &Group, slot: i64) -> bool {
         let now = self.shared.clock.now_ms();
+        let was_missed = slot <= *self.interrupted_until_ms.lock();
+        let required = if was_missed { slot } else { slot.min(now - ON_TIME_MS) };
         let next_ms = self.shared.checkpoints.live(&input.key.id(), now, |at| at.next_ms);
         next_ms.is_some_and(|next_ms| {
-            next_ms < slot.min(now - ON_TIME_MS) && !self.shared.waits_for_cluster(input, next_ms)
+            next_ms < required && !self.shared.waits_for_cluster(input, next_ms)
         })
     }
 

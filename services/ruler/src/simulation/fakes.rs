@@ -71,6 +71,8 @@ pub(super) struct Data {
     pub(super) broken_until_ms: i64,
     /// The metric whose queries fail with a retryable error.
     pub(super) failing: Option<&'static str>,
+    /// The extra duration of the next query.
+    pub(super) stall: Duration,
     /// The expression and time of each successful rule query, in order.
     pub(super) queries: Vec<(String, i64)>,
 }
@@ -92,7 +94,8 @@ impl Querier for FakeStorage {
     async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
         let (text, time_ms) = (query.query.text, query.time);
         let seconds = if text.contains("slow") { 5 } else { 0 };
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let stall = std::mem::take(&mut self.data.lock().stall);
+        tokio::time::sleep(Duration::from_secs(seconds) + stall).await;
         if !(self.is_reachable)() {
             tokio::time::sleep(Duration::from_secs(120)).await;
             return Err(Error::new(ErrorKind::Timeout, "the query timed out"));

@@ -1,5 +1,7 @@
 //! Tests that groups wait for their input, and then catch up in order.
 
+use std::time::Duration;
+
 use varve_service::TenantProgress;
 
 use super::world::{MINUTE, World, groups};
@@ -107,6 +109,34 @@ async fn groups_catch_up_after_their_inputs_on_any_ruler() {
             _ => {}
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_does_not_overtake_its_input_after_a_short_wait() {
+    let rules = "{name: input, interval: 6s, rules: [{record: copy, expr: slow}]}, \
+                 {name: reader, interval: 6s, rules: [{record: total, expr: copy}]}";
+    let world = World::new(1, groups("", rules));
+    world.run(1).await;
+    let wait_ms = world.now() - MINUTE;
+    world.set_progress(recovering(wait_ms));
+    tokio::time::sleep(Duration::from_secs(13)).await;
+    world.set_progress(TenantProgress::default());
+    world.run(1).await;
+    let queries = world.data.lock().queries.clone();
+    let second_slot = |expr: &str, time: i64| expr == "copy" && time >= wait_ms + 6_000;
+    let at = queries.iter().position(|(expr, time)| second_slot(expr, *time)).unwrap();
+    let is_input = |(expr, time): &(String, i64)| expr == "slow" && *time >= queries[at].1 - 6_000;
+    assert!(queries[..at].iter().any(is_input), "{queries:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_evaluation_loses_no_slot() {
+    let world = World::new(1, groups("", BROKEN));
+    world.run(2).await;
+    world.data.lock().stall = Duration::from_secs(200);
+    world.run(6).await;
+    world.assert_no_gap("broken");
+    assert_eq!(world.alertmanager.history("Broken"), (1, true));
 }
 
 #[tokio::test(start_paused = true)]

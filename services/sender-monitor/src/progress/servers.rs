@@ -17,6 +17,8 @@ use crate::tracker::FORGET_AFTER_MS;
 
 /// Time without a poll after which this process counts as having been down.
 const MAX_POLL_GAP_MS: i64 = 15_000;
+/// Time that a write may take to fail. The sender delivers nothing meanwhile.
+const MAX_FAILURE_DELAY_MS: i64 = 30_000;
 /// Time for which a replica is kept after another replica of its server has overtaken it.
 const REPLACED_REPLICA_RETENTION_MS: i64 = 3_600_000;
 /// Time for which a cluster keeps its progress after its last sender was forgotten. Its groups are
@@ -206,8 +208,7 @@ impl Servers {
                 for (prometheus, server) in servers {
                     let is_regular =
                         !cluster.is_empty() || !prometheus.is_empty() || server.is_regular();
-                    let since = (previous - 3 * timing.normal_delay).max(1);
-                    was_active.push(is_regular && server.has_delivered(since));
+                    let delivered_ms = server.delivered_ms().filter(|_| is_regular);
                     let seen_ms = server.latest(|replica| replica.seen_ms);
                     server.replicas.retain(|name, replica| {
                         let key = [tenant, cluster, prometheus, name].map(String::clone);
@@ -216,6 +217,10 @@ impl Servers {
                             && seen_ms - replica.seen_ms < REPLACED_REPLICA_RETENTION_MS
                             && now - replica.seen_ms < FORGET_AFTER_MS
                     });
+                    let has_failed = server.latest(|replica| replica.failed_ms) > previous;
+                    let failing_ms = if has_failed { MAX_FAILURE_DELAY_MS } else { 0 };
+                    let since = (previous - 3 * timing.normal_delay - failing_ms).max(1);
+                    was_active.push(delivered_ms.is_some_and(|ms| ms >= since));
                 }
             }
             let servers = clusters.values_mut().flat_map(BTreeMap::values_mut);
@@ -291,9 +296,10 @@ impl Poll {
 /// active at the previous poll.
 fn update_recoveries(servers: Vec<(&mut Server, bool)>, poll: Poll, timing: Timing) {
     let recently = poll.now - 2 * timing.normal_delay;
-    let is_any_writing = servers.iter().any(|(s, _)| s.latest(|r| r.advanced_ms) >= recently);
-    let is_any_failing = servers.iter().any(|(s, _)| s.latest(|r| r.failed_ms) >= recently);
-    let is_unavailable = !poll.has_reports || (is_any_failing && !is_any_writing);
+    let latest = |time: fn(&Replica) -> i64| servers.iter().map(|(s, _)| s.latest(time)).max();
+    let (advanced_ms, failed_ms) = (latest(|r| r.advanced_ms), latest(|r| r.failed_ms));
+    let is_unavailable =
+        !poll.has_reports || (failed_ms >= Some(recently) && advanced_ms < Some(recently));
     // If several servers stop at the same time, the path to Varve has probably failed.
     let involved = servers.iter().filter(|(server, was_active)| {
         server.is_independent() && (*was_active || server.recovery.is_some())
@@ -319,7 +325,9 @@ fn update_recoveries(servers: Vec<(&mut Server, bool)>, poll: Poll, timing: Timi
             (recovery.waited_ms, recovery.silent_ms) = (0, 0);
         } else if !is_unavailable {
             recovery.waited_ms += poll.elapsed_ms();
-            recovery.silent_ms += if have_all_stopped { 0 } else { poll.elapsed_ms() };
+            // Silence is the sender's fault only if writes are known to succeed.
+            let may_be_unavailable = have_all_stopped || failed_ms > advanced_ms;
+            recovery.silent_ms += if may_be_unavailable { 0 } else { poll.elapsed_ms() };
         }
         if server.latest(|replica| replica.advanced_ms) == poll.now {
             recovery.silent_ms = 0;

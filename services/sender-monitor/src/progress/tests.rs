@@ -26,6 +26,7 @@ struct Sender {
     report: v1::Sender,
     series: Vec<(v1::SeriesProgress, Delivery)>,
     scrape_interval: i64,
+    failed_ms: i64,
 }
 
 struct Fleet {
@@ -54,6 +55,7 @@ impl Fleet {
                 report,
                 series: (0..64).map(series).collect(),
                 scrape_interval: SCRAPE_INTERVAL,
+                failed_ms: 0,
             }
         };
         let senders = names.iter().map(sender).collect();
@@ -117,7 +119,7 @@ impl Sender {
             }
         }
         let series = self.series.iter().map(|(series, _)| *series).collect();
-        let progress = Some(v1::SenderProgress { series, ..Default::default() });
+        let progress = Some(v1::SenderProgress { series, failed_ms: self.failed_ms, level: 0 });
         v1::Sender { progress, ..self.report.clone() }
     }
 }
@@ -263,4 +265,16 @@ fn forgotten_cluster_is_awaited_until_its_groups_are_removed() {
     assert_eq!(fleet.lag("eu"), 11);
     fleet.run(2 * MINUTE);
     assert_eq!(Vec::from_iter(fleet.progress().clusters.into_keys()), ["us"]);
+}
+
+#[test]
+fn write_that_fails_slowly_starts_an_outage() {
+    let mut fleet = Fleet::new(&["eu"]);
+    fleet.set(0, 64, Delivery::Silent);
+    fleet.run(110 * SECOND);
+    fleet.senders[0].failed_ms = fleet.now + SECOND;
+    fleet.run(10 * MINUTE);
+    assert!(fleet.awaited().is_some());
+    fleet.run(7 * MINUTE);
+    assert_eq!(fleet.awaited(), None);
 }
