@@ -88,7 +88,7 @@ impl Receiver {
         std::thread::spawn(move || {
             for mut connection in listener.incoming().flatten() {
                 let mut reader = BufReader::new(connection.try_clone().expect("clone the socket"));
-                let (mut line, mut length) = (String::new(), 0);
+                let (mut line, mut length, mut tenant) = (String::new(), 0, None);
                 while reader.read_line(&mut line).is_ok_and(|n| n > 2) {
                     let header = line.to_ascii_lowercase();
                     if let Some(value) = header.strip_prefix("content-length:") {
@@ -98,16 +98,22 @@ impl Receiver {
                         let value = line["authorization:".len()..].trim().to_owned();
                         seen.lock().expect("lock is not poisoned").insert(value);
                     }
+                    if header.starts_with("x-scope-orgid:") {
+                        tenant = Some(line["x-scope-orgid:".len()..].trim().to_owned());
+                    }
                     line.clear();
                 }
                 let mut body = vec![0; length];
                 if reader.read_exact(&mut body).is_ok() {
                     let notification: Value =
                         serde_json::from_slice(&body).expect("parse the notification");
-                    let alerts: Vec<Value> = match notification {
+                    let mut alerts: Vec<Value> = match notification {
                         Value::Array(posted) => posted.into_iter().map(with_status).collect(),
                         webhook => webhook["alerts"].as_array().cloned().unwrap_or_default(),
                     };
+                    if let Some(tenant) = tenant {
+                        alerts.iter_mut().for_each(|alert| alert["tenant"] = tenant.clone().into());
+                    }
                     let timed = alerts.into_iter().map(|alert| (SystemClock.now_ms(), alert));
                     shared.lock().expect("lock is not poisoned").extend(timed);
                 }
@@ -128,7 +134,8 @@ impl Receiver {
         self.credentials.lock().expect("lock is not poisoned").iter().cloned().collect()
     }
 
-    /// Returns all alerts received so far, in order, including resolved alerts.
+    /// Returns all alerts received so far, in order, including resolved alerts. The field `tenant`
+    /// has the `X-Scope-OrgID` header of the request, if any.
     pub fn alerts(&self) -> Vec<Value> {
         self.timed_alerts().into_iter().map(|(_, alert)| alert).collect()
     }

@@ -33,15 +33,15 @@ const RELEASE_SOON: &str = "ingester: {shipped_retention: 0, seal_interval: 1s}\
 const ADMIN_API: &str = "server: {admin_api: true}\n";
 
 /// A bucket on a server, behind a proxy that injects faults.
-struct FaultyBucket {
-    proxy: BucketProxy,
+pub(crate) struct FaultyBucket {
+    pub(crate) proxy: BucketProxy,
     key: String,
     _server: FakeGcs,
     _runtime: tokio::runtime::Runtime,
 }
 
 impl FaultyBucket {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let runtime = tokio::runtime::Runtime::new().expect("build a runtime");
         let server = runtime.block_on(FakeGcs::start()).expect("start the fake GCS server");
         let proxy = BucketProxy::start(server.url()).expect("start the proxy");
@@ -50,7 +50,7 @@ impl FaultyBucket {
     }
 
     /// Returns the `bucket` section of a configuration, with additional client settings.
-    fn config(&self, client: &str) -> String {
+    pub(crate) fn config(&self, client: &str) -> String {
         let options = format!("options: {{google_service_account_key: '{}'}}", self.key);
         format!("bucket: {{url: 'gs://b/p', client: {{{options}, {client}}}}}\n")
     }

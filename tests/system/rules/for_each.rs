@@ -6,6 +6,7 @@ use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
 
+use super::queue::{Queue, deliver_until};
 use super::setup::{TIMEOUT, alerts, config, notified, write, write_rules};
 use crate::BINARY;
 
@@ -67,4 +68,19 @@ fn only_senders_are_clusters() {
     scrape(&varve, "health", "filtered", "b");
     wait_for_clusters(&varve, &["eu", "filtered", "twin"]);
     assert_eq!(notified(&receiver, "firing", "cluster"), ["eu", "filtered", "twin"]);
+}
+
+#[test]
+fn cluster_without_up_gets_groups_although_another_cluster_has_its_targets() {
+    let (temporary, receiver) =
+        (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let dir = temporary.path();
+    write_rules(dir, "one", &[("g", &["{alert: Always, expr: vector(1)}"])]);
+    let config = config(dir, &receiver, "for_each: cluster", "");
+    let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    // Only its separate requests distinguish the second cluster from an exporter of the first.
+    let mut queues = [Queue::new("up", "eu", "a"), Queue::new("health", "filtered", "a")];
+    deliver_until("both clusters have groups", &varve, &mut queues, || {
+        alerts(&varve, "cluster").keys().eq(["eu", "filtered"])
+    });
 }

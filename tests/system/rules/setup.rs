@@ -41,6 +41,20 @@ pub(super) fn write(varve: &Varve, labels: &[(&str, &str)], samples: &[(i64, f64
     assert_eq!(sent.status, 204, "{}", sent.body);
 }
 
+/// Returns the current value of a query with one series, or `None` if it has no result.
+pub(super) fn value(varve: &Varve, query: &str) -> Option<f64> {
+    let response = http::get(&varve.url("/api/v1/query"), &[("query", query)]);
+    assert_eq!(response.status, 200, "{}", response.body);
+    response.json()["data"]["result"][0]["value"][1].as_str()?.parse().ok()
+}
+
+/// Returns the groups of the rules API.
+pub(super) fn groups(varve: &Varve) -> Vec<Value> {
+    let response = http::get(&varve.url("/api/v1/rules"), &[]);
+    assert_eq!(response.status, 200, "{}", response.body);
+    response.json()["data"]["groups"].as_array().cloned().unwrap_or_default()
+}
+
 /// Returns the state and `activeAt` of each active alert, by the value of `label`.
 pub(super) fn alerts(varve: &Varve, label: &str) -> BTreeMap<String, (String, String)> {
     let response = http::get(&varve.url("/api/v1/alerts"), &[]);

@@ -1,0 +1,54 @@
+//! A remote write queue that delivers its backlog only when a test requests it.
+
+use varve_model::stale_nan;
+use varve_runtime::{Clock, SystemClock};
+use varve_tests::process::wait_for;
+use varve_tests::varve::Varve;
+
+use super::setup::{TIMEOUT, write};
+
+const SCRAPE_INTERVAL_MS: i64 = 1_000;
+
+/// A queue with one series, which has the value 1 once a second.
+pub(super) struct Queue {
+    labels: [(&'static str, &'static str); 4],
+    /// The timestamp of the last delivered sample.
+    pub(super) sent_ms: i64,
+}
+
+impl Queue {
+    /// Creates a queue whose series began five minutes ago.
+    pub(super) fn new(metric: &'static str, cluster: &'static str, instance: &'static str) -> Self {
+        let labels =
+            [("__name__", metric), ("cluster", cluster), ("job", "api"), ("instance", instance)];
+        Self { labels, sent_ms: SystemClock.now_ms() - 300_000 }
+    }
+
+    /// Delivers all samples up to `end_ms` in one request.
+    pub(super) fn deliver(&mut self, varve: &Varve, end_ms: i64) {
+        let times = (1..).map(|i| self.sent_ms + i * SCRAPE_INTERVAL_MS);
+        let samples: Vec<_> = times.take_while(|time| *time <= end_ms).map(|t| (t, 1.0)).collect();
+        if let Some((last_ms, _)) = samples.last() {
+            write(varve, &self.labels, &samples);
+            self.sent_ms = *last_ms;
+        }
+    }
+
+    /// Ends the series with a stale marker, as Prometheus does when a target is removed.
+    pub(super) fn end(self, varve: &Varve) {
+        write(varve, &self.labels, &[(self.sent_ms + SCRAPE_INTERVAL_MS, stale_nan())]);
+    }
+}
+
+/// Keeps `queues` up to date until `check` returns `true`.
+pub(super) fn deliver_until(
+    condition: &str,
+    varve: &Varve,
+    queues: &mut [Queue],
+    mut check: impl FnMut() -> bool,
+) {
+    wait_for(condition, TIMEOUT, || {
+        queues.iter_mut().for_each(|queue| queue.deliver(varve, SystemClock.now_ms()));
+        check().then_some(())
+    });
+}
