@@ -36,6 +36,8 @@ pub(crate) struct Position {
     pub(crate) state_version: i64,
     /// The first slot that the group has not attempted yet.
     pub(crate) next_ms: i64,
+    /// The first missed slot that has not been caught up.
+    pub(crate) missed_since_ms: Option<i64>,
     pub(crate) output: Option<Output>,
     /// The recording rules whose last result is missing, by name.
     pub(crate) failures: BTreeMap<String, Failure>,

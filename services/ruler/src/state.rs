@@ -29,6 +29,8 @@ pub(crate) struct SavedState {
     pub(crate) evaluated_ms: i64,
     /// The alerting rules, including removed rules whose alerts are not resolved yet.
     pub(crate) rules: Vec<RuleAlerts>,
+    /// The first missed slot that has not been caught up.
+    pub(crate) missed_since_ms: Option<i64>,
     /// The output of the last evaluation. Release 0.1.0 does not save it.
     pub(crate) output: Option<Output>,
 }
@@ -83,6 +85,7 @@ struct StateObject {
     alerts: BTreeMap<String, Vec<Alert>>,
     /// The rules. Only the objects of builds before 0.1.0 lack this field.
     rules: Option<Vec<RuleEntry>>,
+    missed_since_ms: Option<i64>,
     output: Option<Output>,
 }
 
@@ -96,8 +99,16 @@ struct RuleEntry {
 }
 
 impl From<SavedState> for StateObject {
-    fn from(SavedState { group, evaluated_ms, rules, output }: SavedState) -> Self {
-        let mut object = Self { group, evaluated_ms, alerts: BTreeMap::new(), rules: None, output };
+    fn from(state: SavedState) -> Self {
+        let SavedState { group, evaluated_ms, rules, missed_since_ms, output } = state;
+        let mut object = Self {
+            group,
+            evaluated_ms,
+            alerts: BTreeMap::new(),
+            rules: None,
+            missed_since_ms,
+            output,
+        };
         let entries = object.rules.insert(Vec::new());
         for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
             let identity = &signature.identity;
@@ -116,7 +127,8 @@ impl TryFrom<StateObject> for SavedState {
     type Error = &'static str;
 
     fn try_from(object: StateObject) -> Result<Self, Self::Error> {
-        let StateObject { group, evaluated_ms, mut alerts, rules, output } = object;
+        let StateObject { group, evaluated_ms, mut alerts, rules, missed_since_ms, output } =
+            object;
         let rules = rules
             .ok_or("alert state without `rules` predates release 0.1.0 and is not supported")?;
         let rule = |RuleEntry { signature, key, removed_ms }| {
@@ -124,7 +136,8 @@ impl TryFrom<StateObject> for SavedState {
             let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
             RuleAlerts { signature, removed_ms, alerts }
         };
-        Ok(Self { group, evaluated_ms, rules: rules.into_iter().map(rule).collect(), output })
+        let rules = rules.into_iter().map(rule).collect();
+        Ok(Self { group, evaluated_ms, rules, missed_since_ms, output })
     }
 }
 

@@ -57,6 +57,22 @@ impl CatchUp {
 }
 
 impl GroupRunner {
+    /// Returns the catch-up that the previous owner of the group has not finished. `next` is the
+    /// first slot after its last live evaluation.
+    pub(super) fn unfinished_catch_up(&self, next: i64) -> Option<CatchUp> {
+        let state = GroupState { previous_output: None, ..self.state() };
+        let (schedule, since) = (state.group.schedule, state.missed_since_ms?);
+        let missed = schedule.first_after(since - 1)..next;
+        let mut catch_up = CatchUp::new(state);
+        catch_up.add(schedule, missed, self.shared.clock.now_ms() - self.shared.catch_up_window);
+        Some(catch_up).filter(|catch_up| !catch_up.slots.is_empty())
+    }
+
+    /// Records the first slot of the catch-up, so that the next owner can continue with it.
+    pub(super) fn record_missed(&self, catch_up: Option<&CatchUp>) {
+        self.state.lock().missed_since_ms = catch_up.and_then(|c| c.slots.front().copied());
+    }
+
     /// Replays missed slots until one fails or `may_continue` returns `false`. After the last slot,
     /// corrects the live state and clears `pending`. `next_live` is the next live slot.
     pub(super) async fn catch_up(
@@ -76,13 +92,11 @@ impl GroupRunner {
                 return Replay::Failed;
             }
             catch_up.slots.pop_front();
+            self.record_missed(Some(catch_up));
             self.report_position(catch_up.slots.front().copied().unwrap_or(next_live));
         }
         if let Some(replayed) = pending.take().map(|done| done.state.into_inner()) {
             let mut state = self.state.lock();
-            if replayed.evaluated_ms > state.evaluated_ms {
-                state.previous_output = replayed.previous_output;
-            }
             for (live, rule) in state.rules.iter_mut().zip(replayed.rules) {
                 live.close_gap(rule, replayed.evaluated_ms);
             }

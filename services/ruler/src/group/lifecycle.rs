@@ -44,7 +44,8 @@ impl GroupRunner {
         let now = || self.shared.clock.now_ms();
         let until = |deadline: i64| move || !stop.is_cancelled() && now() < deadline;
         // `next` is the first slot that is neither evaluated nor part of the catch-up.
-        let (mut next, mut catch_up) = (self.first_slot(), None::<CatchUp>);
+        let mut next = self.first_slot();
+        let mut catch_up = self.unfinished_catch_up(next);
         let (mut is_resuming, mut overruns) = (false, 0);
         loop {
             let horizon = tokio::select! {
@@ -94,6 +95,7 @@ impl GroupRunner {
                 self.shared.metrics.missed.inc_by(((reached - next) / interval).unsigned_abs());
                 next = reached;
             }
+            self.record_missed(catch_up.as_ref());
             self.save();
             // Other groups wait for a catch-up only while it makes progress.
             let is_stuck = is_missed || replay == Replay::Failed;

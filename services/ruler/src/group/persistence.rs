@@ -38,11 +38,12 @@ impl Shared {
         let is_deleted = saved.is_none() && version > 0;
         let mut saved = saved.unwrap_or(SavedState { group: id.to_owned(), ..Default::default() });
         // A position belongs to one version of the state. It outlives the deletion of a group.
-        if let Some(position) = position.filter(|at| at.evaluated_ms > saved.evaluated_ms)
+        if let Some(position) = position.filter(|at| at.evaluated_ms >= saved.evaluated_ms)
             && (position.state_version == version
                 || !is_deleted && position.state_version < version)
         {
             (saved.evaluated_ms, saved.output) = (position.evaluated_ms, position.output);
+            saved.missed_since_ms = position.missed_since_ms;
         }
         saved
     }
@@ -112,8 +113,9 @@ impl GroupRunner {
             rules.filter(|(rule, at)| matches!(rule.kind, Kind::Record(_)) && !at.lacks_input);
         let failures =
             own.filter_map(|(rule, at)| Some((rule.name.clone(), at.failure?))).collect();
-        let output = state.last_output();
-        let position = Position { evaluated_ms, state_version, next_ms, output, failures };
+        let (output, missed_since_ms) = (state.last_output(), state.missed_since_ms);
+        let position =
+            Position { evaluated_ms, state_version, next_ms, missed_since_ms, output, failures };
         self.shared.checkpoints.set(&state.group.key, position, self.shared.clock.now_ms());
     }
 }

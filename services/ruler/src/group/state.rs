@@ -51,6 +51,8 @@ pub(crate) struct GroupState {
     pub(crate) rules: Vec<RuleState>,
     /// The last evaluated slot, in milliseconds since the epoch, or 0.
     pub(crate) evaluated_ms: i64,
+    /// The first missed slot that has not been caught up.
+    pub(super) missed_since_ms: Option<i64>,
     /// The actual start of the last evaluation.
     pub(crate) started_ms: i64,
     pub(crate) duration: Duration,
@@ -67,6 +69,7 @@ impl GroupState {
             group: Arc::clone(&group),
             rules: Vec::new(),
             evaluated_ms: saved.evaluated_ms,
+            missed_since_ms: saved.missed_since_ms,
             started_ms: saved.evaluated_ms,
             duration: Duration::ZERO,
             removed: saved.rules,
@@ -138,6 +141,7 @@ impl GroupState {
         });
         let rules = current.chain(self.removed.iter().cloned()).collect();
         let (group, output) = (self.group.key.id(), self.last_output());
-        SavedState { group, evaluated_ms: self.evaluated_ms, rules, output }
+        let Self { evaluated_ms, missed_since_ms, .. } = *self;
+        SavedState { group, evaluated_ms, rules, missed_since_ms, output }
     }
 }

@@ -72,6 +72,19 @@ async fn alerts_survive_handovers_while_the_bucket_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn catch_up_continues_after_a_second_crash() {
+    let mut world = World::new(1, groups("", "{name: g, rules: [{record: copy, expr: slow}]}"));
+    world.run(2).await;
+    for (minutes_down, minutes_up) in [(40, 1), (0, 10)] {
+        world.kill(1);
+        world.run(minutes_down).await;
+        world.start(1);
+        world.run(minutes_up).await;
+    }
+    world.assert_no_gap("slow");
+}
+
+#[tokio::test(start_paused = true)]
 async fn alerts_survive_the_loss_of_all_disks() {
     let mut world = firing(1).await;
     world.kill(1);
