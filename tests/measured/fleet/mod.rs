@@ -4,7 +4,7 @@
 //! targets ◀─ scrape ─ Prometheus ─ link ─▶ Varve in three zones ─ link ─▶ S3 server
 //!                         │                         │
 //!                    Alertmanager              Alertmanager
-//!                         └────────▶ judge ◀────────┘
+//!                         └───────▶ checks ◀────────┘
 //! ```
 //!
 //! Each Prometheus server evaluates the same rules as Varve on its local data, which no fault
@@ -14,14 +14,14 @@
 //! |---|---|
 //! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`] |
 //! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
-//! | The comparison | [`judge`], [`report`] |
+//! | The comparison | [`checks`], [`report`] |
 //!
 //! docs/development/fleet-test.md describes how to run the test.
 
 mod chart;
+mod checks;
 mod environment;
 mod incidents;
-mod judge;
 mod link;
 mod nodes;
 mod options;
@@ -84,7 +84,7 @@ fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
             fleet.apply(&schedule.active_at(fleet.elapsed_ms()));
             std::thread::sleep(TICK);
         }
-        let outcome = judge::compare(fleet, schedule);
+        let outcome = checks::compare(fleet, schedule);
         if outcome.is_clean() || until_ms >= schedule.length_ms + schedule.scale.max_delay_ms() {
             return outcome;
         }

@@ -42,7 +42,7 @@ struct Sender {
     cluster: &'static str,
     /// The HA replica name, or an empty string.
     replica: &'static str,
-    /// Delay of the sender's scrapes after those of its HA partner.
+    /// Delay of the sender's scrapes after the scrapes of its HA partner.
     delay_ms: i64,
 }
 

@@ -178,7 +178,7 @@ impl Replica {
         due.sort_unstable();
         let late = due.partition_point(|due_ms| *due_ms < self.newest_ms);
         let Some(tolerant_ms) = due.get(late.min(due.len() / LATE_SERIES_RATIO)).copied() else {
-            // The interval is not known yet. By default, this assumes that of Prometheus.
+            // The interval is not known yet. With the default settings, this assumes one minute.
             self.delivered_ms = self.newest_ms.saturating_add(2 * timing.normal_delay);
             return;
         };

@@ -71,7 +71,7 @@ struct Recovery {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Properties {
-    /// Whether the series arrive in requests of their own, which those of an exporter do not.
+    /// Whether the series arrive in requests of their own, unlike the series of an exporter.
     pub(crate) is_independent: bool,
     /// Whether all series have ended with stale markers.
     pub(crate) has_ended: bool,

@@ -14,8 +14,8 @@ use crate::fleet::scale::Scale;
 /// Number of services that have no incident.
 const HEALTHY_SERVICES: usize = 2;
 const PODS_PER_SERVICE: usize = 2;
-/// When a server of an HA pair falls silent, series that end within a few scrapes get no stale
-/// marker. With this lifetime, these pods are within the tolerance of the judge, but the loss of
+/// When a server of an HA pair stops sending, series that end within a few scrapes get no stale
+/// marker. With this lifetime, these pods are within the tolerance of the checks, but the loss of
 /// all stale markers is not.
 const POD_LIFETIME_MINUTES: f64 = 24.0;
 

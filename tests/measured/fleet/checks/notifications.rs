@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use crate::fleet::scale::Scale;
 
-    /// Judges notifications around an outage from minute 10 to 19. All times are in minutes.
+    /// Checks notifications around an outage from minute 10 to 19. All times are in minutes.
     fn accepts(actual: &[(Status, i64)], prometheus: &[(Status, i64)]) -> bool {
         let (scale, ms) = (Scale::REAL_TIME, |minutes: i64| minutes * 60_000);
         let faults = vec![(Fault::Outage, ms(10)..ms(19)), (Fault::HangingBucket, ms(30)..ms(40))];
