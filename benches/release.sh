@@ -13,8 +13,8 @@ set -euo pipefail
 all=(
   write write-series write-connections ha-pair replicas freshness
   bytes memory memory-million
-  recent recent-shipped recent-million queries history rules clusters bucket labels cancellation
-  restart outage consensus
+  recent recent-shipped recent-million queries history rules alerts clusters bucket labels
+  cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series
   tenants large-bucket dashboard containers
   chunk rollup head large-cluster

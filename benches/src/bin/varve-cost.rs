@@ -9,9 +9,9 @@ use clap::{Parser, Subcommand};
 use varve_benches::cost::bench::Bench;
 use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
-    bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness, history,
-    labels, large_bucket, memory, outage, queries, recent, refresh, replicas, restart, rules,
-    tenants, write,
+    alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
+    history, labels, large_bucket, memory, outage, queries, recent, refresh, replicas, restart,
+    rules, tenants, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -48,6 +48,8 @@ enum Benchmark {
     Replicas(replicas::Params),
     /// Measure the cost of evaluating 10,000 rules.
     Rules(rules::Params),
+    /// Measure the bucket requests of quiet rule groups, and the time to notify.
+    Alerts(alerts::Params),
     /// Measure how long senders take to catch up after an outage.
     Outage(outage::Params),
     /// Measure the cost of federated queries over several clusters.
@@ -98,6 +100,7 @@ fn main() -> io::Result<()> {
         Benchmark::History(params) => history::run(all, &params),
         Benchmark::Replicas(params) => replicas::run(builds, params),
         Benchmark::Rules(params) => rules::run(&all.only(|kind| kind != Kind::Victoria), params),
+        Benchmark::Alerts(params) => alerts::run(builds, params),
         Benchmark::Outage(params) => outage::run(builds, params),
         Benchmark::Clusters(params) => clusters::run(builds, params),
         Benchmark::Consensus(params) => consensus::run(builds, &params),

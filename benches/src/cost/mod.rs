@@ -10,6 +10,7 @@
 //! | Send requests | [`client`], [`dashboards`], [`timing`], [`query_result`] |
 //! | Write reports | [`figures`], [`report`], [`plot`], [`machine`] |
 
+pub mod alerts;
 pub mod bench;
 pub mod block_copies;
 pub mod bucket;
