@@ -82,12 +82,12 @@ fn summed_metrics(all: &[Varve]) -> BTreeMap<String, f64> {
 /// Returns the total size of the data files in a tenant's block directory.
 ///
 /// If the leader changes during a shipment, both leaders upload a block for the same cut. Only one
-/// of the blocks is committed, so each cut counts once.
+/// of the blocks is committed, so each cut counts once. The other block may lack its `block.json`.
 fn stored_bytes(blocks: &Path) -> u64 {
     let mut by_cut = BTreeMap::new();
     for block in std::fs::read_dir(blocks).expect("list the blocks") {
         let mut files = BTreeMap::from_iter(files(&block.expect("list the blocks").path()));
-        let meta = files.remove("block.json").expect("a complete block");
+        let Some(meta) = files.remove("block.json") else { continue };
         let meta: Value = serde_json::from_slice(&meta).expect("valid metadata");
         let is_shipped = meta["cut"] != 0;
         let key = json!([meta["partition"], meta[if is_shipped { "cut" } else { "id" }]]);
