@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::senders::CLUSTERS;
-
+/// The name and the number of Prometheus replicas of each cluster.
+pub(super) const CLUSTERS: [(&str, u32); 4] = [("eu-1", 2), ("eu-2", 1), ("us-1", 1), ("us-2", 1)];
 /// Number of quiet groups, after `for_each` is expanded.
 pub(super) const QUIET_GROUPS: usize = 350;
 /// Number of quiet groups that are evaluated for each cluster.

@@ -7,15 +7,13 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::groups::{DETECTORS, Detection};
+use super::groups::{CLUSTERS, DETECTORS, Detection};
 use crate::clock::now_ms;
 use crate::cost::client::concurrently;
 use crate::cost::server::Server;
 use crate::load::protobuf;
 use crate::load::random::Random;
 
-/// The name and the number of Prometheus replicas of each cluster.
-pub(super) const CLUSTERS: [(&str, u32); 4] = [("eu-1", 2), ("eu-2", 1), ("us-1", 1), ("us-2", 1)];
 const TARGETS_PER_CLUSTER: usize = 5;
 const SCRAPE_INTERVAL_MS: u32 = 30_000;
 /// Maximum time between a scrape and its write request.
