@@ -20,7 +20,7 @@ use crate::metrics::Metrics;
 /// at shorter intervals, so a persistent failure stays visible.
 const FAILURE_RETENTION: Duration = Duration::from_secs(300);
 
-/// The header by which a multi-tenant Alertmanager, such as that of Mimir, identifies the tenant.
+/// The header by which a multi-tenant Alertmanager, such as Mimir's, identifies the tenant.
 const TENANT_HEADER: &str = "X-Scope-OrgID";
 
 /// Maximum length of the part of an error response that is reported, in bytes.
