@@ -241,7 +241,10 @@ impl Varve {
     pub fn terminate(&mut self) {
         if let Some(mut process) = self.process.take() {
             let status = process.terminate(Duration::from_secs(90));
-            assert!(status.success(), "{} exited with {status}:\n{}", self.name, process.output());
+            // Dropping the process prints the end of its log.
+            let output = process.output();
+            let error = output.lines().rfind(|line| line.starts_with("varve: "));
+            assert!(status.success(), "{} exited with {status}: {error:?}", self.name);
         }
     }
 

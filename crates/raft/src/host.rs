@@ -1,6 +1,6 @@
 //! The replicas of one node, and the single timer that drives all of them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ pub(crate) struct Context {
     /// Bytes of each log that are kept after a purge, so that followers can catch up.
     pub(crate) retained: AtomicU64,
     pub(crate) restart_log: RateLimitedLog,
+    /// Whether [`Host::run`] has returned.
+    pub(crate) has_left: AtomicBool,
 }
 
 /// The Raft replicas that share one WAL.
@@ -58,6 +60,7 @@ impl Host {
             tick: (election_timeout / ELECTION_TICKS).max(Duration::from_millis(1)),
             retained: AtomicU64::new(0),
             restart_log: RateLimitedLog::new(RESTART_LOG_INTERVAL),
+            has_left: AtomicBool::new(false),
         };
         let (members, disk, peers) = Default::default();
         Self { context: Arc::new(context), wal, members, disk, peers }
@@ -92,14 +95,16 @@ impl Host {
         self.peers.lock().add()
     }
 
-    /// Sends beacons, and starts elections and leadership transfers. Never returns.
+    /// Sends beacons, and starts elections and leadership transfers, until `leave` is canceled.
+    ///
+    /// On return, no replica of this host is or becomes a leader, and pending appends fail. Without
+    /// timers, a leader would never notice that its followers are gone.
     ///
     /// `impairment` is called five times per election timeout. It reports the node's faults other
     /// than a slow or stalled disk, which the host detects itself.
-    pub async fn run(&self, mut impairment: impl FnMut() -> Impairment) {
+    pub async fn run(&self, leave: &CancellationToken, mut impairment: impl FnMut() -> Impairment) {
         let (mut node, mut alert_ticks) = (NodeState::default(), 0);
-        loop {
-            sleep(self.context.tick).await;
+        while leave.run_until_cancelled(sleep(self.context.tick)).await.is_some() {
             let (disk_impairment, sync_time, disk) = {
                 let mut disk = self.disk.lock();
                 disk.sample(self.wal.current_write(), self.context.tick);
@@ -120,6 +125,9 @@ impl Host {
             self.context.metrics.pending_write_seconds.set(disk.pending.as_secs_f64());
             self.context.metrics.disk_slow.set(disk.slow.is_some().into());
         }
+        self.context.has_left.store(true, Ordering::SeqCst);
+        let members = self.members.lock().clone();
+        members.iter().filter_map(Weak::upgrade).for_each(|member| member.update(|_| ()));
     }
 
     /// Converts a time to a number of ticks.

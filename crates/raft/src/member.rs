@@ -80,7 +80,10 @@ impl Member {
         let mut liveness = self.liveness.lock();
         let result = change(&mut liveness);
         self.is_idle.store(liveness.is_idle(), Ordering::Relaxed);
-        let status = liveness.status();
+        let mut status = liveness.status();
+        if status.leader == self.config.own && self.context.has_left.load(Ordering::SeqCst) {
+            status.leader = 0;
+        }
         if status != *self.status.borrow() {
             self.status.send_replace(status);
         }

@@ -31,7 +31,7 @@ impl Ingester {
                 Impairment::None
             }
         };
-        self.left.run_until_cancelled(self.opener.raft.run(impairment)).await;
+        self.opener.raft.run(&self.left, impairment).await;
         std::future::pending::<()>().await;
     }
 

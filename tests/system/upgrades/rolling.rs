@@ -25,6 +25,28 @@ fn rolling_restart_of_three_nodes_loses_no_samples() {
     restart_under_load(seed("rolling_restart_of_three_nodes_loses_no_samples"), Cluster::of_three);
 }
 
+/// Nodes that stop together transfer their leadership to each other.
+#[test]
+fn nodes_that_stop_at_almost_the_same_time_exit_cleanly() {
+    let seed = seed("nodes_that_stop_at_almost_the_same_time_exit_cleanly");
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = format!("cluster: {{partitions: 8}}{CONFIG}");
+    let mut cluster = Cluster::of_three(dir.path(), &config).started();
+    let (workload, threads) = Workload::start(cluster.urls(), seed);
+    for delay_ms in [0, 5, 20] {
+        workload.wait_for_progress(&threads);
+        std::thread::scope(|scope| {
+            for varve in &mut cluster.all {
+                scope.spawn(|| varve.terminate());
+                std::thread::sleep(Duration::from_millis(delay_ms));
+            }
+        });
+        cluster.start();
+    }
+    workload.wait_for_progress(&threads);
+    workload.finish(threads);
+}
+
 fn restart_under_load(seed: u64, create: impl FnOnce(&Path, &str) -> Cluster) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut cluster = create(dir.path(), &format!("cluster: {{partitions: 4}}{CONFIG}"));

@@ -51,6 +51,17 @@ async fn slowest_write(world: &World, duration: Duration) -> Duration {
 }
 
 #[test]
+fn appends_fail_on_a_leader_that_has_left() {
+    with_leader(0, |world, [first, ..]| async move {
+        let group = world.group(first).expect("the replica is running");
+        let (pending, ()) =
+            tokio::join!(timeout(ms(500), append(&group)), async { world.leave(first) });
+        assert_eq!(pending, Ok(None));
+        assert_eq!(timeout(ms(1), append(&group)).await, Ok(None));
+    });
+}
+
+#[test]
 fn new_leader_is_elected_within_800_ms_and_the_preferred_one_returns() {
     for seed in 0..20 {
         with_leader(seed, |mut world, [first, ..]| async move {

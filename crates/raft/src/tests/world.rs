@@ -14,6 +14,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use varve_disk::{Crash, SimDisk};
 use varve_runtime::SimScheduler;
 use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
@@ -129,6 +130,7 @@ pub(super) struct Machine {
 struct Process {
     wal: Arc<SegmentLog>,
     ticker: JoinHandle<()>,
+    leave: CancellationToken,
     applier: JoinHandle<()>,
 }
 
@@ -234,14 +236,22 @@ impl World {
         self.net.watches.lock().extend(peers.map(|peer| ((*peer, id), host.watch_peer())));
         let group = host.start(GroupConfig { partition: 0, own: id, members }, LOG);
         let impairment = Arc::clone(&machine.impairment);
-        let ticker = tokio::spawn(async move { host.run(|| *impairment.lock()).await });
+        let leave = CancellationToken::new();
+        let token = leave.clone();
+        let ticker = tokio::spawn(async move { host.run(&token, || *impairment.lock()).await });
 
         let purged = wal.replica(LOG).purged().index;
         machine.applied = Arc::new(purged.into());
         let (events, history) = (group.subscribe(purged + 1), Arc::clone(&self.history));
         let applier = tokio::spawn(apply(events, history, Arc::clone(&machine.applied)));
-        machine.process = Some(Process { wal, ticker, applier });
+        machine.process = Some(Process { wal, ticker, leave, applier });
         self.net.groups.lock().insert(id, group);
+    }
+
+    /// Stops a replica's timers and cuts it off, as the start of a shutdown does.
+    pub(super) fn leave(&self, id: u64) {
+        self.isolate(id);
+        self.machines[&id].process.iter().for_each(|process| process.leave.cancel());
     }
 
     /// Kills a replica's process, or cuts the power of its machine.
