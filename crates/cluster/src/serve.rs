@@ -25,6 +25,9 @@ const MAX_STREAMS: u32 = 1 << 16;
 fn server() -> Server {
     Server::builder()
         .max_concurrent_streams(MAX_STREAMS)
+        // After a pause, many calls have timed out before they are read. By default, more than 20 of
+        // them close the connection, which fails all other calls.
+        .http2_max_pending_accept_reset_streams(Some(MAX_STREAMS as usize))
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))

@@ -116,3 +116,24 @@ async fn three_processes_with_one_bucket_form_a_cluster() {
         sleep(Duration::from_millis(10)).await;
     }
 }
+
+#[tokio::test]
+async fn calls_that_time_out_during_a_pause_do_not_close_the_connection() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap()));
+    let client = ClusterClient::new(endpoint.unwrap().connect().await.unwrap());
+    let call = || async { client.clone().hello(v1::HelloRequest {}).await };
+    let canceled = (0..50).map(|_| timeout(Duration::from_millis(200), call()));
+    futures::future::join_all(canceled).await;
+
+    let (shutdown, connections) = (Shutdown::new(), Connections::new("test", 1));
+    let serve = async {
+        sleep(Duration::from_millis(100)).await;
+        let token = shutdown.register(0, "tcp");
+        serve_tcp(listener, tonic::service::Routes::default(), (connections, None), token).await
+    };
+    tokio::select! {
+        result = serve => panic!("the server has stopped: {result:?}"),
+        result = call() => assert_eq!(result.unwrap_err().code(), tonic::Code::Unimplemented),
+    }
+}
