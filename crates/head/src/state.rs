@@ -24,8 +24,6 @@ use crate::tenant::{PreloadedChunks, RefusedSamples, Tenant};
 use crate::windows::{CutState, NOT_IN_CATALOG, ShippedState, Windows};
 use crate::{AppendOutcome, Cut, HeadError, Refusal, RefusalReason, Result};
 
-/// Number of released cuts that are remembered per tenant, to detect their loss from the catalog.
-const MAX_RELEASED_CUTS: usize = 16;
 /// The value of `next_reference` once an `End` entry has been applied and the partition accepts no
 /// more batches.
 pub(crate) const ENDED: u64 = u64::MAX;
@@ -290,11 +288,7 @@ impl State {
             self.releasing.push(*end);
             for (id, version) in std::mem::take(&mut shipped.versions) {
                 if let Some(tenant) = self.tenants.get_mut(&id) {
-                    tenant.released_at = tenant.released_at.max(version);
-                    if tenant.released_cuts.len() >= MAX_RELEASED_CUTS {
-                        tenant.released_cuts.remove(0);
-                    }
-                    tenant.released_cuts.push((*end, *number));
+                    tenant.record_release((*end, *number), version);
                 }
             }
         }

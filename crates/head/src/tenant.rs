@@ -36,6 +36,8 @@ use crate::windows::Windows;
 pub(crate) const MAX_TIME: i64 = i64::MAX / 2;
 /// The out-of-order window of a tenant before its first `Config` entry.
 pub(crate) const DEFAULT_OUT_OF_ORDER: i64 = WINDOW_MS;
+/// Number of released cuts that are remembered per tenant, to detect their loss from the catalog.
+const MAX_RELEASED_CUTS: usize = 16;
 /// Maximum number of metric families whose metadata is stored.
 const MAX_FAMILIES: usize = 100_000;
 
@@ -54,7 +56,8 @@ pub(crate) struct Tenant {
     pub(crate) out_of_order: i64,
     /// The highest catalog version that contains samples that the head has dropped after shipping.
     pub(crate) released_at: u64,
-    /// The window end and the number of the most recently released cuts, oldest first.
+    /// The window end and the number of the most recently released cuts, oldest first. A cut of the
+    /// latest released window is always included.
     pub(crate) released_cuts: Vec<(i64, u64)>,
     /// The progress of the last seal's sweep.
     pub(crate) unswept: Unswept,
@@ -145,6 +148,18 @@ impl Tenant {
     pub(crate) fn has_hash(&self, hash: u64) -> bool {
         let is = |r| self.series.get(r).is_some_and(|s| s.hash == hash);
         self.by_labels.find(hash, is).is_some()
+    }
+
+    /// Records the release of a cut, given as its window end and number, that catalog `version` has.
+    pub(crate) fn record_release(&mut self, cut: (i64, u64), version: u64) {
+        self.released_at = self.released_at.max(version);
+        self.released_cuts.push(cut);
+        if self.released_cuts.len() > MAX_RELEASED_CUTS {
+            // A backlog releases many older windows. HA deduplication still needs the latest one.
+            let (first_end, _) = self.released_cuts[0];
+            let is_latest = self.released_cuts[1..].iter().all(|(end, _)| *end < first_end);
+            self.released_cuts.remove(usize::from(is_latest));
+        }
     }
 
     /// Adds a series. `reference` must be higher than all previous ones.

@@ -1,10 +1,12 @@
 //! Tests for HA deduplication. Only one server's samples are stored, and the other server's samples
 //! are reported as accepted.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, poll};
 use varve_block::EncodedSeries;
-use varve_model::TimeRange;
+use varve_model::{TimeRange, WINDOW_MS};
 use varve_wire::batch::WriteBatch;
 
 use super::harness::{Fixture, T0, exemplar, floats, push, tenant, value};
@@ -170,4 +172,35 @@ async fn duplicate_is_acknowledged_only_if_the_original_is_durable() {
     let (first, duplicate) = tokio::join!(fixture.send(A, 60), fixture.send(B, 65));
     assert_eq!((first.unwrap().samples, duplicate.unwrap().samples), (1, 1));
     assert_eq!(*fixture.seconds().last().unwrap(), 60);
+}
+
+/// A source without blocks that records whether it was read.
+#[derive(Default)]
+struct ReadDetector(AtomicBool);
+
+impl ShippedSamples for ReadDetector {
+    fn earlier_heads_until(&self) -> i64 {
+        i64::MIN
+    }
+
+    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
+        self.0.store(true, Ordering::Relaxed);
+        ready(Vec::new()).boxed()
+    }
+}
+
+#[tokio::test]
+async fn released_window_is_read_after_a_backlog_has_released_many_older_ones() {
+    let fixture = Fixture::new(1).await;
+    for age in 0..20 {
+        let start = T0 - age * WINDOW_MS;
+        fixture.append_with(floats("up", &[(start + 600 * SECOND, 1.0)]), 24 * WINDOW_MS).await;
+        let cut = fixture.partition.cut(start + WINDOW_MS, true).await.unwrap().unwrap();
+        fixture.partition.shipped(&cut, [(tenant("t"), 1)].into()).await.unwrap();
+        fixture.partition.release().await.unwrap();
+    }
+    let blocks = ReadDetector::default();
+    let context = AppendContext { ha_server: Some(B), shipped: &blocks };
+    fixture.partition.append(scrape(605).encode(), AppendLimits::default(), context).await.unwrap();
+    assert!(blocks.0.into_inner(), "the sample was not compared with the blocks");
 }
