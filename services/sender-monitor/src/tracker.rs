@@ -57,6 +57,9 @@ struct SenderStats {
     newest_ms: i64,
     /// Time of the last write request.
     seen_ms: i64,
+    /// The time since `seen_ms` in which no ruler could observe the sender.
+    #[serde(default)]
+    unmonitored_ms: i64,
     samples: u64,
     /// Number of refused samples by reason.
     refused: BTreeMap<String, u64>,
@@ -115,11 +118,8 @@ struct SavedState {
 
 /// The state of all senders. Dropping it removes the per-sender metrics.
 pub(crate) struct Tracker {
-    /// Time at which this node started tracking.
-    started_ms: i64,
-    /// Time at which the previous owner last saved the state. Senders were not monitored between
-    /// this time and `started_ms`, so that gap does not count as downtime.
-    previous_owner_until_ms: i64,
+    /// The end of the last period in which senders were not monitored.
+    monitored_since_ms: i64,
     down_after_ms: i64,
     polled_ms: i64,
     /// Whether a sender was added or forgotten since the last save.
@@ -172,9 +172,8 @@ impl Tracker {
             let conditions = |of_tenant| alerts::active_conditions(of_tenant, name);
             alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
         };
-        Self {
-            started_ms: now,
-            previous_owner_until_ms: saved.saved_ms,
+        let mut tracker = Self {
+            monitored_since_ms: now,
             down_after_ms,
             polled_ms: now,
             has_other_senders: false,
@@ -186,6 +185,17 @@ impl Tracker {
             alerts,
             counters: HashMap::new(),
             metrics,
+        };
+        tracker.record_unmonitored(saved.saved_ms, now);
+        tracker
+    }
+
+    /// Excludes a period without a ruler or without a reachable distributor from the silence of all
+    /// senders.
+    fn record_unmonitored(&mut self, since_ms: i64, now: i64) {
+        self.monitored_since_ms = now;
+        for stats in self.senders.values_mut() {
+            stats.unmonitored_ms += (now - since_ms.max(stats.seen_ms)).max(0);
         }
     }
 
@@ -198,6 +208,9 @@ impl Tracker {
     /// Records the result of a poll. `reports` has the address of each distributor and the senders
     /// that it reported.
     pub(crate) fn record_reports(&mut self, reports: Vec<(String, Vec<v1::Sender>)>, now: i64) {
+        if reports.is_empty() {
+            self.record_unmonitored(self.polled_ms, now);
+        }
         let elapsed_seconds = (now - self.polled_ms).max(1) as f64 / 1_000.0;
         self.polled_ms = now;
         self.senders.values_mut().for_each(|stats| stats.rate = 0.0);
@@ -242,7 +255,10 @@ impl Tracker {
                 if stats.seen_ms > 0 && sender.seen_ms - stats.seen_ms > self.down_after_ms / 2 {
                     stats.resumed_ms = now;
                 }
-                stats.seen_ms = stats.seen_ms.max(sender.seen_ms);
+                if sender.seen_ms > stats.seen_ms {
+                    stats.seen_ms = sender.seen_ms;
+                    stats.unmonitored_ms = (self.monitored_since_ms - sender.seen_ms).max(0);
+                }
             }
         }
         self.forgotten.retain(|_, at| now - *at < FORGET_AFTER_MS);
@@ -337,12 +353,7 @@ impl Tracker {
 
     /// Returns whether a sender has sent nothing for too long, counting only monitored time.
     fn is_down(&self, stats: &SenderStats, now: i64) -> bool {
-        let idle_ms = if stats.seen_ms < self.started_ms {
-            (self.previous_owner_until_ms - stats.seen_ms).max(0) + now - self.started_ms
-        } else {
-            now - stats.seen_ms
-        };
-        idle_ms > self.down_after_ms
+        now - stats.seen_ms - stats.unmonitored_ms > self.down_after_ms
     }
 
     /// Stops tracking a sender until it writes again, and returns whether it was tracked.
@@ -474,13 +485,32 @@ mod tests {
 
     #[test]
     fn sender_downtime_survives_a_restart_and_excludes_unmonitored_time() {
+        let seen = |replica, minute: i64| {
+            let stats = SenderStats { seen_ms: minute * MINUTE, ..SenderStats::default() };
+            (SenderId::new(&sender(replica, 0, 0)), stats)
+        };
+        let restart = |senders, (saved, now): (i64, i64)| {
+            let saved = SavedState { saved_ms: saved * MINUTE, senders, ..SavedState::default() };
+            Tracker::new(saved, now * MINUTE, 5 * MINUTE, tracker().metrics.clone())
+        };
+        let down = |tracker: &Tracker, minute: i64| {
+            Vec::from_iter(tracker.senders(minute * MINUTE).iter().map(|sender| sender.down))
+        };
+        let first = restart(vec![seen("a", 10), seen("b", 18)], (20, 30));
+        assert_eq!([down(&first, 32), down(&first, 34)], [[true, false], [true, true]]);
+        let second = restart(first.senders.clone().into_iter().collect(), (31, 40));
+        assert_eq!([down(&second, 41), down(&second, 43)], [[true, false], [true, true]]);
+    }
+
+    #[test]
+    fn time_without_a_reachable_distributor_is_not_silence() {
         let mut tracker = tracker();
-        (tracker.previous_owner_until_ms, tracker.started_ms) = (20 * MINUTE, 30 * MINUTE);
-        let seen = |minute| SenderStats { seen_ms: minute * MINUTE, ..SenderStats::default() };
-        let cases =
-            [(seen(10), 30), (seen(18), 32), (seen(18), 34), (seen(31), 35), (seen(31), 37)];
-        let down = cases.map(|(stats, now)| tracker.is_down(&stats, now * MINUTE));
-        assert_eq!(down, [true, false, true, false, true]);
+        tracker.record_reports(vec![("d1".into(), vec![sender("a", 60, MINUTE)])], MINUTE);
+        for minute in 2..=20 {
+            let reports = (minute > 10).then(|| ("d1".into(), Vec::new()));
+            tracker.record_reports(reports.into_iter().collect(), minute * MINUTE);
+            assert_eq!(tracker.senders(minute * MINUTE)[0].down, minute > 15, "minute {minute}");
+        }
     }
 
     #[test]
@@ -504,7 +534,7 @@ mod tests {
         assert_eq!((history.len(), history[0], history[7]), (8, 0.0, (20.0 / 420.0_f64) as f32));
         assert_eq!(firing(&mut tracker, 8), 0);
         assert_eq!(inactive_clusters(&tracker.status(minute), minute - MINUTE).stale.len(), 0);
-        tracker.record_reports(vec![], 14 * MINUTE);
+        tracker.record_reports(vec![("d1".into(), Vec::new())], 14 * MINUTE);
         assert_eq!(firing(&mut tracker, 14), 1);
         assert_eq!(inactive_clusters(&tracker.status(14 * MINUTE), 9 * MINUTE).stale.len(), 1);
         let now = 15 * MINUTE;
