@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
+use tokio::time::timeout;
 use varve_model::TenantId;
 
 use crate::Ruler;
@@ -15,9 +17,20 @@ use crate::rules::{CachedFile, ForEachValue, Group, GroupConfig, GroupKey, Uploa
 
 /// Timeout for updating the values of one `for_each` label.
 const LABEL_VALUES_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of `for_each` labels that are updated concurrently.
+const LABEL_CONCURRENCY: usize = 16;
 
 /// Rule groups by key.
 pub(crate) type Groups = BTreeMap<GroupKey, Arc<Group>>;
+
+/// The `for_each` values with which a discovery expands its groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ForEachValues {
+    /// The values that had groups before this process started. They need no query.
+    Previous,
+    /// The values that are active now.
+    Current,
+}
 
 /// The rules read from files and from the bucket, cached between discovery runs.
 #[derive(Default)]
@@ -103,7 +116,11 @@ impl DiscoveryCache {
 impl Ruler {
     /// Returns the groups of all tenants, regardless of which ruler owns them. The result is the
     /// same allocation as long as no group changes.
-    pub(crate) async fn discover(&self, cache: &mut DiscoveryCache) -> Arc<Groups> {
+    pub(crate) async fn discover(
+        &self,
+        cache: &mut DiscoveryCache,
+        values: ForEachValues,
+    ) -> Arc<Groups> {
         let mut errors = Vec::new();
         let mut sources = Vec::new();
         for files in &self.config.rule_files {
@@ -146,8 +163,9 @@ impl Ruler {
         self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
         let uploaded = self.uploaded.groups();
         cache.uploaded = uploaded.as_deref().cloned().unwrap_or_default();
-        self.refresh_label_values(cache, &sources, &mut errors).await;
-        cache.has_succeeded |= errors.len() == file_errors && uploaded.is_some();
+        errors.extend(self.refresh_label_values(cache, &sources, values).await);
+        cache.has_succeeded |=
+            values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();
 
         let previous = Arc::clone(&cache.groups);
         let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
@@ -189,7 +207,7 @@ impl Ruler {
     /// label has no active value.
     pub(crate) async fn group_definitions(&self, tenant: &TenantId) -> Vec<GroupDefinition> {
         let mut cache = self.discovery.lock().await;
-        self.discover(&mut cache).await;
+        self.discover(&mut cache, ForEachValues::Current).await;
         let mut definitions = Vec::new();
         let mut add = |file: &String, for_each: Option<&String>, config: &GroupConfig| {
             let (file, for_each, config) = (file.clone(), for_each.cloned(), config.clone());
@@ -230,26 +248,42 @@ impl Ruler {
         }
     }
 
-    /// Updates the values of each `for_each` label. If a query fails, the previous values stay.
+    /// Updates the values of each `for_each` label, and returns the errors. If a query fails, the
+    /// previous values stay.
     async fn refresh_label_values(
         &self,
         cache: &mut DiscoveryCache,
         sources: &[Source],
-        errors: &mut Vec<String>,
-    ) {
+        values: ForEachValues,
+    ) -> Vec<String> {
         let keys: BTreeSet<(TenantId, String)> = sources
             .iter()
             .filter_map(|source| Some((source.tenant.clone(), source.for_each.clone()?)))
             .collect();
+        let mut recorded = BTreeMap::new();
         for key in keys {
-            let ((tenant, label), recorded) = (&key, cache.recorded_metrics(sources, &key));
+            cache.label_values.entry(key.clone()).or_default();
+            recorded.insert(key.clone(), cache.recorded_metrics(sources, &key));
+        }
+        let mut refreshes = Vec::new();
+        for (key @ (tenant, label), known) in &mut cache.label_values {
+            let Some(recorded) = recorded.remove(key) else { continue };
             let query = LabelQuery { shared: &self.shared, tenant, label, recorded };
-            let refresh = cache.label_values.entry(key.clone()).or_default().refresh(&query);
-            let result = tokio::time::timeout(LABEL_VALUES_TIMEOUT, refresh).await;
-            let result = result.map_err(|_| format!("timed out after {LABEL_VALUES_TIMEOUT:?}"));
-            if let Err(error) = result.and_then(|result| result.map_err(|error| error.message)) {
-                errors.push(format!("failed to query the values of label {label:?}: {error}"));
+            match values {
+                ForEachValues::Previous => known.restore(&query),
+                ForEachValues::Current => refreshes.push(refresh_label(known, query)),
             }
         }
+        let results: Vec<_> = stream::iter(refreshes).buffered(LABEL_CONCURRENCY).collect().await;
+        results.into_iter().filter_map(Result::err).collect()
     }
+}
+
+async fn refresh_label(values: &mut LabelValues, query: LabelQuery<'_>) -> Result<(), String> {
+    let cause = match timeout(LABEL_VALUES_TIMEOUT, values.refresh(&query)).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => error.message,
+        Err(_) => format!("timed out after {LABEL_VALUES_TIMEOUT:?}"),
+    };
+    Err(format!("failed to query the values of label {:?}: {cause}", query.label))
 }

@@ -75,6 +75,14 @@ impl LabelValues {
         active.map(|(value, _)| value).chain(&self.kept).collect()
     }
 
+    /// Activates the values that had groups before this process started, unless the current values
+    /// are known.
+    pub(crate) fn restore(&mut self, query: &LabelQuery<'_>) {
+        if self.checks.is_none() {
+            self.kept.extend(query.previous_values());
+        }
+    }
+
     /// Updates the values.
     ///
     /// # Errors
@@ -87,9 +95,7 @@ impl LabelValues {
         let stale = inactive.stale.into_iter().filter(|(owner, _)| owner == tenant);
         let stale: BTreeSet<String> = stale.map(|(_, cluster)| cluster).collect();
         self.kept.clone_from(&stale);
-        if self.checks.is_none() {
-            self.kept.extend(query.previous_values());
-        }
+        self.restore(query);
 
         let values = query.recent_values(now).await?;
         self.kept = stale;

@@ -47,9 +47,10 @@ impl Ruler {
     /// # Errors
     /// Returns `Unavailable` if this ruler has not loaded its rules yet.
     pub async fn all_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
-        let Some(known) = self.shared.groups.borrow().clone() else {
+        if !*self.shared.is_ready.borrow() {
             return Err(Error::new(ErrorKind::Unavailable, "the ruler is still loading its rules"));
-        };
+        }
+        let known = self.shared.groups();
         let others = self.other_rulers();
         let requests = others.iter().map(|address| self.remote_groups(address, tenant));
         let remote = join_all(requests).await.into_iter().filter_map(|response| {
@@ -89,8 +90,7 @@ impl Ruler {
             if !self.has_role {
                 return result;
             }
-            let mut known = self.shared.groups.subscribe();
-            let _ = timeout(ALL_GROUPS_TIMEOUT, known.wait_for(Option::is_some)).await;
+            let _ = timeout(ALL_GROUPS_TIMEOUT, self.shared.ready()).await;
         }
         self.all_groups(tenant).await
     }

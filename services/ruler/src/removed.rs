@@ -30,17 +30,18 @@ impl Ruler {
     /// Ends the groups that have a saved state but are not in `groups`, and resolves the alerts of
     /// removed rules.
     ///
-    /// `stopped` are the groups that this node has just seen disappear. Other groups count as deleted
-    /// only if `is_complete`, because a source of rules that fails to load has no groups either.
+    /// A group that is not in `previous` either counts as deleted only if `is_complete`, because a
+    /// source of rules that fails to load has no groups.
     pub(crate) async fn end_removed(
         &self,
         deleted: &mut DeletedGroups,
         (groups, is_complete): (&Groups, bool),
-        stopped: Vec<GroupKey>,
+        previous: &Groups,
     ) {
         let (shared, now) = (&self.shared, self.shared.clock.now_ms());
         let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
-        let mut ids: BTreeSet<String> = stopped.iter().map(GroupKey::id).collect();
+        let disappeared = previous.keys().filter(|key| !groups.contains_key(key));
+        let mut ids: BTreeSet<String> = disappeared.map(GroupKey::id).collect();
         if is_complete {
             ids.extend(shared.saved_ids(&existing));
         }

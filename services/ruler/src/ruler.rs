@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join4;
+use futures::future::{join, join4};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
@@ -19,7 +19,7 @@ use varve_service::{InactiveClusters, Progress, Querier, TenantRegistry, Writer}
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
-use crate::discovery::DiscoveryCache;
+use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
 use crate::group::{Cause, Shared};
 use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
@@ -32,10 +32,8 @@ use crate::{Backfiller, BuiltinGroup, Config};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
-/// Interval between checks of rule files, `for_each` label values and group ownership.
+/// Interval between checks of rule files and `for_each` label values.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between checks of whether contact with the majority has resumed.
-const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which the first synchronization waits for the uploaded rules.
 const UPLOADED_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a reload waits for the first synchronization.
@@ -135,7 +133,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         progress: deps.progress.0,
         progress_wanted: deps.progress.1,
         tenants: deps.tenants,
-        groups: watch::Sender::new(None),
+        groups: Mutex::default(),
+        is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
         external_url: deps.notifier.external_url().to_owned(),
@@ -217,22 +216,16 @@ impl Ruler {
     /// finish, and the state of each group is saved.
     pub async fn run(&self, shutdown: ShutdownToken) {
         let sync = async {
+            self.resume_groups().await;
             // Evaluating a group whose cluster is behind would resolve its alerts. If a channel is
             // closed, continue without its value.
             let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
             let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
-            let _ = timeout(UPLOADED_WAIT, self.uploaded.first_read()).await;
-            self.shared.checkpoints.load(&self.shared.store);
             let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
-            let term = || self.shared.store.rulers().filter(|r| r.is_current).map(|r| r.term);
             loop {
-                let synced_term = term();
                 self.sync_groups().await;
                 watchdog.completed();
-                let due = Instant::now() + SYNC_INTERVAL;
-                while Instant::now() < due && term() == synced_term {
-                    sleep(TERM_CHECK_INTERVAL).await;
-                }
+                sleep(SYNC_INTERVAL).await;
             }
         };
         let work = join4(sync, self.supervisor.run(), self.uploaded.poll(), self.poll_kubernetes());
@@ -245,29 +238,42 @@ impl Ruler {
     pub async fn reload(&self) {
         if self.has_role {
             self.uploaded.refresh().await;
-            // Before the first synchronization, the progress of the senders is unknown.
-            let mut known = self.shared.groups.subscribe();
-            if timeout(STARTUP_WAIT, known.wait_for(Option::is_some)).await.is_ok_and(|k| k.is_ok())
-            {
+            if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
                 self.sync_groups().await;
             }
         }
     }
 
+    /// Starts the groups that existed before this process started, without running a query. The
+    /// other rulers have stopped resending the alerts of this node's groups.
+    async fn resume_groups(&self) {
+        let uploaded = timeout(UPLOADED_WAIT, self.uploaded.first_read());
+        let _ = join(self.shared.refresh_state(), uploaded).await;
+        let mut cache = self.discovery.lock().await;
+        self.apply(self.discover(&mut cache, ForEachValues::Previous).await).await;
+    }
+
     /// Discovers the groups, and starts, updates and ends them accordingly.
     async fn sync_groups(&self) {
         let mut cache = self.discovery.lock().await;
-        let groups = self.discover(&mut cache).await;
-        self.shared.groups.send_replace(Some(Arc::clone(&groups)));
+        let previous = self.shared.groups();
+        let groups = self.discover(&mut cache, ForEachValues::Current).await;
+        self.apply(Arc::clone(&groups)).await;
+        self.shared.is_ready.send_replace(true);
         self.knows_all_groups.store(cache.has_succeeded, Ordering::Release);
+        let mut deleted = self.deleted.lock().await;
+        self.end_removed(&mut deleted, (&groups, cache.is_complete), &previous).await;
+    }
+
+    /// Puts `groups` into effect.
+    async fn apply(&self, groups: Arc<Groups>) {
         let alerting = groups
             .values()
             .filter(|group| group.rules.iter().any(|rule| matches!(rule.kind, Kind::Alert { .. })));
         if self.shared.store.has_several_tenants(alerting.map(|group| group.key.tenant.as_str())) {
             self.notifier.label_tenants();
         }
-        let stopped = self.supervisor.assign(&groups).await;
-        let mut deleted = self.deleted.lock().await;
-        self.end_removed(&mut deleted, (&groups, cache.is_complete), stopped).await;
+        *self.shared.groups.lock() = groups;
+        self.supervisor.assign().await;
     }
 }

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use varve_runtime::Watchdog;
 
-use crate::discovery::Groups;
 use crate::group::{GroupRunner, Shared};
 use crate::rules::{Group, GroupKey};
 
 /// Interval between checks for alerts that must be resent, and between exchanges of checkpoints.
 const TICK: Duration = Duration::from_secs(1);
+/// Interval between checks of whether the rulers or the contact with the majority have changed.
+const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a round of resending may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(120);
 
@@ -23,6 +24,8 @@ const LONGEST_ROUND: Duration = Duration::from_secs(120);
 pub(crate) struct Supervisor {
     shared: Arc<Shared>,
     tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
+    /// The lock that serializes calls of [`Self::assign`].
+    assigning: tokio::sync::Mutex<()>,
 }
 
 struct GroupTask {
@@ -33,7 +36,7 @@ struct GroupTask {
 
 impl Supervisor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, tasks: Mutex::default() }
+        Self { shared, tasks: Mutex::default(), assigning: tokio::sync::Mutex::default() }
     }
 
     /// Returns the runners of the groups that this node evaluates.
@@ -41,24 +44,24 @@ impl Supervisor {
         self.tasks.lock().values().map(|task| Arc::clone(&task.runner)).collect()
     }
 
-    /// Starts, updates and stops tasks to match the `groups` that this node owns. Returns the groups
-    /// that this node has evaluated until now and that no longer exist.
+    /// Starts, updates and stops tasks to match the groups that this node owns.
     ///
     /// A node that is cut off from the majority keeps its groups, but takes over no others. When
     /// contact resumes, all tasks restart, because other rulers may have newer state.
-    pub(crate) async fn assign(&self, groups: &Groups) -> Vec<GroupKey> {
-        let Some(rulers) = self.shared.store.rulers() else { return Vec::new() };
+    pub(crate) async fn assign(&self) {
+        let _exclusive = self.assigning.lock().await;
+        let Some(rulers) = self.shared.store.rulers() else { return };
+        let groups = self.shared.groups();
         let is_owned = |key: &GroupKey| groups.contains_key(key) && rulers.members.owns(&key.id());
         // Stop tasks first, so that rules that have moved to a new group find their latest state.
         let is_lost = |key: &GroupKey, task: &mut GroupTask| {
             !is_owned(key) || task.runner.term != rulers.term
         };
-        let (mut lost, tasks): (Vec<_>, Vec<_>) = self.tasks.lock().extract_if(.., is_lost).unzip();
+        let (lost, tasks): (Vec<_>, Vec<_>) = self.tasks.lock().extract_if(.., is_lost).unzip();
         stop(tasks).await;
         lost.iter()
             .filter(|key| !is_owned(key))
             .for_each(|key| self.shared.checkpoints.remove(key));
-        lost.retain(|key| !groups.contains_key(key));
 
         let mut new = Vec::new();
         for (key, group) in groups.iter().filter(|(key, _)| is_owned(key)) {
@@ -77,12 +80,23 @@ impl Supervisor {
         }
         self.shared.clear_state_cache();
         self.shared.metrics.groups.set(self.tasks.lock().len() as i64);
-        lost
     }
 
-    /// Resends alerts and exchanges checkpoints. Neither waits for evaluations or for the bucket.
-    /// Never returns.
+    /// Follows changes of ownership, resends alerts and exchanges checkpoints. None of these tasks
+    /// waits for a query. Never returns.
     pub(crate) async fn run(&self) {
+        let ownership = async {
+            let mut assigned = None;
+            loop {
+                let rulers = self.shared.store.rulers();
+                let view = rulers.map(|view| (view.term, view.is_current, view.members.nodes));
+                if view != assigned {
+                    assigned = view;
+                    self.assign().await;
+                }
+                tokio::time::sleep(OWNERSHIP_CHECK_INTERVAL).await;
+            }
+        };
         let resend = async {
             let watchdog = Watchdog::start("alert_resend", TICK, LONGEST_ROUND);
             loop {
@@ -99,7 +113,7 @@ impl Supervisor {
                 tokio::time::sleep(TICK).await;
             }
         };
-        join(resend, checkpoints).await;
+        join3(ownership, resend, checkpoints).await;
     }
 
     /// Stops all tasks, and saves the state of their groups on disk and in the bucket.

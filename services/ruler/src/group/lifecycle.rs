@@ -43,6 +43,9 @@ impl GroupRunner {
     async fn follow_schedule(&self, stop: &CancellationToken) {
         let now = || self.shared.clock.now_ms();
         let until = |deadline: i64| move || !stop.is_cancelled() && now() < deadline;
+        if stop.run_until_cancelled(self.shared.ready()).await.is_none() {
+            return;
+        }
         // `next` is the first slot that is neither evaluated nor part of the catch-up.
         let mut next = self.first_slot();
         let mut catch_up = self.unfinished_catch_up(next);

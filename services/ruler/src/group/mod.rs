@@ -50,8 +50,11 @@ pub(crate) struct Shared {
     /// A signal that requests an early update of `progress`.
     pub(crate) progress_wanted: Arc<Notify>,
     pub(crate) tenants: Arc<TenantRegistry>,
-    /// The groups of all rulers, or `None` before the first discovery.
-    pub(crate) groups: watch::Sender<Option<Arc<Groups>>>,
+    /// The groups of all rulers.
+    pub(crate) groups: Mutex<Arc<Groups>>,
+    /// Whether the progress of the senders and the current `for_each` values are known. Until then,
+    /// groups only resend their alerts.
+    pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) state_cache: Mutex<StateCache>,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
@@ -63,10 +66,19 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn groups(&self) -> Arc<Groups> {
+        Arc::clone(&self.groups.lock())
+    }
+
+    /// Waits until groups may be evaluated.
+    pub(crate) async fn ready(&self) {
+        let _ = self.is_ready.subscribe().wait_for(|is_ready| *is_ready).await;
+    }
+
     /// Returns whether another group with the tenant and `for_each` value of `key` has a matching
     /// rule.
     fn other_group_has_rule(&self, key: &GroupKey, matches: impl Fn(&Rule) -> bool) -> bool {
-        let groups = self.groups.borrow().clone().unwrap_or_default();
+        let groups = self.groups();
         let others =
             groups.values().filter(|group| group.key.has_scope_of(key) && group.key != *key);
         others.flat_map(|group| &group.rules).any(matches)

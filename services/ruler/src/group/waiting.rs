@@ -120,20 +120,25 @@ impl GroupRunner {
         }
     }
 
-    /// Waits until the groups whose output this group reads have passed `slot`, unless they are on
-    /// time and `slot` was not missed. Returns `false` if `may_wait` ends the wait.
+    /// Waits until the groups whose output this group reads have passed `slot`. Returns `false` if
+    /// `may_wait` ends the wait.
+    ///
+    /// The position of another ruler's group arrives seconds late. To keep a short interval, the
+    /// wait for a group that is on time therefore ends after half an interval, unless `slot` was
+    /// missed.
     ///
     /// Groups that read each other cannot deadlock, because the earliest slot never waits.
     pub(super) async fn wait_for_groups(&self, slot: i64, may_wait: impl Fn() -> bool) -> bool {
         loop {
             let late = self.input_groups().iter().find(|input| self.is_late(input, slot)).cloned();
-            let wait = late.as_ref().filter(|_| may_wait()).map(|input| Wait {
+            let is_waiting = late.is_some() && may_wait();
+            // Short waits are normal, and are not reported.
+            let is_reported = is_waiting && self.shared.clock.now_ms() > slot + ON_TIME_MS;
+            *self.wait.lock() = late.as_ref().filter(|_| is_reported).map(|input| Wait {
                 cause: Cause::Group,
                 input: format!("rule group {:?} of {}", input.key.name, input.key.api_file()),
                 since_ms: slot,
             });
-            let is_waiting = wait.is_some();
-            *self.wait.lock() = wait;
             if !is_waiting {
                 return late.is_none();
             }
@@ -153,7 +158,8 @@ impl GroupRunner {
     fn is_late(&self, input: &Group, slot: i64) -> bool {
         let now = self.shared.clock.now_ms();
         let was_missed = slot <= *self.interrupted_until_ms.lock();
-        let required = if was_missed { slot } else { slot.min(now - ON_TIME_MS) };
+        let has_time = now < slot + self.group().interval / 2;
+        let required = if was_missed || has_time { slot } else { slot.min(now - ON_TIME_MS) };
         let next_ms = self.shared.checkpoints.live(&input.key.id(), now, |at| at.next_ms);
         next_ms.is_some_and(|next_ms| {
             next_ms < required && !self.shared.waits_for_cluster(input, next_ms)
@@ -162,7 +168,7 @@ impl GroupRunner {
 
     /// Returns the other groups whose output this group reads.
     pub(super) fn input_groups(&self) -> Arc<[Arc<Group>]> {
-        let all = self.shared.groups.borrow().clone().unwrap_or_default();
+        let all = self.shared.groups();
         let mut cached = self.input_groups.lock();
         if !std::ptr::eq(cached.0.as_ptr(), Arc::as_ptr(&all)) {
             let key = self.group().key.clone();

@@ -130,6 +130,24 @@ async fn group_does_not_overtake_its_input_after_a_short_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn group_reads_the_latest_slot_of_its_input_on_any_ruler() {
+    // With this many readers, some slots are in the five seconds that the input takes.
+    let readers =
+        (0..60).map(|i| format!("{{name: r{i}, rules: [{{record: r{i}, expr: copy + {i}}}]}}"));
+    let input = "{name: input, rules: [{record: copy, expr: slow}]}".to_owned();
+    let world = World::new(3, groups("", &readers.chain([input]).collect::<Vec<_>>().join(",")));
+    world.run(5).await;
+    let mut input_ms = None;
+    for (text, time) in &world.data.lock().queries {
+        if text == "slow" {
+            input_ms = Some(*time);
+        } else if text.starts_with("copy") {
+            assert!(input_ms.is_none_or(|ms| *time <= ms + MINUTE), "{text} at {time}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_slow_evaluation_loses_no_slot() {
     let world = World::new(1, groups("", BROKEN));
     world.run(2).await;

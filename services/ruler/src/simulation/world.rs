@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join3;
+use futures::future::join;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -154,7 +154,7 @@ impl World {
         let network = Arc::clone(&self.network);
         let is_reachable = Box::new(move || network.lock().view(node).is_current);
         let storage = Arc::new(FakeStorage { data: Arc::clone(&self.data), is_reachable });
-        let (config, groups) = (Config::default(), Arc::clone(&self.groups));
+        let config = Config::default();
         let supervisor = Arc::new(Supervisor::new(Arc::new(Shared {
             storage: Storage { querier: Arc::clone(&storage) as _, writer: storage },
             bucket,
@@ -169,7 +169,8 @@ impl World {
             progress: self.progress.subscribe(),
             progress_wanted: Arc::default(),
             tenants: Arc::default(),
-            groups: watch::Sender::new(Some(Arc::clone(&groups))),
+            groups: Mutex::new(Arc::clone(&self.groups)),
+            is_ready: watch::Sender::new(true),
             state_cache: Mutex::default(),
             external_labels: Labels::empty(),
             external_url: String::new(),
@@ -180,13 +181,7 @@ impl World {
         })));
         let running = Arc::clone(&supervisor);
         let task = tokio::spawn(async move {
-            let assign = async {
-                loop {
-                    running.assign(&groups).await;
-                    sleep(Duration::from_secs(5)).await;
-                }
-            };
-            join3(store.run(), running.run(), assign).await;
+            join(store.run(), running.run()).await;
         });
         self.nodes.insert(node, Node { supervisor, task });
     }
