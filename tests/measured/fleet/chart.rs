@@ -31,8 +31,10 @@ pub(super) fn values(scale: Scale, bucket: SocketAddr, alertmanager: SocketAddr)
     }});
     if scale != Scale::REAL_TIME {
         let (minute, five_minutes) = (scale.duration(1.0), scale.duration(5.0));
+        // Alerts expire after four resend delays, which must also cover an unscaled failover.
+        let resend_delay = format!("{}ms", scale.minutes(1.0) + FAILOVER_MS / 4);
         let ruler = json!({
-            "evaluation_interval": minute, "query_offset": minute, "resend_delay": minute,
+            "evaluation_interval": minute, "query_offset": minute, "resend_delay": resend_delay,
             "sender_down_after": five_minutes,
         });
         let querier = json!({"lookback_delta": five_minutes});

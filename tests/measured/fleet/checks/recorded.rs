@@ -16,8 +16,9 @@ use crate::fleet::sites::Site;
 /// The relative error of a rate over deduplicated samples. A switch between the replicas can move
 /// the edge of a range of ten scrapes by one and a half scrapes.
 const HA_TOLERANCE: f64 = 0.15;
-/// The relative error of rounding.
-const ROUNDING_TOLERANCE: f64 = 1e-9;
+/// The delay of an input group that a group with less than twice this interval does not wait for
+/// (docs/query/rules.md).
+const UNAWAITED_DELAY_MS: i64 = 15_000;
 
 /// Checks that the rule has a correct result for every interval, and that ended series are stale.
 pub(super) fn compare(
@@ -29,16 +30,23 @@ pub(super) fn compare(
     section: &mut Section,
 ) -> Result<(), String> {
     let (scale, interval) = (schedule.scale, schedule.scale.minutes(1.0));
-    let selector = format!("{}{{cluster=\"{}\"}}", rule.name, site.name);
+    let selector = |name: &str| format!("{name}{{cluster=\"{}\"}}", site.name);
+    let first_slot = |name: &str| {
+        let stored = sources.varve.samples(&selector(name), window)?;
+        let first = stored.values().filter_map(|samples| samples.keys().next()).min();
+        let first = first.ok_or_else(|| format!("{} has no samples", selector(name)))?;
+        Ok::<_, String>(window.start + (first - window.start) % interval)
+    };
+    let slots = first_slot(&rule.name)?..window.end;
+    let input_slot = rule.foreign_input.as_deref().map(first_slot).transpose()?;
+    let input_age = input_slot.map(|input_slot| (slots.start - input_slot).rem_euclid(interval));
+    let selector = selector(&rule.name);
     let stored = without_name(sources.varve.samples(&selector, window)?, rule);
-    let first = stored.values().filter_map(|samples| samples.keys().next()).min();
-    let first = first.ok_or_else(|| format!("{selector} has no samples"))?;
-    let slots = window.start + (first - window.start) % interval..window.end;
     let visible = without_name(sources.varve.evaluate(&selector, &slots, interval)?, rule);
 
     let mut candidates = Vec::new();
     for replica in &sources.replicas {
-        for shift in input_shifts(site, rule, scale) {
+        for shift in input_shifts(site, input_age, scale) {
             let shifted = slots.start + shift..slots.end + shift;
             let mut matrix = replica.evaluate(&rule.expr, &shifted, interval)?;
             for samples in matrix.values_mut() {
@@ -51,17 +59,17 @@ pub(super) fn compare(
     section.compared += count(&candidates[0]);
 
     let incomplete = incomplete_spans(site, rule, schedule);
-    let tolerance = if site.replicas > 1 { HA_TOLERANCE } else { ROUNDING_TOLERANCE };
     let check = |series: &str, time| {
         if incomplete.iter().any(|span| span.contains(&time)) {
             return Ok(());
         }
         let actual = value_at(&stored, series, time);
         let expected: Vec<_> = candidates.iter().map(|c| value_at(c, series, time)).collect();
-        match expected[..] {
-            [only] => check_equal(actual, only),
-            _ => check_between(actual, &expected, tolerance),
-        }?;
+        if site.replicas > 1 {
+            check_between(actual, &expected)?;
+        } else if !expected[1..].iter().any(|older| check_equal(actual, *older).is_ok()) {
+            check_equal(actual, expected[0])?;
+        }
         check_equal(value_at(&visible, series, time), actual)
             .map_err(|error| format!("a query differs from the stored samples: {error}"))
     };
@@ -70,14 +78,20 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// Returns the offsets from a result's timestamp at which the state of its inputs may be taken.
+/// Returns the offsets from a result's timestamp at which the state of its inputs may be taken,
+/// latest first. `input_age` is the time since the last slot of the input's group, if that is
+/// another group.
 ///
-/// The servers of an HA pair scrape at different times. The newest result of another group is up
-/// to one interval old, or two if both groups are evaluated at almost the same time.
-fn input_shifts(site: &Site, rule: &Recording, scale: Scale) -> impl Iterator<Item = i64> {
-    let for_replicas = if site.replicas > 1 { scale.minutes(1.0) } else { 0 };
-    let for_group = if rule.reads_other_group { scale.minutes(2.0) } else { 0 };
-    (-for_replicas - for_group..=for_replicas).step_by(scale.scrape_interval_ms() as usize)
+/// The servers of an HA pair scrape at different times.
+fn input_shifts(site: &Site, input_age: Option<i64>, scale: Scale) -> Vec<i64> {
+    let interval = scale.minutes(1.0);
+    let latest = -input_age.unwrap_or(0);
+    let may_be_older = input_age.is_some() && interval < 2 * UNAWAITED_DELAY_MS;
+    let oldest = latest - if may_be_older { UNAWAITED_DELAY_MS + interval } else { 0 };
+    let (margin, step) =
+        if site.replicas > 1 { (interval, scale.scrape_interval_ms()) } else { (0, interval) };
+    let shifts = (0..).map(|i| latest + margin - i * step);
+    shifts.take_while(|shift| *shift >= oldest - margin).collect()
 }
 
 /// Returns the times at which a rule may lack the samples of `site`. A rule over all clusters does
@@ -93,11 +107,7 @@ fn incomplete_spans(site: &'static Site, rule: &Recording, schedule: &Schedule) 
 
 /// Checks that a value is within the range of the candidates. A series may be absent or present if
 /// that is true of any candidate. Histograms are represented by their counts.
-fn check_between(
-    actual: Option<&Value>,
-    candidates: &[Option<&Value>],
-    tolerance: f64,
-) -> Result<(), String> {
+fn check_between(actual: Option<&Value>, candidates: &[Option<&Value>]) -> Result<(), String> {
     let number = |value: &Value| -> f64 {
         let text = value.as_str().or(value["count"].as_str());
         text.and_then(|text| text.parse().ok()).expect("the value is a number or a histogram")
@@ -111,7 +121,7 @@ fn check_between(
     let is_valid = match actual {
         None => may_be_absent,
         Some(value) => range.is_some_and(|(min, max)| {
-            (min * (1.0 - tolerance)..=max * (1.0 + tolerance)).contains(&value)
+            (min * (1.0 - HA_TOLERANCE)..=max * (1.0 + HA_TOLERANCE)).contains(&value)
         }),
     };
     is_valid.then_some(()).ok_or_else(|| format!("got {actual:?}, expected the range {range:?}"))

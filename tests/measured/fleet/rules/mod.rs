@@ -41,8 +41,8 @@ pub(super) struct Recording {
     /// The expression, in which each recorded input is replaced by its own expression.
     pub(super) expr: String,
     pub(super) is_per_cluster: bool,
-    /// Whether an input comes from another group, which is evaluated at other times.
-    pub(super) reads_other_group: bool,
+    /// An input from another group, which is evaluated at other times.
+    pub(super) foreign_input: Option<String>,
     group: usize,
 }
 
@@ -59,13 +59,15 @@ impl RuleFile {
                 let Some(name) = rule["record"].as_str() else { continue };
                 let mut expr =
                     rule["expr"].as_str().expect("the rule has an expression").to_owned();
-                let mut reads_other_group = false;
+                let mut foreign_input = None;
                 for input in &recordings {
-                    reads_other_group |= input.group != group && expr.contains(&input.name);
+                    if input.group != group && expr.contains(&input.name) {
+                        foreign_input = Some(input.name.clone());
+                    }
                     expr = expr.replace(&input.name, &format!("({})", input.expr));
                 }
                 let (name, is_per_cluster) = (name.to_owned(), self.is_per_cluster);
-                recordings.push(Recording { name, expr, is_per_cluster, reads_other_group, group });
+                recordings.push(Recording { name, expr, is_per_cluster, foreign_input, group });
             }
         }
         recordings

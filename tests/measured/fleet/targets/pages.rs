@@ -18,6 +18,9 @@ const PODS_PER_SERVICE: usize = 2;
 /// marker. With this lifetime, these pods are within the tolerance of the checks, but the loss of
 /// all stale markers is not.
 const POD_LIFETIME_MINUTES: f64 = 24.0;
+/// Time until the first pod is replaced. A series that is shorter than the range of `rate` has too
+/// few samples for a comparison with the other server of an HA pair.
+const FIRST_REPLACEMENT_MINUTES: f64 = 6.0;
 
 /// The services of a site. Each service handles one request per millisecond.
 pub(super) struct Workload {
@@ -115,12 +118,13 @@ impl Moment<'_> {
         (0..count).map(|service| (service, format!("app-{service}")))
     }
 
-    /// Returns the name and the age of each pod. Pods are replaced at evenly spaced times.
+    /// Returns the name and the age of each pod. Pods are replaced at different times.
     fn pods(&self) -> impl Iterator<Item = (String, i64)> {
         let lifetime_ms = self.workload.scale.minutes(POD_LIFETIME_MINUTES);
+        let spread_ms = lifetime_ms - self.workload.scale.minutes(FIRST_REPLACEMENT_MINUTES);
         let count = self.services().count() * PODS_PER_SERVICE;
         (0..count).map(move |pod| {
-            let time_ms = self.uptime_ms + lifetime_ms * pod as i64 / count as i64;
+            let time_ms = self.uptime_ms + spread_ms * pod as i64 / count as i64;
             let (service, generation) = (pod / PODS_PER_SERVICE, time_ms / lifetime_ms);
             (format!("app-{service}-{generation}-{pod}"), time_ms % lifetime_ms)
         })
