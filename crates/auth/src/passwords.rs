@@ -1,6 +1,7 @@
 //! Password verification. bcrypt is slow by design, so successful checks are cached.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use ring::hmac::{self, Key, Tag};
@@ -17,13 +18,17 @@ pub(crate) struct PasswordVerifier {
     /// For each user, an HMAC of the bcrypt hash and the password that were last verified
     /// successfully.
     verified: Mutex<HashMap<String, Tag>>,
-    permits: Semaphore,
+    permits: Arc<Semaphore>,
 }
 
 impl Default for PasswordVerifier {
     fn default() -> Self {
         let key = Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
-        Self { key, verified: Mutex::default(), permits: Semaphore::new(MAX_CONCURRENT_CHECKS) }
+        Self {
+            key,
+            verified: Mutex::default(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
+        }
     }
 }
 
@@ -44,13 +49,33 @@ impl PasswordVerifier {
             return exists;
         }
         // The semaphore is never closed.
-        let _permit = self.permits.acquire().await;
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
         let (hash, password) = (hash.clone(), password.to_owned());
-        let check = spawn_blocking(move || bcrypt::verify(password, &hash).unwrap_or(false));
+        let check = spawn_blocking(move || {
+            // The check continues if the client disconnects, so it must own the permit.
+            let _permit = permit;
+            bcrypt::verify(password, &hash).unwrap_or(false)
+        });
         let is_valid = check.await.unwrap_or(false) && exists;
         if is_valid {
             self.verified.lock().insert(user.to_owned(), hmac::sign(&self.key, &proof));
         }
         is_valid
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn canceled_check_keeps_its_permit_until_it_ends() {
+        let users = BTreeMap::from([("ann".to_owned(), bcrypt::hash("right", 11).unwrap())]);
+        let verifier = PasswordVerifier::default();
+        let check = tokio::time::timeout(Duration::ZERO, verifier.verify(&users, "ann", "wrong"));
+        assert!(check.await.is_err());
+        assert_eq!(verifier.permits.available_permits(), MAX_CONCURRENT_CHECKS - 1);
     }
 }

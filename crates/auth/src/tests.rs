@@ -299,6 +299,26 @@ async fn issuer_keys_are_cached_and_refetched_for_unknown_ids() {
     );
 }
 
+#[tokio::test]
+async fn concurrent_requests_wait_for_the_fetch_that_a_canceled_request_started() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, signer) = (dir.path().join("keys.json"), Signer::new("one"));
+    std::fs::write(&file, json!({"keys": [signer.public()]}).to_string()).unwrap();
+    let (url, fetches) = issuer(&file).await;
+    let authenticator = with_jwt(&format!("issuer: '{url}', audience: varve"));
+    let claims = json!({"iss": url, "aud": "varve", "exp": seconds(600), "sub": "ann"});
+    let token = format!("Bearer {}", signer.token("ES256", &claims));
+    let request = || authenticate(&authenticator, "authorization", &token);
+    tokio::select! {
+        biased;
+        result = request() => panic!("the request did not wait: {result:?}"),
+        () = std::future::ready(()) => {}
+    }
+    let ann = Ok("ann".to_owned());
+    assert_eq!(tokio::join!(request(), request()), (ann.clone(), ann));
+    assert_eq!(*fetches.borrow(), 1);
+}
+
 #[test]
 fn single_tenant_user_defaults_to_that_tenant() {
     let id = |name: &str| TenantId::new(name).unwrap();
