@@ -45,6 +45,7 @@ pub use labels::{
 };
 pub use matcher::{
     MatchOp, Matcher, MatcherError, compile_regex, compile_search, expand, literal_pattern,
+    max_expanded_len,
 };
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use page::{Page, PageBuilder};

@@ -8,8 +8,16 @@ use crate::tree::{Branch, Command, Node, Operand, Pipeline};
 use crate::value::{Alert, Value};
 use crate::{Data, Template};
 
-/// Maximum output length, in bytes.
-const MAX_LENGTH: usize = 1 << 20;
+/// Maximum length of the output and of each string that a function returns, in bytes.
+pub(crate) const MAX_LENGTH: usize = 1 << 20;
+/// Maximum total [size](Value::size) of the arguments of one function call.
+const MAX_ARGUMENT_BYTES: usize = 4 << 20;
+/// Maximum total size of all values that one expansion copies or creates.
+const MAX_VALUE_BYTES: usize = 64 << 20;
+/// Number of steps that a query counts for.
+const QUERY_STEPS: usize = 100;
+/// Maximum length of an error message, which may contain values, in characters.
+const MAX_ERROR_CHARS: usize = 1_000;
 /// Maximum number of steps. Each executed node and each iteration over an integer is one step.
 const MAX_STEPS: usize = 100_000;
 /// Maximum depth of nested template calls.
@@ -31,6 +39,7 @@ struct Executor<'a> {
     out: String,
     variables: Vec<(String, Value)>,
     steps: usize,
+    value_bytes: usize,
     depth: usize,
 }
 
@@ -46,8 +55,9 @@ pub(crate) fn expand(template: &Template, data: &Data<'_>) -> ExecResult<String>
         variables.push((name.to_owned(), dot.field(field, &[])?));
     }
     let out = String::new();
-    let mut run = Executor { template, data, out, variables, steps: 0, depth: 0 };
-    run.nodes(&template.main, &dot)?;
+    let mut run = Executor { template, data, out, variables, steps: 0, value_bytes: 0, depth: 0 };
+    let truncate = |error: String| error.chars().take(MAX_ERROR_CHARS).collect::<String>();
+    run.nodes(&template.main, &dot).map_err(truncate)?;
     Ok(run.out)
 }
 
@@ -108,6 +118,15 @@ impl Executor<'_> {
         match self.steps > MAX_STEPS {
             true => Err(format!("exceeded maximum number of steps ({MAX_STEPS})")),
             false => Ok(()),
+        }
+    }
+
+    /// Counts a value that was copied or created.
+    fn count(&mut self, value: Value) -> ExecResult<Value> {
+        self.value_bytes += value.size();
+        match self.value_bytes > MAX_VALUE_BYTES {
+            true => Err(format!("exceeded maximum total size of values ({MAX_VALUE_BYTES} bytes)")),
+            false => Ok(value),
         }
     }
 
@@ -241,7 +260,15 @@ impl Executor<'_> {
         }
         let mut values = self.values(arguments, dot)?;
         values.extend(last);
-        (function.call)(self.data, &values).map_err(|e| format!("error calling {name}: {e}"))
+        let failed = |cause: String| format!("error calling {name}: {cause}");
+        if values.iter().map(Value::size).sum::<usize>() > MAX_ARGUMENT_BYTES {
+            return Err(failed(format!("the arguments exceed {MAX_ARGUMENT_BYTES} bytes")));
+        }
+        self.step(if name == "query" { QUERY_STEPS } else { 0 })?;
+        match (function.call)(self.data, &values).map_err(failed)? {
+            Value::Text(text) if text.len() > MAX_LENGTH => Err(failed(result_too_long())),
+            result => self.count(result),
+        }
     }
 
     fn values(&mut self, operands: &[Operand], dot: &Value) -> ExecResult<Vec<Value>> {
@@ -249,7 +276,7 @@ impl Executor<'_> {
     }
 
     fn operand(&mut self, operand: &Operand, dot: &Value) -> ExecResult<Value> {
-        match operand {
+        let value = match operand {
             Operand::Dot => Ok(dot.clone()),
             Operand::Nil => Ok(Value::Missing),
             Operand::Value(value) => Ok(value.clone()),
@@ -268,8 +295,13 @@ impl Executor<'_> {
                 let base = self.operand(base, dot)?;
                 fields(base, names, &[])
             }
-        }
+        };
+        self.count(value?)
     }
+}
+
+pub(crate) fn result_too_long() -> String {
+    format!("the result exceeds {MAX_LENGTH} bytes")
 }
 
 /// Resolves a chain of field accesses. The last name may be a method, which receives `arguments`.

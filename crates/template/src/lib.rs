@@ -1,8 +1,8 @@
 //! Templates for the labels and annotations of alerting rules: Go's `text/template` language with
 //! the functions that Prometheus adds.
 //!
-//! A [`Template`] is parsed once and expanded for each alert. Nesting depth, execution steps and
-//! output length are bounded.
+//! A [`Template`] is parsed once and expanded for each alert. Nesting depth, execution steps,
+//! intermediate values and output length are bounded.
 
 pub use functions::query_escape;
 
@@ -75,7 +75,7 @@ impl Template {
     /// Expands the template with `data`.
     ///
     /// # Errors
-    /// Fails if a function fails, or if the step, depth or output limit is exceeded.
+    /// Fails if a function fails, or if the step, depth, size or output limit is exceeded.
     pub fn expand(&self, data: &Data<'_>) -> Result<String, Error> {
         exec::expand(self, data).map_err(Error::Execute)
     }

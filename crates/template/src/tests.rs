@@ -157,3 +157,18 @@ fn execution_time_and_memory_are_bounded() {
         assert!(expand(&template, &series, 1.0).is_err(), "{}", &template[..30]);
     }
 }
+
+#[test]
+fn intermediate_values_are_bounded() {
+    let series = labels(&[("wide", &"w".repeat(600_000))]);
+    for (template, expected) in [
+        ("{{ $x := print $labels.wide $labels.wide }}", "the result exceeds"),
+        ("{{ $x := reReplaceAll \"w\" \"abc\" $labels.wide }}", "the result exceeds"),
+        ("{{ $x := args . . . . . . . . }}", "the arguments exceed"),
+        ("{{ range 200 }}{{ $x := $labels.wide }}{{ end }}", "total size of values"),
+        ("{{ range 1100 }}{{ $x := query \"up\" }}{{ end }}", "number of steps"),
+    ] {
+        let error = expand(template, &series, 1.0).unwrap_err();
+        assert!(error.contains(expected), "{template}: {error}");
+    }
+}

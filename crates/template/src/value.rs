@@ -10,6 +10,10 @@ use varve_promql::value::{InstantSample, Value as Number};
 
 use crate::time::{Span, Time};
 
+/// The size that a value counts for in addition to its content, in bytes. It also limits the nesting
+/// of values, whose total size grows with the square of the depth.
+const VALUE_BYTES: usize = 256;
+
 /// A template value. Each variant corresponds to a Go type, whose name appears in errors.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
@@ -41,6 +45,26 @@ pub(crate) struct Alert {
 impl Value {
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
+    }
+
+    /// Returns the approximate size of the value and of its text, in bytes. Shared parts count each
+    /// time that they appear.
+    pub(crate) fn size(&self) -> usize {
+        let sample = |sample: &InstantSample| match &sample.value {
+            Number::Float(_) => sample.labels.memory(),
+            Number::Histogram(histogram) => sample.labels.memory() + histogram.memory(),
+        };
+        VALUE_BYTES
+            + match self {
+                Self::Text(text) => text.len(),
+                Self::Labels(labels) => labels.memory(),
+                Self::Args(args) => args.values().map(Self::size).sum(),
+                Self::Sample(one) => sample(one),
+                Self::Samples(all) => all.iter().map(|one| sample(one)).sum(),
+                Self::Histogram(histogram) => histogram.memory(),
+                Self::Alert(alert) => alert.labels.memory() + alert.value.size(),
+                _ => 0,
+            }
     }
 
     /// Returns the name of the corresponding Go type.

@@ -38,6 +38,12 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String 
     out + rest
 }
 
+/// Returns an upper bound of the length of the result of [`expand`], in bytes.
+pub fn max_expanded_len(template: &str, captures: &Captures<'_>) -> usize {
+    let (references, whole) = (template.matches('$').count(), captures.get(0));
+    references.saturating_mul(whole.map_or(0, |whole| whole.len())).saturating_add(template.len())
+}
+
 /// Returns the capture of the first group with this name that took part in the match.
 /// `super::compile_regex` renames such groups to `_name`, `_name[1]` and so on.
 fn named_capture<'h>(name: &str, regex: &Regex, captures: &Captures<'h>) -> Option<Match<'h>> {

@@ -13,7 +13,7 @@ mod stack;
 use std::fmt;
 
 use compiled::build;
-pub use expand::expand;
+pub use expand::{expand, max_expanded_len};
 use regex::bytes::Regex;
 use shape::Shape;
 use stack::with_stack_for;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, is_metadata_label};
 
+use super::added_labels::AddedLabels;
 use super::context::Context;
 use super::row::{Batch, Row, is_absent};
 use super::select::{self, SampleProperty};
@@ -157,13 +158,16 @@ impl<'a> InfoJoin<'a> {
 
     fn rows(&self, ctx: &Context<'_>, base: &[Row], ignored: &[bool]) -> Result<Vec<Row>, Error> {
         self.check_newest(base)?;
-        let mut out = Vec::with_capacity(base.len());
+        let (mut out, mut added) = (Vec::with_capacity(base.len()), AddedLabels::new(ctx)?);
         for (row, ignored) in base.iter().zip(ignored) {
             ctx.check()?;
+            let first = out.len();
             match ignored {
                 true => out.push(row.clone()),
                 false => self.enrich(row, &mut out)?,
             }
+            let bytes: usize = out[first..].iter().map(|new| new.labels.memory()).sum();
+            added.add(ctx, bytes.saturating_sub(row.labels.memory()))?;
         }
         Ok(out)
     }

@@ -5,6 +5,7 @@
 //! step, if any. Operators process whole rows. Only operators that compare series within a step,
 //! such as the set operators and `topk`, work step by step.
 
+mod added_labels;
 mod aggregate;
 mod attempt;
 mod binary;

@@ -1,8 +1,9 @@
 //! Template functions for formatting and transforming strings.
 
-use varve_model::{compile_search, expand};
+use varve_model::{compile_search, expand, max_expanded_len};
 
 use super::string;
+use crate::exec::{MAX_LENGTH, result_too_long};
 use crate::value::Value;
 use crate::{Data, format};
 
@@ -119,6 +120,9 @@ pub(super) fn replace_all(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     for captures in regex.captures_iter(text.as_bytes()) {
         let Some(whole) = captures.get(0) else { continue };
         out.push_str(text.get(end..whole.start()).unwrap_or_default());
+        if out.len().saturating_add(max_expanded_len(replacement, &captures)) > MAX_LENGTH {
+            return Err(result_too_long());
+        }
         out.push_str(&expand(replacement, &regex, &captures));
         end = whole.end();
     }

@@ -14,6 +14,26 @@ use crate::storage::Scope;
 use varve_alerting::alerts::{Alerts, Condition, Conditions};
 use varve_service::OutputSample;
 
+/// Maximum total size of the labels and annotations that one evaluation of a rule adds to its result.
+const MAX_ADDED_BYTES: usize = 64 << 20;
+/// Size of a recording rule's name and labels that does not count toward [`MAX_ADDED_BYTES`].
+const FREE_BYTES_PER_SERIES: usize = 256;
+
+/// Adds `bytes` to `total`.
+///
+/// # Errors
+/// Fails if the total exceeds [`MAX_ADDED_BYTES`].
+fn count_added(total: &mut usize, bytes: usize) -> Result<(), Error> {
+    *total = total.saturating_add(bytes);
+    if *total > MAX_ADDED_BYTES {
+        return Err(Error::execution(format!(
+            "the rule's labels and annotations exceed the limit of {MAX_ADDED_BYTES} bytes for all \
+             of its results; shorten them or select fewer series"
+        )));
+    }
+    Ok(())
+}
+
 impl Shared {
     /// Returns one alert condition per sample, with label and annotation templates expanded.
     pub(crate) fn conditions(
@@ -35,7 +55,7 @@ impl Shared {
             tokio::task::block_in_place(|| Handle::current().block_on(result))
                 .map_err(|e| e.to_string())
         };
-        let mut conditions = BTreeMap::new();
+        let (mut conditions, mut added) = (BTreeMap::new(), 0);
         for sample in samples {
             let data = Data {
                 labels: &sample.labels,
@@ -45,22 +65,25 @@ impl Shared {
                 now_ms: at,
                 query: &run_query,
             };
-            let expand = |template: &Template| {
-                template
-                    .expand(&data)
-                    .unwrap_or_else(|e| format!("<error expanding template: {e}>"))
+            let mut expand = |name: &str, template: &Template| {
+                let text = template.expand(&data);
+                let text = text.unwrap_or_else(|e| format!("<error expanding template: {e}>"));
+                count_added(&mut added, name.len() + text.len()).map(|()| text)
             };
             let mut alert_labels = sample.labels.builder();
             for (name, template) in labels {
-                alert_labels.set(name, &expand(template));
+                alert_labels.set(name, &expand(name, template)?);
             }
             alert_labels.set("alertname", &rule.name);
-            let annotations = annotations.iter().map(|(name, text)| (name.clone(), expand(text)));
+            let annotations =
+                annotations.iter().map(|(name, text)| Ok((name.clone(), expand(name, text)?)));
+            let annotations = annotations.collect::<Result<_, Error>>()?;
+            count_added(&mut added, rule.name.len())?;
             let value = match sample.value {
                 Value::Float(value) => scientific(value),
                 Value::Histogram(_) => scientific(0.0),
             };
-            let condition = Condition { annotations: annotations.collect(), value };
+            let condition = Condition { annotations, value };
             let alert_labels = alert_labels.build().filter(|name| !is_metadata_label(name));
             if conditions.insert(alert_labels, condition).is_some() {
                 let text =
@@ -79,6 +102,9 @@ impl Shared {
         samples: Vec<InstantSample>,
         limit: usize,
     ) -> Result<Vec<OutputSample>, Error> {
+        let added: usize = rule.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let added = (rule.name.len() + added).saturating_sub(FREE_BYTES_PER_SERIES);
+        count_added(&mut 0, added.saturating_mul(samples.len()))?;
         let features = self.metadata_features;
         let mut seen = LabelSet::default();
         let mut output = Vec::with_capacity(samples.len());

@@ -11,6 +11,7 @@ use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 use super::cell::{Note, Outcome, apply};
 use super::signature;
 use crate::ast::Cardinality;
+use crate::eval::added_labels::AddedLabels;
 use crate::eval::attempt::Restart;
 use crate::eval::context::Context;
 use crate::eval::row::{Cell, Row};
@@ -58,6 +59,8 @@ struct VectorJoin<'a> {
     notes: Vec<Option<(usize, Note)>>,
     /// Whether metric names are dropped immediately.
     drop_name: bool,
+    /// The labels that were copied from the "one" side.
+    added: AddedLabels,
 }
 
 /// Applies an operator to two vectors and returns the resulting rows.
@@ -81,6 +84,7 @@ pub(super) fn combine(
         false => any(many, s) && any(one, s),
     });
     let mut combine = VectorJoin {
+        added: AddedLabels::new(ctx)?,
         b,
         many,
         one,
@@ -152,18 +156,20 @@ impl VectorJoin<'_> {
         rows: &mut Vec<Row>,
     ) -> Result<(), Error> {
         self.check_one(matched, group);
-        let pairs = self.pairs(matched, group);
+        let pairs = self.pairs(ctx, matched, group)?;
         // To detect duplicate matches, track the steps that already have a match. One-to-one
         // matching tracks them per group. Other matching tracks them per result label set.
         let steps = self.active.len();
         let one_to_one = self.b.matching.card == Cardinality::OneToOne;
         let mut done = vec![false; steps];
         let mut same: HashMap<&Labels, Vec<bool>> = HashMap::new();
-        let has_duplicate_labels =
-            |p: &Pair| pairs.iter().filter(|q| q.labels == p.labels).count() > 1;
+        let mut counts: HashMap<&Labels, usize> = HashMap::new();
+        if !one_to_one && group.many.len() > 1 {
+            pairs.iter().for_each(|pair| *counts.entry(&pair.labels).or_default() += 1);
+        }
         for (order, pair) in pairs.iter().enumerate() {
             ctx.check()?;
-            let track = !one_to_one && group.many.len() > 1 && has_duplicate_labels(pair);
+            let track = counts.get(&pair.labels).is_some_and(|count| *count > 1);
             let mut row = Row::empty(pair.labels.clone(), steps);
             row.drop_name = self.b.return_bool;
             row.origin = pair.many.and_then(|many| self.many[many].origin.clone());
@@ -225,12 +231,18 @@ impl VectorJoin<'_> {
     }
 
     /// Returns all pairs of a group, including the pairs that use a fill value.
-    fn pairs(&self, matched: &Labels, group: &Group) -> Vec<Pair> {
+    fn pairs(
+        &mut self,
+        ctx: &Context<'_>,
+        matched: &Labels,
+        group: &Group,
+    ) -> Result<Vec<Pair>, Error> {
         let mut pairs = Vec::new();
         for m in &group.many {
             let many = &self.many[*m].labels;
             for o in &group.one {
                 let labels = self.result(many, &self.one[*o].labels);
+                self.added.add(ctx, labels.memory().saturating_sub(many.memory()))?;
                 pairs.push(Pair { many: Some(*m), one: Some(*o), labels });
             }
             if self.fill_one.is_some() {
@@ -244,7 +256,7 @@ impl VectorJoin<'_> {
                 pairs.push(Pair { many: None, one: Some(*o), labels });
             }
         }
-        pairs
+        Ok(pairs)
     }
 
     /// Returns the samples of a pair at a step, applying fill values.

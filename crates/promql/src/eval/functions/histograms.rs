@@ -271,7 +271,8 @@ fn with_quantile_label(
     let mut bits: Vec<u64> = quantiles.values().iter().map(|q| q.to_bits()).collect();
     bits.sort_unstable();
     bits.dedup();
-    let guard = ctx.reserve_cells(bits.len(), row.floats.len())?;
+    let mut guard = ctx.reserve_cells(bits.len(), row.floats.len())?;
+    guard.merge(ctx.reserve(bits.len().saturating_mul(label.len()), 0)?);
     let of = |bits: u64| {
         let value = crate::number::open_metrics(f64::from_bits(bits));
         let mut labeled = row.clone();

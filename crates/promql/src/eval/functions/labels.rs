@@ -1,7 +1,8 @@
 //! The `label_replace` and `label_join` functions, which change labels but not samples.
 
-use varve_model::{Error, METRIC_NAME, expand};
+use varve_model::{Error, METRIC_NAME, expand, max_expanded_len};
 
+use crate::eval::added_labels::AddedLabels;
 use crate::eval::context::Context;
 use crate::eval::row::Batch;
 use crate::eval::stream::{collect_batch, merge_series};
@@ -9,28 +10,35 @@ use crate::plan::{LabelJoin, LabelReplace};
 
 pub(crate) async fn replace(ctx: &Context<'_>, call: &LabelReplace) -> Result<Batch, Error> {
     let LabelReplace { arg, dst, replacement, src, regex } = call;
-    let Batch { mut rows, guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+    let Batch { mut rows, mut guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+    let mut added = AddedLabels::new(ctx)?;
     for row in &mut rows {
         ctx.check()?;
         let Some(captures) = regex.captures(row.labels.get(src).as_bytes()) else { continue };
+        added.add(ctx, max_expanded_len(replacement, &captures).saturating_add(dst.len()))?;
         let value = expand(replacement, regex, &captures);
         let mut builder = row.labels.builder();
         row.labels = builder.set(dst, &value).build();
         row.drop_name &= dst != METRIC_NAME;
     }
+    guard.merge(added.guard);
     Ok(Batch { rows: merge_series(rows)?, guard })
 }
 
 pub(crate) async fn join(ctx: &Context<'_>, call: &LabelJoin) -> Result<Batch, Error> {
     let LabelJoin { arg, dst, separator, src } = call;
-    let Batch { mut rows, guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+    let Batch { mut rows, mut guard } = collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
+    let mut added = AddedLabels::new(ctx)?;
     for row in &mut rows {
         ctx.check()?;
         let values: Vec<&str> = src.iter().map(|s| row.labels.get(s)).collect();
+        let bytes: usize = values.iter().map(|value| value.len() + separator.len()).sum();
+        added.add(ctx, bytes + dst.len())?;
         let value = values.join(separator);
         let mut builder = row.labels.builder();
         row.labels = builder.set(dst, &value).build();
         row.drop_name &= dst != METRIC_NAME;
     }
+    guard.merge(added.guard);
     Ok(Batch { rows: merge_series(rows)?, guard })
 }
