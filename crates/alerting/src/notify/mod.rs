@@ -2,6 +2,7 @@
 
 mod client;
 mod discovery;
+mod queue;
 mod routing;
 mod targets;
 
@@ -25,7 +26,7 @@ use routing::Routing;
 use targets::Targets;
 
 /// An alert in the format of the Alertmanager v2 API.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PostableAlert {
     #[serde(skip)]

@@ -6,25 +6,24 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 use varve_model::Labels;
 use varve_relabel::{Rule as Relabel, relabel};
 
 use super::PostableAlert;
 use super::client::Client;
-use super::discovery;
+use super::{discovery, queue};
 use crate::AlertmanagerConfig;
 
 /// Maximum number of alerts in one request.
 const MAX_BATCH_SIZE: usize = 256;
-/// Maximum number of alerts queued for one Alertmanager. Further alerts are dropped.
+/// Maximum number of alerts queued for one Alertmanager.
 const QUEUE_CAPACITY: usize = 10_000;
 
 /// The Alertmanagers of one entry of `ruler.alerting.alertmanagers` or of the limit `alertmanagers`.
 pub(super) struct Targets {
     config: AlertmanagerConfig,
     client: Client,
-    queues: Mutex<BTreeMap<String, mpsc::Sender<PostableAlert>>>,
+    queues: Mutex<BTreeMap<String, queue::Sender>>,
 }
 
 impl Targets {
@@ -58,8 +57,7 @@ impl Targets {
 
     pub(super) fn send(&self, alerts: &[PostableAlert]) {
         for (address, queue) in &*self.queues.lock() {
-            let dropped = alerts.iter().filter(|alert| queue.try_send((*alert).clone()).is_err());
-            let dropped = dropped.count() as u64;
+            let dropped = queue.send(alerts);
             if dropped > 0 {
                 self.client.record_dropped(address, dropped);
             }
@@ -95,7 +93,7 @@ impl Targets {
         queues.retain(|address, _| addresses.contains(address));
         for address in addresses {
             queues.entry(address).or_insert_with_key(|address| {
-                let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+                let (sender, receiver) = queue::channel(QUEUE_CAPACITY);
                 tokio::spawn(deliver(self.client.clone(), address.clone(), receiver));
                 sender
             });
@@ -134,13 +132,8 @@ async fn refresh_dns(targets: Weak<Targets>, interval: Duration) {
 }
 
 /// Sends the queued alerts in batches until the queue is closed.
-async fn deliver(client: Client, address: String, mut queue: mpsc::Receiver<PostableAlert>) {
-    let mut alerts = Vec::with_capacity(MAX_BATCH_SIZE);
-    while queue.recv_many(&mut alerts, MAX_BATCH_SIZE).await > 0 {
-        alerts.sort_by(|a, b| a.tenant.cmp(&b.tenant));
-        for batch in alerts.chunk_by(|a, b| a.tenant == b.tenant) {
-            client.post(&address, batch).await;
-        }
-        alerts.clear();
+async fn deliver(client: Client, address: String, mut queue: queue::Receiver) {
+    while let Some(batch) = queue.next_batch(MAX_BATCH_SIZE).await {
+        client.post(&address, &batch).await;
     }
 }
