@@ -14,7 +14,7 @@ use crate::cache::ReferenceCache;
 use crate::health::CacheHealth;
 use crate::limited_metrics::LimitedMetrics;
 use crate::rate::RateLimiter;
-use crate::senders::Senders;
+use crate::sender_directory::SenderDirectory;
 use crate::{Config, Metrics, Overrides, Partitions};
 
 /// The dependencies of a distributor.
@@ -46,7 +46,7 @@ pub struct Distributor {
     pub(crate) references: ReferenceCache,
     pub(crate) cache_health: Mutex<CacheHealth>,
     pub(crate) limited_metrics: Mutex<LimitedMetrics>,
-    pub(crate) senders: Senders,
+    pub(crate) senders: SenderDirectory,
     pub(crate) rates: RateLimiter,
     /// The rate limits of rule results, which senders must not be able to use up.
     pub(crate) rule_rates: RateLimiter,
@@ -95,7 +95,7 @@ impl Distributor {
             ),
             cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
             limited_metrics: Mutex::default(),
-            senders: Senders::default(),
+            senders: SenderDirectory::default(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),
             // `max_inflight_bytes` already bounds the number of waiting requests.
             concurrency: FairSemaphore::new(config.max_concurrent, usize::MAX),

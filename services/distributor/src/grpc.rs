@@ -23,8 +23,6 @@ impl Writers for Service {
         &self,
         request: Request<SendersRequest>,
     ) -> Result<Response<SendersResponse>, Status> {
-        let senders =
-            self.0.senders.snapshot(request.get_ref().with_progress, self.0.clock.now_ms());
-        Ok(Response::new(SendersResponse { senders, ..SendersResponse::default() }))
+        Ok(Response::new(self.0.senders.report(request.get_ref().with_progress, &*self.0.clock)))
     }
 }

@@ -26,6 +26,7 @@ mod rate;
 mod refusal;
 mod reply;
 mod retention_rule;
+mod sender_directory;
 mod senders;
 mod shard;
 mod shared_call;

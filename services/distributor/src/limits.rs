@@ -101,6 +101,10 @@ limits! {
     /// Values that replace `max_series_per_metric` for individual metrics, by metric name. 0 exempts
     /// a metric. A tenant's map replaces the default map.
     max_series_per_metric_overrides: BTreeMap<String, u64> = BTreeMap::new();
+    /// Maximum number of senders that a distributor tracks, up to 65,535. Samples of further senders
+    /// are stored, but these senders are not monitored, and their writes need more CPU time. A sender
+    /// that has been silent for an hour stops counting. 0 tracks no senders.
+    max_senders: u16 = 5000;
     /// Maximum number of labels per series.
     max_label_names_per_series: u32 = 0;
     /// Maximum length of a label name, in bytes.

@@ -33,6 +33,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) senders: &'a Senders,
     /// A snapshot of the registered senders, taken when the request arrived.
     pub(crate) known_senders: SenderList,
+    pub(crate) now_ms: i64,
     pub(crate) fingerprints: &'a TenantFingerprints,
     pub(crate) times: TimeBounds,
 }
@@ -62,7 +63,7 @@ pub(crate) struct Route {
     pub(crate) partition: u32,
     /// Hash of the sending HA replica's name, or 0 if the sender has no replica label.
     pub(crate) server: u64,
-    /// The sender's ID, or `None` if all 65,536 sender IDs are in use or the batch holds only
+    /// The sender's ID, or `None` if the sender is not registered or the batch holds only
     /// metadata.
     pub(crate) sender: Option<u16>,
 }
@@ -102,6 +103,9 @@ impl Planner<'_> {
                 None => self.references.get(raw.fingerprint, self.generation),
                 Some(_) => None,
             };
+            // A concurrent request may have registered the sender of an entry.
+            let cached =
+                cached.filter(|entry| usize::from(entry.sender) < self.known_senders.len());
             let count = samples + raw.exemplars.len() as u64;
             if count == 0 && raw.metadata.is_none() {
                 return Ok(());
@@ -116,9 +120,9 @@ impl Planner<'_> {
                         plan.count_dropped(raw);
                         return Ok(());
                     }
-                    let sender = self.known_senders.get(usize::from(entry.sender));
-                    let server = sender.map_or(0, |sender| sender.server);
-                    if sender.is_none_or(|sender| sender.samples_rank(entry.rank)) {
+                    let sender = &self.known_senders[usize::from(entry.sender)];
+                    let server = sender.server;
+                    if sender.samples_rank(entry.rank) {
                         progress_id = raw.labels(budget)?.ok().as_deref().map(progress::series_id);
                     }
                     let (partition, sender) = (u32::from(entry.partition), Some(entry.sender));
@@ -132,8 +136,14 @@ impl Planner<'_> {
                             let replica_labels = &self.limits.ha_replica_labels;
                             let identity =
                                 Identity::extract(self.tenant, &mut pairs, replica_labels);
-                            (server, sender) = (identity.server(), self.senders.number(&identity));
-                            validate::labels(&pairs, self.limits)
+                            let labels = validate::labels(&pairs, self.limits);
+                            let limit = self.limits.max_senders;
+                            server = identity.server();
+                            sender = match labels {
+                                Ok(_) => self.senders.register(&identity, limit, self.now_ms),
+                                Err(_) => self.senders.find(&identity),
+                            };
+                            labels
                         }
                         Err(fault) => Err((Reason::InvalidLabels, format!("series {fault}"))),
                     };

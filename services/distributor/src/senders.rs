@@ -1,12 +1,12 @@
 //! The registry of senders. A sender is a client that writes samples, such as a Prometheus server,
 //! and is identified by its external labels.
 //!
-//! The registry holds per-sender statistics and assigns the compact sender IDs that the reference
-//! cache stores.
+//! Each tenant's registry holds per-sender statistics and assigns the compact sender IDs that the
+//! reference cache stores.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use varve_model::TenantId;
@@ -20,6 +20,8 @@ use crate::refusal::Refusals;
 /// Prometheus Operator.
 const CLUSTER: &str = "cluster";
 const PROMETHEUS: &str = "prometheus";
+/// Maximum total length of the labels that identify a registered sender, in bytes.
+const MAX_IDENTITY_BYTES: usize = 1024;
 
 /// The identity of a sender. All fields except the tenant may be empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -120,12 +122,17 @@ struct SenderStats {
     sample: SeriesSample,
 }
 
-/// All senders, indexed by ID. IDs are never reused.
+/// A tenant's senders, indexed by ID.
 pub(crate) type SenderList = Arc<Vec<Arc<Sender>>>;
 
-/// The senders of all tenants.
-#[derive(Default)]
-pub(crate) struct Senders(RwLock<Registry>);
+/// The senders of one tenant. IDs are never reused; [`Senders::without_idle`] renumbers the senders.
+pub(crate) struct Senders {
+    /// A number that distinguishes this assignment of IDs from earlier ones.
+    pub(crate) epoch: u32,
+    /// The time of the last write that left a sender unregistered, or 0.
+    overflowed_ms: AtomicI64,
+    registry: RwLock<Registry>,
+}
 
 #[derive(Default)]
 struct Registry {
@@ -134,30 +141,66 @@ struct Registry {
 }
 
 impl Senders {
+    pub(crate) fn new(epoch: u32) -> Self {
+        Self { epoch, overflowed_ms: AtomicI64::new(0), registry: RwLock::default() }
+    }
+
     /// Returns a snapshot of the registered senders.
     pub(crate) fn all(&self) -> SenderList {
-        Arc::clone(&self.0.read().list)
+        Arc::clone(&self.registry.read().list)
+    }
+
+    /// Returns the ID of a sender, if it is registered.
+    pub(crate) fn find(&self, identity: &Identity) -> Option<u16> {
+        self.registry.read().numbers.get(identity).copied()
     }
 
     /// Returns the ID of a sender, registering it if necessary.
     ///
-    /// Returns `None` if 65,536 other senders are registered. The series of such a sender are not
-    /// cached.
-    pub(crate) fn number(&self, identity: &Identity) -> Option<u16> {
-        if let Some(number) = self.0.read().numbers.get(identity) {
-            return Some(*number);
+    /// Returns `None` if `limit` other senders are registered, or if the identity is too long. The
+    /// series of such a sender are stored, but neither cached nor monitored.
+    pub(crate) fn register(&self, identity: &Identity, limit: u16, now_ms: i64) -> Option<u16> {
+        if let Some(number) = self.find(identity) {
+            return Some(number);
         }
-        let mut registry = self.0.write();
+        let mut registry = self.registry.write();
         if let Some(number) = registry.numbers.get(identity) {
             return Some(*number);
         }
-        let number = u16::try_from(registry.list.len()).ok()?;
+        let bytes = identity.cluster.len() + identity.prometheus.len() + identity.replica.len();
+        let number = u16::try_from(registry.list.len()).ok();
+        let Some(number) = number.filter(|n| *n < limit && bytes <= MAX_IDENTITY_BYTES) else {
+            self.overflowed_ms.store(now_ms, Ordering::Relaxed);
+            return None;
+        };
         let (identity, server) = (identity.clone(), identity.server());
         registry.numbers.insert(identity.clone(), number);
         let sender =
             Sender { identity, server, sampling_level: AtomicU8::new(0), stats: Mutex::default() };
         Arc::make_mut(&mut registry.list).push(Arc::new(sender));
         Some(number)
+    }
+
+    /// Returns whether a write has left a sender unregistered since `time_ms`.
+    pub(crate) fn has_overflowed_since(&self, time_ms: i64) -> bool {
+        self.overflowed_ms.load(Ordering::Relaxed) > time_ms.max(0)
+    }
+
+    /// Returns the number of senders that have written since `time_ms`, and the number of all senders.
+    pub(crate) fn count_active(&self, time_ms: i64) -> (usize, usize) {
+        let all = self.all();
+        (all.iter().filter(|sender| sender.stats.lock().seen_ms > time_ms).count(), all.len())
+    }
+
+    /// Returns a registry of the senders that have written since `time_ms`, with new IDs.
+    pub(crate) fn without_idle(&self, time_ms: i64, epoch: u32) -> Self {
+        let mut list = self.all().to_vec();
+        list.retain(|sender| sender.stats.lock().seen_ms > time_ms);
+        let numbers = list.iter().map(|sender| sender.identity.clone()).zip(0..).collect();
+        Self {
+            registry: RwLock::new(Registry { list: Arc::new(list), numbers }),
+            ..Self::new(epoch)
+        }
     }
 
     /// Adds the statistics of a request that the sender will not retry.
@@ -261,18 +304,6 @@ mod tests {
             labels.contains(&("job", "a")) && labels.iter().all(|(n, _)| !n.contains("replica"))
         );
         identity
-    }
-
-    #[test]
-    fn new_senders_get_no_id_once_ids_are_exhausted() {
-        let senders = Senders::default();
-        let replica_identity =
-            |i: usize| Identity { replica: i.to_string(), ..identity(&[("job", "a")]) };
-        for i in 0..70_000 {
-            assert_eq!(senders.number(&replica_identity(i)), u16::try_from(i).ok());
-        }
-        assert_eq!(senders.number(&replica_identity(5)), Some(5));
-        assert_eq!(senders.all()[5].server, replica_identity(5).server());
     }
 
     #[test]

@@ -156,15 +156,18 @@ impl Distributor {
         let count = self.partitions.count();
         let spread = self.partitions.spread(tenant);
         let shards = Shards::new(tenant, count, &limits, spread);
-        let generation = limits.generation(count, shards.len());
+        let senders = self.senders.of(tenant);
+        // Cached entries hold sender IDs, which are valid for one epoch.
+        let generation = limits.generation(count, shards.len()).wrapping_add(senders.epoch);
         let plan = Planner {
             tenant,
             limits: &limits,
             generation,
             shards: &shards,
             references: &self.references,
-            senders: &self.senders,
-            known_senders: self.senders.all(),
+            senders: &senders,
+            known_senders: senders.all(),
+            now_ms: self.clock.now_ms(),
             fingerprints: &fingerprints,
             times: TimeBounds::new(self.clock.now_ms(), &limits),
         }
@@ -184,7 +187,7 @@ impl Distributor {
         self.check_rate(rates, tenant, &limits, received).inspect_err(|error| {
             self.tenants.usage.record_write(tenant, 0, [("rate_limited", received)]);
             if producer.is_none() {
-                self.senders.record_rate_limited(
+                senders.record_rate_limited(
                     &plan.sender_stats,
                     &error.to_string(),
                     self.clock.now_ms(),
@@ -235,8 +238,8 @@ impl Distributor {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
             let (stats, now_ms) = (&plan.sender_stats, self.clock.now_ms());
             match outcome.errors.is_empty() {
-                true => self.senders.record(stats, refusals, message, now_ms),
-                false => self.senders.record_failure(stats, now_ms),
+                true => senders.record(stats, refusals, message, now_ms),
+                false => senders.record_failure(stats, now_ms),
             }
         }
         Ok(written)

@@ -14,6 +14,7 @@
 
 mod builtin;
 mod collision;
+mod failed_polls;
 mod growth;
 mod liveness;
 mod metrics;

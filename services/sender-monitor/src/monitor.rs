@@ -22,6 +22,7 @@ use varve_service::{InactiveClusters, Progress, Querier, Senders, TenantRegistry
 use varve_wire::v1;
 
 use crate::builtin::{self, BuiltinAlert};
+use crate::failed_polls::FailedPolls;
 use crate::liveness::inactive_clusters;
 use crate::metrics::Metrics;
 use crate::progress::Servers;
@@ -90,6 +91,7 @@ pub struct SenderMonitor {
     /// The alerts of the last poll by tenant, readable without waiting for the current poll.
     /// `None` until this node has polled as the owner.
     alerts: Mutex<Option<BTreeMap<String, Alerts>>>,
+    failed_polls: Mutex<FailedPolls>,
     inactive_clusters: watch::Sender<Option<InactiveClusters>>,
     /// The progress of all servers, or `None` until the saved progress is loaded.
     pub(crate) servers: Mutex<Option<Servers>>,
@@ -109,6 +111,7 @@ impl SenderMonitor {
             deps,
             tracker: tokio::sync::Mutex::default(),
             alerts: Mutex::default(),
+            failed_polls: Mutex::default(),
             inactive_clusters: watch::Sender::new(None),
             servers: Mutex::default(),
             progress: watch::Sender::new(None),
@@ -166,14 +169,14 @@ impl SenderMonitor {
         builtin::rule_group(&saved_alerts(&self.deps.store, tenant), &self.options)
     }
 
-    /// Returns one problem for each active built-in alert. Empty unless this node is the owner.
+    /// Returns one problem for each active built-in alert, and for each distributor that cannot be
+    /// polled. Empty unless this node is the owner.
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
-        let by_tenant = self.alerts.lock();
-        by_tenant
-            .iter()
-            .flatten()
-            .flat_map(|(tenant, alerts)| builtin::problems(tenant, alerts))
-            .collect()
+        let mut problems = self.failed_polls.lock().problems();
+        for (tenant, alerts) in self.alerts.lock().iter().flatten() {
+            problems.extend(builtin::problems(tenant, alerts));
+        }
+        problems
     }
 
     /// Returns the senders of all tenants, acting as the owner. Handles the `Watched` RPC.
@@ -196,7 +199,7 @@ impl SenderMonitor {
                 self.send_alerts(tracker, now);
             }
         }
-        tracker.status(now)
+        tracker.status()
     }
 
     /// Stops tracking `sender`, acting as the owner, and saves the state. Handles the `Forget`
@@ -214,7 +217,7 @@ impl SenderMonitor {
             return Err(not_found());
         }
         tracker.save(&self.deps.store, false);
-        self.publish_inactive_clusters(&tracker.status(now), now);
+        self.publish_inactive_clusters(&tracker.status(), now);
         self.deps.store.flush().await;
         Ok(())
     }
@@ -250,6 +253,7 @@ impl SenderMonitor {
         let Some(owner) = self.remote_owner() else { return Ok(self.local_senders().await) };
         *self.tracker.lock().await = None;
         *self.alerts.lock() = None;
+        *self.failed_polls.lock() = FailedPolls::default();
         rpc::senders(&self.deps.pool, &owner).await
     }
 
@@ -258,8 +262,9 @@ impl SenderMonitor {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, false, rpc::TIMEOUT);
         // Rules then wait for the queues of every sender that is listed.
-        let (reports, _) = join(reports, self.poll_progress()).await;
-        tracker.record_reports(reports, now);
+        let (poll, _) = join(reports, self.poll_progress()).await;
+        self.failed_polls.lock().record(&poll.failures, now);
+        tracker.record_poll(poll, now);
         self.servers.lock().iter().for_each(|servers| tracker.classify(servers));
         for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))
         {

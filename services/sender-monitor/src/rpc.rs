@@ -13,27 +13,33 @@ use varve_wire::{status, v1};
 /// Timeout for fetching senders, so that one unresponsive node does not stall polling.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Fetches the sender statistics of all `distributors` concurrently, keyed by address.
-/// Distributors that fail to respond are skipped.
+/// The outcome of polling all distributors.
+#[derive(Default)]
+pub(crate) struct Poll {
+    /// The responses, each with the address of its distributor.
+    pub(crate) reports: Vec<(String, v1::SendersResponse)>,
+    /// The errors, each with the address of its distributor.
+    pub(crate) failures: Vec<(String, Error)>,
+}
+
+/// Fetches the sender statistics of all `distributors` concurrently.
 pub(crate) async fn poll_distributors(
     pool: &Pool,
     distributors: &[Address],
     with_progress: bool,
     timeout: Duration,
-) -> Vec<(String, Vec<v1::Sender>)> {
+) -> Poll {
     let request = v1::SendersRequest { with_progress };
     let poll = |address| poll_distributor(pool, address, request, timeout);
     let responses = join_all(distributors.iter().map(poll));
-    let mut reports = Vec::new();
+    let mut poll = Poll::default();
     for (address, response) in distributors.iter().zip(responses.await) {
         match response {
-            Ok(senders) => reports.push((address.to_string(), senders)),
-            Err(error) => {
-                tracing::debug!(%address, %error, "failed to fetch senders from distributor");
-            }
+            Ok(report) => poll.reports.push((address.to_string(), report)),
+            Err(error) => poll.failures.push((address.to_string(), error)),
         }
     }
-    reports
+    poll
 }
 
 async fn poll_distributor(
@@ -41,11 +47,11 @@ async fn poll_distributor(
     address: &Address,
     request: v1::SendersRequest,
     timeout: Duration,
-) -> Result<Vec<v1::Sender>, Error> {
+) -> Result<v1::SendersResponse, Error> {
     let mut client =
         WritersClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE);
     let response = with_timeout(timeout, client.senders(request)).await;
-    Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner().senders)
+    Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner())
 }
 
 /// Fetches the senders of all tenants from the owner.

@@ -84,7 +84,7 @@ impl SenderMonitor {
     pub(crate) async fn poll_progress(&self) -> u64 {
         let distributors: Vec<_> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, true, POLL_TIMEOUT);
-        let reports: Vec<_> = reports.await.into_iter().map(|(_, senders)| senders).collect();
+        let reports = reports.await.reports.into_iter().map(|(_, report)| report.senders).collect();
         let (now, timing) = (self.deps.clock.now_ms(), Timing::from(&self.options));
         let mut servers = self.servers.lock();
         let Some(servers) = &mut *servers else { return 0 };

@@ -260,7 +260,7 @@ fn forgotten_cluster_is_awaited_until_its_groups_are_removed() {
     fleet.set(0, 64, Delivery::Silent);
     fleet.run(10 * MINUTE + 5 * SECOND);
     let forgotten = vec![v1::Sender { seen_ms: fleet.now, ..fleet.senders[0].report.clone() }];
-    fleet.servers.adopt_status(&v1::SendersResponse { senders: Vec::new(), forgotten }, TIMING);
+    fleet.servers.adopt_status(&v1::SendersResponse { forgotten, ..Default::default() }, TIMING);
     fleet.run(MINUTE);
     assert_eq!(fleet.lag("eu"), 11);
     fleet.run(2 * MINUTE);

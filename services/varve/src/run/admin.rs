@@ -229,7 +229,11 @@ impl ProcessAdmin {
             .flat_map(|(ingester, cluster)| ingester.problems(&cluster.label()));
         let distributor = self.distributor.get().zip(self.cluster.get());
         let cache = distributor.and_then(|(distributor, c)| distributor.problem(&c.label()));
-        let limited = self.distributor.get().into_iter().flat_map(|d| d.limited_metric_problems());
+        let limited = self
+            .distributor
+            .get()
+            .into_iter()
+            .flat_map(|d| [d.limited_metric_problems(), d.sender_problems()].concat());
         let own =
             [failure, self.stale_address_problem(), bucket, cache, self.trace_export_problem()];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());

@@ -15,6 +15,7 @@ use varve_wire::v1;
 use crate::metrics::Metrics;
 use crate::progress::{Properties, Servers};
 use crate::rate_history::RateHistory;
+use crate::rpc::Poll;
 use crate::{collision, growth, liveness};
 
 /// Time without samples after which a sender is no longer tracked.
@@ -57,7 +58,7 @@ struct SenderStats {
     newest_ms: i64,
     /// Time of the last write request.
     seen_ms: i64,
-    /// The time since `seen_ms` in which no ruler could observe the sender.
+    /// The time since `seen_ms` in which the sender could not have been observed.
     #[serde(default)]
     unmonitored_ms: i64,
     samples: u64,
@@ -111,6 +112,8 @@ struct SavedState {
     /// The version, which the state store sets.
     #[serde(skip_serializing)]
     saved_ms: i64,
+    /// The value of [`Tracker::observed_ms`]. Release 0.1.0 does not save it.
+    observed_ms: Option<i64>,
     senders: Vec<(SenderId, SenderStats)>,
     alerts: BTreeMap<String, Vec<Alert>>,
     forgotten: Vec<(SenderId, i64)>,
@@ -118,8 +121,10 @@ struct SavedState {
 
 /// The state of all senders. Dropping it removes the per-sender metrics.
 pub(crate) struct Tracker {
-    /// The end of the last period in which senders were not monitored.
-    monitored_since_ms: i64,
+    /// Time at which this node started tracking.
+    started_ms: i64,
+    /// Time of the last poll to which all distributors responded. Silence is known up to this time.
+    observed_ms: i64,
     down_after_ms: i64,
     polled_ms: i64,
     /// Whether a sender was added or forgotten since the last save.
@@ -152,7 +157,11 @@ pub(crate) fn saved_status(store: &StateStore) -> v1::SendersResponse {
         v1::Sender { newest_ms: stats.newest_ms, seen_ms: stats.seen_ms, ..id.to_proto() }
     });
     let forgotten = forgotten.iter().map(|(id, at)| v1::Sender { seen_ms: *at, ..id.to_proto() });
-    v1::SendersResponse { senders: senders.collect(), forgotten: forgotten.collect() }
+    v1::SendersResponse {
+        senders: senders.collect(),
+        forgotten: forgotten.collect(),
+        polled_since_ms: 0,
+    }
 }
 
 fn by_labels(alerts: Vec<Alert>) -> Alerts {
@@ -172,8 +181,9 @@ impl Tracker {
             let conditions = |of_tenant| alerts::active_conditions(of_tenant, name);
             alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
         };
-        let mut tracker = Self {
-            monitored_since_ms: now,
+        Self {
+            started_ms: now,
+            observed_ms: saved.observed_ms.unwrap_or(saved.saved_ms),
             down_after_ms,
             polled_ms: now,
             has_other_senders: false,
@@ -185,17 +195,6 @@ impl Tracker {
             alerts,
             counters: HashMap::new(),
             metrics,
-        };
-        tracker.record_unmonitored(saved.saved_ms, now);
-        tracker
-    }
-
-    /// Excludes a period without a ruler or without a reachable distributor from the silence of all
-    /// senders.
-    fn record_unmonitored(&mut self, since_ms: i64, now: i64) {
-        self.monitored_since_ms = now;
-        for stats in self.senders.values_mut() {
-            stats.unmonitored_ms += (now - since_ms.max(stats.seen_ms)).max(0);
         }
     }
 
@@ -205,20 +204,31 @@ impl Tracker {
         self.counters.is_empty() || now >= self.polled_ms + interval_ms
     }
 
-    /// Records the result of a poll. `reports` has the address of each distributor and the senders
-    /// that it reported.
-    pub(crate) fn record_reports(&mut self, reports: Vec<(String, Vec<v1::Sender>)>, now: i64) {
-        if reports.is_empty() {
-            self.record_unmonitored(self.polled_ms, now);
+    /// Records the result of a poll. Silence counts only if all distributors have responded, and only
+    /// for the time in which at least one of them was running and reachable.
+    pub(crate) fn record_poll(&mut self, Poll { reports, failures }: Poll, now: i64) {
+        let polled_since = reports.iter().map(|(_, report)| match report.polled_since_ms {
+            0 => self.started_ms,
+            since_ms => since_ms,
+        });
+        let polled_since = polled_since.min().filter(|_| failures.is_empty());
+        self.record_reports(reports, now);
+        let Some(since_ms) = polled_since else { return };
+        for stats in self.senders.values_mut() {
+            stats.unmonitored_ms += (since_ms - self.observed_ms.max(stats.seen_ms)).max(0);
         }
+        self.observed_ms = now;
+    }
+
+    fn record_reports(&mut self, reports: Vec<(String, v1::SendersResponse)>, now: i64) {
         let elapsed_seconds = (now - self.polled_ms).max(1) as f64 / 1_000.0;
         self.polled_ms = now;
         self.senders.values_mut().for_each(|stats| stats.rate = 0.0);
         // A counter that has decreased was reset by a restart of the distributor.
         let increase = |now: u64, before: u64| if now < before { now } else { now - before };
         let mut recent_samples = HashMap::<SenderId, u64>::new();
-        for (distributor, senders) in reports {
-            for sender in senders {
+        for (distributor, report) in reports {
+            for sender in report.senders {
                 let id = SenderId::new(&sender);
                 let refused: BTreeMap<String, u64> = sender.refused.into_iter().collect();
                 let key = (distributor.clone(), id.clone());
@@ -256,8 +266,7 @@ impl Tracker {
                     stats.resumed_ms = now;
                 }
                 if sender.seen_ms > stats.seen_ms {
-                    stats.seen_ms = sender.seen_ms;
-                    stats.unmonitored_ms = (self.monitored_since_ms - sender.seen_ms).max(0);
+                    (stats.seen_ms, stats.unmonitored_ms) = (sender.seen_ms, 0);
                 }
             }
         }
@@ -352,8 +361,8 @@ impl Tracker {
     }
 
     /// Returns whether a sender has sent nothing for too long, counting only monitored time.
-    fn is_down(&self, stats: &SenderStats, now: i64) -> bool {
-        now - stats.seen_ms - stats.unmonitored_ms > self.down_after_ms
+    fn is_down(&self, stats: &SenderStats) -> bool {
+        self.observed_ms - stats.seen_ms - stats.unmonitored_ms > self.down_after_ms
     }
 
     /// Stops tracking a sender until it writes again, and returns whether it was tracked.
@@ -385,7 +394,7 @@ impl Tracker {
     }
 
     /// Returns the status of the senders of all tenants.
-    pub(crate) fn senders(&self, now: i64) -> Vec<v1::Sender> {
+    pub(crate) fn senders(&self) -> Vec<v1::Sender> {
         let status = |(id, stats): (&SenderId, &SenderStats)| v1::Sender {
             newest_ms: stats.newest_ms,
             seen_ms: stats.seen_ms,
@@ -394,22 +403,26 @@ impl Tracker {
             last_refusal: stats.last_refusal.clone(),
             rate: stats.rate,
             rate_history: stats.history.rates(),
-            down: self.is_down(stats, now),
+            down: self.is_down(stats),
             ..id.to_proto()
         };
         self.senders.iter().filter(|(_, stats)| stats.is_sender()).map(status).collect()
     }
 
     /// Returns the status of the senders of all tenants, and the forgotten senders.
-    pub(crate) fn status(&self, now: i64) -> v1::SendersResponse {
+    pub(crate) fn status(&self) -> v1::SendersResponse {
         let forgotten = self.forgotten.iter();
         let forgotten = forgotten.map(|(id, at)| v1::Sender { seen_ms: *at, ..id.to_proto() });
-        v1::SendersResponse { senders: self.senders(now), forgotten: forgotten.collect() }
+        v1::SendersResponse {
+            senders: self.senders(),
+            forgotten: forgotten.collect(),
+            polled_since_ms: 0,
+        }
     }
 
     /// Updates the alerts from the latest statistics and checks, and returns them by tenant.
     pub(crate) fn update_alerts(&mut self, now: i64) -> &mut BTreeMap<String, Alerts> {
-        let mut senders = self.senders(now);
+        let mut senders = self.senders();
         // A sender is not behind while it recovers from an outage of Varve, or has only just begun
         // to deliver its backlog.
         for sender in &mut senders {
@@ -438,16 +451,24 @@ impl Tracker {
         if self.senders.is_empty() && self.forgotten.is_empty() {
             return;
         }
+        let is_urgent = std::mem::take(&mut self.has_other_senders) || alerts_changed;
+        store.put(
+            OBJECT,
+            &self.to_saved(),
+            if is_urgent { Upload::Now } else { Upload::Periodically },
+        );
+    }
+
+    fn to_saved(&self) -> SavedState {
         let alerts = self.alerts.iter().filter(|(_, alerts)| !alerts.is_empty());
         let alerts = alerts.map(|(tenant, map)| (tenant.clone(), map.values().cloned().collect()));
-        let state = SavedState {
+        SavedState {
             saved_ms: 0,
+            observed_ms: Some(self.observed_ms),
             senders: self.senders.clone().into_iter().collect(),
             forgotten: self.forgotten.clone().into_iter().collect(),
             alerts: alerts.collect(),
-        };
-        let is_urgent = std::mem::take(&mut self.has_other_senders) || alerts_changed;
-        store.put(OBJECT, &state, if is_urgent { Upload::Now } else { Upload::Periodically });
+        }
     }
 }
 
@@ -458,97 +479,4 @@ impl Drop for Tracker {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::liveness::inactive_clusters;
-
-    const MINUTE: i64 = 60_000;
-
-    fn sender(replica: &str, samples: u64, seen_ms: i64) -> v1::Sender {
-        let (tenant, cluster) = ("t".to_owned(), "eu".to_owned());
-        let replica = replica.to_owned();
-        v1::Sender {
-            tenant,
-            cluster,
-            replica,
-            samples,
-            seen_ms,
-            newest_ms: seen_ms,
-            ..Default::default()
-        }
-    }
-
-    fn tracker() -> Tracker {
-        let metrics = Metrics::new(&prometheus::Registry::new()).unwrap();
-        Tracker::new(SavedState::default(), 0, 5 * MINUTE, metrics)
-    }
-
-    #[test]
-    fn sender_downtime_survives_a_restart_and_excludes_unmonitored_time() {
-        let seen = |replica, minute: i64| {
-            let stats = SenderStats { seen_ms: minute * MINUTE, ..SenderStats::default() };
-            (SenderId::new(&sender(replica, 0, 0)), stats)
-        };
-        let restart = |senders, (saved, now): (i64, i64)| {
-            let saved = SavedState { saved_ms: saved * MINUTE, senders, ..SavedState::default() };
-            Tracker::new(saved, now * MINUTE, 5 * MINUTE, tracker().metrics.clone())
-        };
-        let down = |tracker: &Tracker, minute: i64| {
-            Vec::from_iter(tracker.senders(minute * MINUTE).iter().map(|sender| sender.down))
-        };
-        let first = restart(vec![seen("a", 10), seen("b", 18)], (20, 30));
-        assert_eq!([down(&first, 32), down(&first, 34)], [[true, false], [true, true]]);
-        let second = restart(first.senders.clone().into_iter().collect(), (31, 40));
-        assert_eq!([down(&second, 41), down(&second, 43)], [[true, false], [true, true]]);
-    }
-
-    #[test]
-    fn time_without_a_reachable_distributor_is_not_silence() {
-        let mut tracker = tracker();
-        tracker.record_reports(vec![("d1".into(), vec![sender("a", 60, MINUTE)])], MINUTE);
-        for minute in 2..=20 {
-            let reports = (minute > 10).then(|| ("d1".into(), Vec::new()));
-            tracker.record_reports(reports.into_iter().collect(), minute * MINUTE);
-            assert_eq!(tracker.senders(minute * MINUTE)[0].down, minute > 15, "minute {minute}");
-        }
-    }
-
-    #[test]
-    fn ha_pair_alerts_only_when_both_replicas_are_down() {
-        let mut tracker = tracker();
-        let firing = |tracker: &mut Tracker, minute: i64| {
-            let alerts = tracker.update_alerts(minute * MINUTE);
-            alerts.values().flat_map(BTreeMap::values).filter(|a| a.is_firing()).count()
-        };
-        tracker.record_reports(
-            vec![("d1".into(), vec![sender("a", 60, MINUTE), sender("b", 60, MINUTE)])],
-            MINUTE,
-        );
-        assert_eq!(tracker.senders(MINUTE)[0].rate, 1.0);
-        // The distributor restarts, which resets its counters.
-        let minute = 8 * MINUTE;
-        tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], minute);
-        let senders = tracker.senders(minute);
-        assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
-        let history = &senders[0].rate_history;
-        assert_eq!((history.len(), history[0], history[7]), (8, 0.0, (20.0 / 420.0_f64) as f32));
-        assert_eq!(firing(&mut tracker, 8), 0);
-        assert_eq!(inactive_clusters(&tracker.status(minute), minute - MINUTE).stale.len(), 0);
-        tracker.record_reports(vec![("d1".into(), Vec::new())], 14 * MINUTE);
-        assert_eq!(firing(&mut tracker, 14), 1);
-        assert_eq!(inactive_clusters(&tracker.status(14 * MINUTE), 9 * MINUTE).stale.len(), 1);
-        let now = 15 * MINUTE;
-        // The cluster is forgotten together with its last sender.
-        for (replica, forgotten) in [("a", 0), ("b", 1)] {
-            assert!(tracker.forget(&sender(replica, 0, 0), now));
-            assert_eq!(inactive_clusters(&tracker.status(now), 0).forgotten.len(), forgotten);
-        }
-        assert_eq!(firing(&mut tracker, 15), 0);
-        // The distributor still reports a forgotten sender. It reappears only after a new write.
-        tracker.record_reports(vec![("d1".into(), vec![sender("a", 20, minute)])], 16 * MINUTE);
-        assert_eq!((tracker.senders(16 * MINUTE).len(), firing(&mut tracker, 16)), (0, 0));
-        let now = 17 * MINUTE;
-        tracker.record_reports(vec![("d1".into(), vec![sender("a", 30, now)])], now);
-        assert_eq!(tracker.senders(now)[0].samples, 10);
-    }
-}
+mod tests;

@@ -1,0 +1,101 @@
+//! Tests for the silence of senders and its alerts.
+
+use varve_model::Error;
+
+use super::*;
+use crate::liveness::inactive_clusters;
+
+const MINUTE: i64 = 60_000;
+
+fn sender(replica: &str, samples: u64, minute: i64) -> v1::Sender {
+    let (tenant, cluster, replica) = ("t".to_owned(), "eu".to_owned(), replica.to_owned());
+    let (seen_ms, newest_ms) = (minute * MINUTE, minute * MINUTE);
+    v1::Sender { tenant, cluster, replica, samples, seen_ms, newest_ms, ..Default::default() }
+}
+
+fn tracker(saved: SavedState, minute: i64) -> Tracker {
+    let metrics = Metrics::new(&prometheus::Registry::new()).unwrap();
+    Tracker::new(saved, minute * MINUTE, 5 * MINUTE, metrics)
+}
+
+/// Returns the poll of one distributor that has been reachable since `minute`.
+fn poll(minute: i64, senders: &[v1::Sender]) -> Poll {
+    let (senders, polled_since_ms) = (senders.to_vec(), minute * MINUTE + 1);
+    let report = v1::SendersResponse { senders, polled_since_ms, ..Default::default() };
+    Poll { reports: vec![("d1".to_owned(), report)], failures: Vec::new() }
+}
+
+/// Returns the first minute at which a sender is down that wrote last in minute 1. `poll_at` returns
+/// the poll of each later minute. After a minute without a poll, a new owner takes over.
+fn down_at(poll_at: impl Fn(i64) -> Option<Poll>) -> Option<i64> {
+    let mut current = tracker(SavedState::default(), 0);
+    current.record_poll(poll(0, &[sender("a", 1, 1)]), MINUTE);
+    (2..40).find(|minute| {
+        match poll_at(*minute) {
+            Some(poll) => current.record_poll(poll, minute * MINUTE),
+            None => current = tracker(current.to_saved(), *minute),
+        }
+        current.senders()[0].down
+    })
+}
+
+#[test]
+fn silence_counts_while_only_the_owner_is_down() {
+    assert_eq!(down_at(|_| Some(poll(0, &[]))), Some(7));
+    assert_eq!(down_at(|minute| (minute > 5).then(|| poll(0, &[]))), Some(7));
+}
+
+#[test]
+fn outages_of_varve_are_not_silence() {
+    let poll_at = |minute| match minute {
+        10..12 => Some(poll(10, &[])),
+        20.. => Some(poll(20, &[])),
+        _ => None,
+    };
+    assert_eq!(down_at(poll_at), Some(25));
+    let without_distributors =
+        |minute| Some(if minute < 10 { Poll::default() } else { poll(10, &[]) });
+    assert_eq!(down_at(without_distributors), Some(16));
+}
+
+#[test]
+fn failed_poll_is_not_evidence_of_silence() {
+    let poll_at = |minute| {
+        let failure = (minute < 20).then(|| ("d2".to_owned(), Error::invalid("too large")));
+        Some(Poll { failures: failure.into_iter().collect(), ..poll(0, &[]) })
+    };
+    assert_eq!(down_at(poll_at), Some(20));
+}
+
+#[test]
+fn ha_pair_alerts_only_when_both_replicas_are_down() {
+    let mut tracker = tracker(SavedState::default(), 0);
+    let firing = |tracker: &mut Tracker, minute: i64| {
+        let alerts = tracker.update_alerts(minute * MINUTE);
+        alerts.values().flat_map(BTreeMap::values).filter(|a| a.is_firing()).count()
+    };
+    tracker.record_poll(poll(0, &[sender("a", 60, 1), sender("b", 60, 1)]), MINUTE);
+    assert_eq!(tracker.senders()[0].rate, 1.0);
+    // The distributor restarts, which resets its counters.
+    tracker.record_poll(poll(1, &[sender("a", 20, 8)]), 8 * MINUTE);
+    let senders = tracker.senders();
+    assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
+    let history = &senders[0].rate_history;
+    assert_eq!((history.len(), history[0], history[7]), (8, 0.0, (20.0 / 420.0_f64) as f32));
+    assert_eq!(firing(&mut tracker, 8), 0);
+    assert_eq!(inactive_clusters(&tracker.status(), 7 * MINUTE).stale.len(), 0);
+    tracker.record_poll(poll(1, &[]), 14 * MINUTE);
+    assert_eq!(firing(&mut tracker, 14), 1);
+    assert_eq!(inactive_clusters(&tracker.status(), 9 * MINUTE).stale.len(), 1);
+    // The cluster is forgotten together with its last sender.
+    for (replica, forgotten) in [("a", 0), ("b", 1)] {
+        assert!(tracker.forget(&sender(replica, 0, 0), 15 * MINUTE));
+        assert_eq!(inactive_clusters(&tracker.status(), 0).forgotten.len(), forgotten);
+    }
+    assert_eq!(firing(&mut tracker, 15), 0);
+    // The distributor still reports a forgotten sender. It reappears only after a new write.
+    tracker.record_poll(poll(1, &[sender("a", 20, 8)]), 16 * MINUTE);
+    assert_eq!((tracker.senders().len(), firing(&mut tracker, 16)), (0, 0));
+    tracker.record_poll(poll(1, &[sender("a", 30, 17)]), 17 * MINUTE);
+    assert_eq!(tracker.senders()[0].samples, 10);
+}
