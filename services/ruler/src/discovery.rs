@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use tokio::time::timeout;
-use varve_model::TenantId;
+use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Ruler;
 use crate::for_each::{CLUSTER_LABEL, LabelQuery, LabelValues};
@@ -79,6 +79,18 @@ impl Source {
     /// Returns the groups, each with the name of its file or object.
     fn configs(&self) -> impl Iterator<Item = (&String, &GroupConfig)> {
         self.files.iter().flat_map(|(file, groups)| groups.iter().map(move |group| (file, group)))
+    }
+
+    /// Returns whether the API lists one of the groups under the file and name of the uploaded group
+    /// `key`.
+    fn conflicts_with(&self, key: &GroupKey) -> bool {
+        let is_same_file = |file: &str| match (key.file.strip_prefix(file), &self.for_each) {
+            (Some(""), _) => true,
+            (Some(suffix), Some(label)) => suffix.starts_with(&format!(" ({label}=")),
+            _ => false,
+        };
+        self.tenant == key.tenant
+            && self.configs().any(|(file, group)| group.name == key.name && is_same_file(file))
     }
 }
 
@@ -180,22 +192,27 @@ impl Ruler {
                 }
             }
         }
+        let mut ignored = Vec::new();
         for ((tenant, namespace), groups) in &cache.uploaded {
             for config in groups {
                 let (tenant, file, name) = (tenant.clone(), namespace.clone(), config.name.clone());
                 let key = GroupKey { tenant, file, name, each: None };
-                self.add_group(key, config, &mut collector, &mut errors);
+                match sources.iter().any(|source| source.conflicts_with(&key)) {
+                    true => ignored.push(format!("ignoring an upload: {}", conflict(&key))),
+                    false => self.add_group(key, config, &mut collector, &mut errors),
+                }
             }
         }
+        cache.is_complete = errors.is_empty()
+            && uploaded.is_some()
+            && self.selections.iter().all(Selection::is_known);
+        errors.extend(ignored);
         self.shared.metrics.load_errors.set(errors.len() as i64);
         let logged = std::mem::replace(&mut *self.load_errors.lock(), errors.clone());
         for text in errors.iter().filter(|text| !logged.contains(text)) {
             tracing::error!("{text}; keeping the last valid rules");
         }
         cache.sources = sources;
-        cache.is_complete = errors.is_empty()
-            && uploaded.is_some()
-            && self.selections.iter().all(Selection::is_known);
         let groups = collector.groups;
         if !groups.values().map(Arc::as_ptr).eq(previous.values().map(Arc::as_ptr)) {
             cache.groups = Arc::new(groups);
@@ -220,6 +237,21 @@ impl Ruler {
             groups.iter().for_each(|config| add(namespace, None, config));
         }
         definitions
+    }
+
+    /// Checks that an upload would not replace a group from a file or from Kubernetes.
+    ///
+    /// # Errors
+    /// Returns `Conflict` otherwise.
+    pub(crate) async fn check_not_configured(&self, key: &GroupKey) -> Result<(), Error> {
+        let mut cache = self.discovery.lock().await;
+        if !*self.shared.is_ready.borrow() {
+            self.discover(&mut cache, ForEachValues::Previous).await;
+        }
+        match cache.sources.iter().any(|source| source.conflicts_with(key)) {
+            true => Err(Error::new(ErrorKind::Conflict, conflict(key))),
+            false => Ok(()),
+        }
     }
 
     /// Compiles and adds a group. If the group is invalid, its previous version is kept.
@@ -286,4 +318,11 @@ async fn refresh_label(values: &mut LabelValues, query: LabelQuery<'_>) -> Resul
         Err(_) => format!("timed out after {LABEL_VALUES_TIMEOUT:?}"),
     };
     Err(format!("failed to query the values of label {:?}: {cause}", query.label))
+}
+
+fn conflict(GroupKey { tenant, file, name, .. }: &GroupKey) -> String {
+    format!(
+        "group {name:?} of tenant {tenant} in {file:?} is defined by ruler.rule_files or \
+         ruler.kubernetes; upload the group to another namespace"
+    )
 }

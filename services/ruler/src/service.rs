@@ -46,12 +46,8 @@ impl Ruler {
         &self,
         tenant: &TenantId,
     ) -> Result<BTreeMap<String, Vec<GroupConfig>>, Error> {
-        let all = RuleStore::new(self.shared.bucket.clone()).read().await?;
-        Ok(all
-            .into_iter()
-            .filter(|((group_tenant, _), _)| group_tenant == tenant)
-            .map(|((_, namespace), groups)| (namespace, groups))
-            .collect())
+        let all = RuleStore::of_tenant(self.shared.bucket.clone(), tenant).read().await?;
+        Ok(all.into_iter().map(|((_, namespace), groups)| (namespace, groups)).collect())
     }
 }
 
@@ -108,6 +104,7 @@ impl Rules for Ruler {
         let name = config.name.clone();
         let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
         let parse_options = self.shared.storage.parse_options();
+        self.check_not_configured(&key).await?;
         Group::new(key, &config, &self.config, &parse_options).map_err(Error::invalid)?;
         RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config).await?;
         self.reload_all().await;

@@ -117,3 +117,24 @@ fn mimir_groups_keep_their_fields_and_label_text() {
     let parse = |yaml: &str| varve_runtime::config::parse::<serde_json::Value>(yaml).expect("YAML");
     assert_eq!(parse(&call(&varve, "GET", "/ns/g", "").body), parse(group));
 }
+
+#[test]
+fn upload_cannot_replace_a_group_from_a_file() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = dir.path().join("platform.yml");
+    let config = format!("ruler: {{rule_files: [{{path: {}, tenant: team-a}}]}}", file.display());
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let namespace = format!("/{}", file.display().to_string().replace('/', "%2F"));
+    let upload = "{name: g, rules: [{record: uploaded, expr: vector(1)}]}";
+    assert_eq!(call(&varve, "POST", &namespace, upload).status, 202);
+
+    varve.terminate();
+    let text = "groups: [{name: g, rules: [{record: configured, expr: vector(1)}]}]";
+    std::fs::write(&file, text).expect("write the rules");
+    varve.start();
+    let response = call(&varve, "POST", &namespace, upload);
+    assert_eq!(response.status, 409, "{}", response.body);
+    let listed = http::get(&varve.url("/tenant/team-a/api/v1/rules"), &[]).body;
+    assert!(listed.contains("configured") && !listed.contains("uploaded"), "{listed}");
+    assert_eq!(call(&varve, "DELETE", &namespace, "").status, 202);
+}

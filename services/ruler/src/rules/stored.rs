@@ -1,6 +1,6 @@
 //! Uploaded rule groups, each stored as one object in the bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use varve_bucket::Bucket;
@@ -19,13 +19,20 @@ pub(crate) type UploadedGroups = BTreeMap<(TenantId, String), Vec<GroupConfig>>;
 /// Reads and writes the uploaded groups in the bucket.
 pub(crate) struct RuleStore {
     bucket: Bucket,
+    /// The directory that is read.
+    directory: ObjectPath,
     /// The modification time, namespace and group of each object read so far, by path.
     cache: BTreeMap<String, (i64, String, GroupConfig)>,
 }
 
 impl RuleStore {
     pub(crate) fn new(bucket: Bucket) -> Self {
-        Self { bucket, cache: BTreeMap::new() }
+        Self { bucket, directory: paths::rules(), cache: BTreeMap::new() }
+    }
+
+    /// Creates a store that reads only the groups of `tenant`.
+    pub(crate) fn of_tenant(bucket: Bucket, tenant: &TenantId) -> Self {
+        Self { directory: paths::rules().join(tenant.as_str()), ..Self::new(bucket) }
     }
 
     /// Returns all uploaded groups, reading only the objects that have changed. Invalid objects are
@@ -34,8 +41,9 @@ impl RuleStore {
     /// # Errors
     /// Fails if the bucket cannot be read.
     pub(crate) async fn read(&mut self) -> Result<UploadedGroups, Error> {
-        let objects = self.bucket.list(&paths::rules()).await?;
-        self.cache.retain(|path, _| objects.iter().any(|object| object.path.as_str() == path));
+        let objects = self.bucket.list(&self.directory).await?;
+        let listed: BTreeSet<_> = objects.iter().map(|object| object.path.as_str()).collect();
+        self.cache.retain(|path, _| listed.contains(path.as_str()));
         for object in objects {
             let path = object.path.as_str().to_owned();
             if self.cache.get(&path).is_some_and(|(modified, ..)| *modified == object.modified_ms) {
