@@ -271,6 +271,41 @@ fn rules_alerts_and_senders_contain_no_hidden_label_values() {
     }
 }
 
+#[test]
+fn audit_log_names_the_user_tenant_and_client_of_changes_and_denials() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let users =
+        [("ci", "tenants: [a], allow: [read, rules]"), ("edge", "tenants: [a], allow: [write]")];
+    let config = format!(
+        "{}server: {{trusted_proxies: [127.0.0.0/8]}}\nlog: {{format: json}}",
+        auth_config(dir.path(), &users)
+    );
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let group = "{name: g, rules: [{record: one, expr: vector(1)}]}";
+    for (user, path, body, status) in [
+        ("ci", "/config/v1/rules/team", group, 202),
+        ("ci", "/api/v1/query?query=1", "", 200),
+        ("edge", "/metrics/job/a", "a 1\n", 200),
+        ("edge", "/tenant/a/config/v1/rules/team", group, 403),
+        ("edge", "/tenant/b/metrics/job/a", "a 1\n", 403),
+        ("nobody", "/tenant/a/api/v1/write", "", 401),
+    ] {
+        let request = http::client().post(varve.url(path)).bearer_auth(token(user)).body(body);
+        let response = http::send(request.header("X-Forwarded-For", "198.51.100.7"));
+        assert_eq!(response.status, status, "{user} {path}: {}", response.body);
+    }
+    let log = varve.process().output();
+    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let audited = lines.filter(|line| line["target"] == "audit").map(|line| {
+        let fields = line.get("fields").unwrap_or(&line);
+        assert_eq!(fields["client"], "198.51.100.7", "{line}");
+        json!([fields["user"], fields["tenant"], fields["status"]])
+    });
+    let expected =
+        json!([["ci", "a", 202], ["edge", "a", 403], ["edge", "b", 403], [null, "a", 401]]);
+    assert_eq!(Value::from_iter(audited), expected);
+}
+
 /// Processes with certificates from one CA form a cluster. A process with a certificate from
 /// another CA cannot join.
 #[test]

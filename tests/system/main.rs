@@ -32,6 +32,7 @@ mod demo;
 mod diagnostics;
 mod differential;
 mod end_to_end;
+mod fair_shares;
 mod federation;
 mod federation_labels;
 mod grafana;

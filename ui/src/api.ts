@@ -58,6 +58,8 @@ export async function call<T>(
   const url = new URL(`api/v1/${route}`, root);
   const form = new URLSearchParams(params);
   const headers: Record<string, string> = { Accept: "application/json" };
+  // Behind a plain HTTP proxy, only this header shows that the request is not from another origin.
+  headers["X-Varve-UI"] = "1";
   if (tenant.value !== "") headers["X-Scope-OrgID"] = tenant.value;
   if (method === "GET") url.search = form.toString();
   const startedAt = performance.now();

@@ -10,6 +10,7 @@ import { root, tenant } from "./settings";
 export interface Problem {
   summary: string;
   impact: string;
+  /** Text that Varve has written. It must not contain input, because a command in it can be copied. */
   remedy: string;
   /** A command to run, if the remedy does not contain one. */
   command?: string;
@@ -82,9 +83,9 @@ export async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[
   return [
     ...senders.map(senderProblem),
     ...failing.map((rule) => ({
-      summary: `rule ${rule.name} in group ${rule.group} is failing`,
+      summary: `rule ${rule.name} in group ${rule.group} is failing: ${rule.lastError ?? ""}`,
       impact: "the rule produces no alerts or series",
-      remedy: `resolve the evaluation error: ${rule.lastError ?? ""}`,
+      remedy: "resolve the evaluation error",
       group: "rules are failing",
     })),
     ...quarantined.map((block) => ({
@@ -98,7 +99,8 @@ export async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[
 
 /** Renders a remedy, with its command in a copyable block. */
 function remedy({ remedy: text, command }: Problem): Child {
-  const match = /varve (cluster|tools) [^;,]+$/.exec(text);
+  // A remedy can end with the error message of another system.
+  const match = /; (last error|details): /.test(text) ? null : /varve (cluster|tools) [^;,]+$/.exec(text);
   if (command) return [text, copyable(command)];
   return match ? [text.slice(0, match.index).trim(), copyable(match[0])] : text;
 }

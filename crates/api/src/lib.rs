@@ -5,7 +5,8 @@
 //! listener. This is the only crate that depends on axum. A request passes through these modules:
 //!
 //! 1. `server` accepts connections and applies connection limits and timeouts.
-//! 2. `middleware` normalizes the path, records metrics and checks permissions.
+//! 2. `middleware` normalizes the path, records metrics and the audit log, and checks the origin
+//!    and the permissions.
 //! 3. `routes` is the table that maps the method and path to a permission and a handler.
 //! 4. `handlers` parse the request (`request`), call a service and encode the result (`response`).
 //! 5. `middleware::deliver` encodes large responses on blocking threads while the client reads them.
@@ -27,9 +28,10 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use request::peer::Network;
 pub use request::tenant::TenantHeader;
 pub use request::time::parse_time;
 pub use router::router;
 pub use server::request_line::RequestRewriter;
 pub use server::serve;
-pub use services::{BuildInfo, ProcessInfo, Services};
+pub use services::{AllowedHost, AllowedOrigin, BuildInfo, ProcessInfo, Services};

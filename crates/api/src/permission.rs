@@ -1,5 +1,8 @@
 //! The permissions that routes require when authentication is enabled.
 
+use std::collections::HashMap;
+
+use axum::extract::{MatchedPath, Request};
 use http::Method;
 use varve_auth::{Identity, Right};
 
@@ -17,7 +20,7 @@ pub(crate) enum Permission {
     AllSeries(Right),
     /// Requires the same as `AllSeries`, and also access to all tenants.
     AllTenants(Right),
-    /// Requires `AllSeries(Read)` for GET and `AllSeries(Write)` for other methods, because
+    /// Requires `AllSeries(Read)` for GET and `AllSeries(Rules)` for other methods, because
     /// uploaded rules can read and write any series of their tenant.
     RuleConfig,
 }
@@ -27,9 +30,14 @@ impl Permission {
     pub(crate) fn for_method(self, method: &Method) -> Self {
         match self {
             Self::RuleConfig if method == Method::GET => Self::AllSeries(Right::Read),
-            Self::RuleConfig => Self::AllSeries(Right::Write),
+            Self::RuleConfig => Self::AllSeries(Right::Rules),
             _ => self,
         }
+    }
+
+    /// Returns whether the route only reads a tenant's series, rules or alerts, or static information.
+    pub(crate) fn is_query(self) -> bool {
+        matches!(self, Self::Public | Self::Authenticated | Self::Tenant(Right::Read))
     }
 
     /// Returns whether the permission requires the `admin` right.
@@ -51,7 +59,7 @@ impl Permission {
             Self::Public | Self::Authenticated => return Ok(()),
             Self::Tenant(right) => (right, false, false),
             Self::AllSeries(right) => (right, true, false),
-            Self::RuleConfig => (Right::Write, true, false),
+            Self::RuleConfig => (Right::Rules, true, false),
             Self::AllTenants(right) => (right, true, true),
         };
         let (requirement, field) = if !identity.has_right(right) {
@@ -69,4 +77,28 @@ impl Permission {
             identity.name
         ))
     }
+}
+
+/// The required permissions by route path, without the tenant and `/prometheus` prefixes.
+#[derive(Default)]
+pub(crate) struct Permissions(pub(crate) HashMap<&'static str, Permission>);
+
+impl Permissions {
+    /// Returns the permission that a routed request requires.
+    pub(crate) fn required(&self, request: &Request) -> Permission {
+        // A request that matches no route only reaches the 404 handler.
+        let Some(route) = request.extensions().get::<MatchedPath>() else {
+            return Permission::Public;
+        };
+        // Fail closed: a route that is missing from the table requires the highest permission.
+        let permission = self.0.get(strip_prefixes(route.as_str())).copied();
+        permission.unwrap_or(Permission::AllTenants(Right::Admin)).for_method(request.method())
+    }
+}
+
+/// Returns the path of a matched route as it appears in the route table.
+fn strip_prefixes(route: &str) -> &str {
+    let route = route.strip_prefix("/tenant/{tenant}").unwrap_or(route);
+    let route = route.strip_prefix("/prometheus").unwrap_or(route);
+    if route.is_empty() { "/" } else { route }
 }

@@ -4,7 +4,6 @@
 //! `/tenant/{tenant}`. Routes that concern the whole cluster are the exception, because a proxy
 //! typically forwards everything under those prefixes on behalf of a tenant.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +16,14 @@ use varve_runtime::RateLimitedLog;
 
 use crate::handlers::rules::backfill::PROGRESS_CONTENT_TYPE;
 use crate::metrics::Metrics;
+use crate::middleware::audit::{Auditor, audit};
 use crate::middleware::authorize::{Authorizer, authorize};
-use crate::middleware::cors::cors;
+use crate::middleware::browser::{BrowserGuard, guard};
 use crate::middleware::deliver::{Delivery, deliver, mark_large};
 use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
-use crate::permission::Permission;
+use crate::permission::{Permission, Permissions};
 use crate::request::tenant::{DeletionCheck, SingleTenant, TenantSources};
 use crate::response::envelope::ApiError;
 use crate::routes::{Endpoint, routes};
@@ -61,7 +61,8 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         build: services.build,
         process: services.process,
         started_ms: clock.now_ms(),
-        clock,
+        clock: Arc::clone(&clock),
+        cors_origins: services.cors_origins.clone(),
         accepts_writes: write_state.is_some(),
         querier: services.querier,
         rules: services.rules,
@@ -71,7 +72,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     });
 
     let (mut base, mut cluster_wide, mut permissions) =
-        (Router::new(), Router::new(), HashMap::new());
+        (Router::new(), Router::new(), Permissions::default());
     for route in routes() {
         let check = match route.endpoint {
             // The distributor performs the check after it has received the body.
@@ -92,7 +93,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
                 Permission::AllTenants(_) => cluster_wide = cluster_wide.route(route.path, handler),
                 _ => base = base.route(route.path, handler),
             }
-            permissions.insert(route.path, route.permission);
+            permissions.0.insert(route.path, route.permission);
         }
     }
 
@@ -102,19 +103,31 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         .nest("/tenant/{tenant}", base.clone())
         .nest("/tenant/{tenant}/prometheus", base)
         .fallback(|| async { ApiError::unknown_route() });
-    if let Some(authenticator) = services.authenticator {
-        let authorizer = Arc::new(Authorizer { authenticator, permissions });
+    let permissions = Arc::new(permissions);
+    if let Some(authenticator) = services.authenticator.clone() {
+        let authorizer =
+            Arc::new(Authorizer { authenticator, permissions: Arc::clone(&permissions) });
         app = app.layer(from_fn_with_state(authorizer, authorize));
     }
     let tenant_sources =
         TenantSources::new(services.tenant_header, services.tenant_from_basic_auth);
+    let browser_guard = BrowserGuard {
+        permissions: Arc::clone(&permissions),
+        authenticator: services.authenticator,
+        tenant_sources: tenant_sources.clone(),
+        origins: services.cors_origins,
+        hosts: services.allowed_hosts,
+    };
+    let trusted_proxies = services.trusted_proxies;
+    let auditor = Auditor { permissions, trusted_proxies, clock, denials: Default::default() };
     let app = app
-        .layer(Extension(tenant_sources.clone()))
         .layer(CatchPanicLayer::custom(panic_response))
         .layer(map_response(mark_large))
         .layer(CompressionLayer::new().compress_when(should_compress()))
         .layer(from_fn_with_state(Arc::new(delivery), deliver))
-        .layer(from_fn_with_state(tenant_sources, cors))
+        .layer(from_fn_with_state(Arc::new(browser_guard), guard))
+        .layer(from_fn_with_state(Arc::new(auditor), audit))
+        .layer(Extension(tenant_sources))
         .layer(from_fn_with_state(instrumentation, instrument));
     // A router's layers run after routing, so rewriting the path requires an outer router.
     let normalize = map_request_with_state(Prefix::new(&services.path_prefix), normalize_path);

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::Registry;
+use serde::{Deserialize, Serialize};
 use varve_auth::Authenticator;
 use varve_runtime::Clock;
 use varve_service::{
     Admin, PushStore, Querier, Rules, Senders, ServiceSlot, TenantRegistry, Tenants, Writer,
 };
 
+use crate::request::peer::Network;
 use crate::request::tenant::TenantHeader;
 
 /// The services and settings behind the HTTP API.
@@ -54,6 +56,77 @@ pub struct Services {
     pub authenticator: Option<Arc<Authenticator>>,
     /// Path prefix under which all routes are also served, for proxies that do not strip it.
     pub path_prefix: String,
+    /// Origins whose pages may use the query routes.
+    pub cors_origins: Vec<AllowedOrigin>,
+    /// Public host names that an unauthenticated loopback listener accepts.
+    pub allowed_hosts: Vec<AllowedHost>,
+    /// Proxies whose `X-Forwarded-For` header identifies the client.
+    pub trusted_proxies: Vec<Network>,
+}
+
+/// An origin as browsers send it, such as `https://grafana.example.org`, or `*` for all origins.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct AllowedOrigin(String);
+
+impl AllowedOrigin {
+    /// Returns the value that allows all origins.
+    #[must_use]
+    pub fn any() -> Self {
+        Self("*".to_owned())
+    }
+
+    /// Returns the origin in lowercase.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for AllowedOrigin {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let origin = text.to_ascii_lowercase();
+        let is_valid = |(scheme, host): (&str, &str)| {
+            // Browsers omit the default port.
+            let default_port = if scheme == "https" { ":443" } else { ":80" };
+            !host.contains(['*', '@'])
+                && !host.ends_with(default_port)
+                && host.parse::<http::uri::Authority>().is_ok()
+        };
+        match origin == "*" || origin.split_once("://").is_some_and(is_valid) {
+            true => Ok(Self(origin)),
+            false => Err(format!(
+                "{text:?} is not an origin; use * or a scheme and host without a path or default \
+                 port, such as https://grafana.example.org"
+            )),
+        }
+    }
+}
+
+/// A host name without a port, or `*` for all names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct AllowedHost(String);
+
+impl AllowedHost {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for AllowedHost {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let is_name =
+            text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+        match text == "*" || (is_name && !text.is_empty()) {
+            true => Ok(Self(text.to_ascii_lowercase())),
+            false => Err(format!("{text:?} is neither * nor a host name without a port")),
+        }
+    }
 }
 
 /// Version information of the running binary.

@@ -18,7 +18,7 @@ use crate::request::identity::identity;
 use crate::request::tenant::take_tenant_list;
 use crate::response::envelope::ApiError;
 use crate::restricted::RestrictedQuerier;
-use crate::services::{BuildInfo, ProcessInfo};
+use crate::services::{AllowedOrigin, BuildInfo, ProcessInfo};
 
 /// State of the routes that every process serves.
 pub(crate) struct ProcessState {
@@ -28,6 +28,7 @@ pub(crate) struct ProcessState {
     pub(crate) process: ProcessInfo,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) started_ms: i64,
+    pub(crate) cors_origins: Vec<AllowedOrigin>,
     /// Whether this process accepts remote write.
     pub(crate) accepts_writes: bool,
     pub(crate) querier: Option<ServiceSlot<dyn Querier>>,
@@ -118,6 +119,13 @@ pub(crate) struct WriteState {
     pub(crate) max_body: usize,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) failures: RateLimitedLog,
+}
+
+impl WriteState {
+    /// Returns the maximum size of a request body, and its setting for error messages.
+    pub(crate) fn body_limit(&self) -> (usize, &'static str) {
+        (self.max_body, " (server.max_write_body)")
+    }
 }
 
 /// Returns the error for a request that arrives before `role` has started.

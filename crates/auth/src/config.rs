@@ -49,7 +49,8 @@ pub struct UserConfig {
     pub group: String,
     /// Path of a file with a static token, which the user sends as `Authorization: Bearer TOKEN`.
     pub token_file: Option<PathBuf>,
-    /// Granted permissions: `read`, `write` and `admin`. Deleting data and viewing the
+    /// Granted permissions: `read`, `write`, `rules` and `admin`. Uploading rules requires
+    /// `rules` or `admin`. Deleting data and viewing the
     /// configuration require `admin`. Changing the cluster requires `admin` and access to all
     /// tenants (`*`).
     pub allow: Vec<Right>,

@@ -16,9 +16,11 @@ use crate::UserConfig;
 pub enum Right {
     /// Query series and view rules and alerts.
     Read,
-    /// Write series and upload rules.
+    /// Write and push series.
     Write,
-    /// Delete data, view the configuration and change the cluster.
+    /// Upload and delete rules, which can read and write all series of their tenant.
+    Rules,
+    /// Delete data, view the configuration and change the cluster. Includes `rules`.
     Admin,
 }
 
@@ -37,12 +39,12 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Returns the identity of a basic auth user when no user entries are configured: read and
-    /// write access to all tenants.
+    /// Returns the identity of a basic auth user when no user entries are configured: all rights
+    /// except `admin`, for all tenants.
     pub(crate) fn with_default_rights(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            rights: [Right::Read, Right::Write].into(),
+            rights: [Right::Read, Right::Write, Right::Rules].into(),
             tenants: None,
             matchers: Arc::default(),
             labels: Arc::default(),
@@ -90,7 +92,7 @@ impl Identity {
 
     /// Returns whether the user has `right`.
     pub fn has_right(&self, right: Right) -> bool {
-        self.rights.contains(&right)
+        self.rights.contains(&right) || (right == Right::Rules && self.has_right(Right::Admin))
     }
 
     /// Returns whether the user may access all series of a tenant, which requires that `matchers`

@@ -1,11 +1,17 @@
 //! A semaphore that serves waiting owners (tenants) in round-robin order, so that an owner with
 //! many requests cannot starve the others.
+//!
+//! Order alone does not help if one owner holds all permits for a long time. An owner therefore gets
+//! another permit only while it holds less than seven times the free permits.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+
+/// Maximum ratio of the permits that one owner holds to the free permits.
+const MAX_HELD_PER_FREE: usize = 7;
 
 /// A semaphore with one queue per owner. Permits are granted to the queues in round-robin order.
 #[derive(Debug)]
@@ -17,11 +23,20 @@ pub struct FairSemaphore {
 #[derive(Debug)]
 struct State {
     free: usize,
-    /// Number of held and awaited permits per owner.
-    outstanding: HashMap<Arc<str>, usize>,
+    /// [`MAX_HELD_PER_FREE`], or less if one owner could otherwise take all permits.
+    held_per_free: usize,
+    outstanding: HashMap<Arc<str>, Outstanding>,
     /// Owners with waiters, in the order in which they are served.
     rotation: VecDeque<Arc<str>>,
     waiting: HashMap<Arc<str>, VecDeque<oneshot::Sender<()>>>,
+}
+
+/// The permits of one owner.
+#[derive(Debug, Default)]
+struct Outstanding {
+    held: usize,
+    /// Number of held and awaited permits.
+    total: usize,
 }
 
 /// A permit of a [`FairSemaphore`]. Dropping it admits the next waiter.
@@ -44,6 +59,7 @@ impl FairSemaphore {
     pub fn new(permits: usize, max_outstanding: usize) -> Arc<Self> {
         let state = State {
             free: permits.max(1),
+            held_per_free: permits.saturating_sub(1).clamp(1, MAX_HELD_PER_FREE),
             outstanding: HashMap::new(),
             rotation: VecDeque::new(),
             waiting: HashMap::new(),
@@ -75,12 +91,12 @@ impl FairSemaphore {
     ) -> Result<Option<oneshot::Receiver<()>>, TooManyOutstanding> {
         let mut state = self.state.lock();
         let outstanding = state.outstanding.entry(Arc::clone(owner)).or_default();
-        if *outstanding >= self.max_outstanding {
-            return Err(TooManyOutstanding(*outstanding));
+        if outstanding.total >= self.max_outstanding {
+            return Err(TooManyOutstanding(outstanding.total));
         }
-        *outstanding += 1;
-        if state.free > 0 {
-            state.free -= 1;
+        outstanding.total += 1;
+        if state.may_take(owner) {
+            state.take(owner);
             return Ok(None);
         }
         let (send, receive) = oneshot::channel();
@@ -94,41 +110,53 @@ impl FairSemaphore {
 }
 
 impl State {
-    /// Grants a released permit to the next owner, skipping canceled waiters.
-    fn grant_next(&mut self) {
-        while let Some(owner) = self.rotation.pop_front() {
+    fn may_take(&self, owner: &str) -> bool {
+        let held = self.outstanding.get(owner).map_or(0, |outstanding| outstanding.held);
+        held < self.free.saturating_mul(self.held_per_free)
+    }
+
+    fn take(&mut self, owner: &str) {
+        self.free -= 1;
+        self.outstanding.get_mut(owner).into_iter().for_each(|outstanding| outstanding.held += 1);
+    }
+
+    /// Grants free permits to the next owners that may take them, skipping canceled waiters.
+    fn grant(&mut self) {
+        while self.free > 0
+            && let Some(next) = self.rotation.iter().position(|owner| self.may_take(owner))
+            && let Some(owner) = self.rotation.remove(next)
+        {
             let Some(queue) = self.waiting.get_mut(&owner) else { continue };
             let first = queue.pop_front();
             if queue.is_empty() {
                 self.waiting.remove(&owner);
             } else {
-                self.rotation.push_back(owner);
+                self.rotation.push_back(Arc::clone(&owner));
             }
             if first.is_some_and(|waiter| waiter.send(()).is_ok()) {
-                return;
+                self.take(&owner);
             }
         }
-        self.free += 1;
     }
 }
 
 impl Drop for FairPermit {
     fn drop(&mut self) {
         let mut state = self.semaphore.state.lock();
-        if let Some(n) = state.outstanding.get_mut(&self.owner) {
-            *n -= 1;
-            if *n == 0 {
-                state.outstanding.remove(&self.owner);
-            }
-        }
         // A canceled waiter may already have been granted a permit that it has not received.
         let has_permit = self.wait.as_mut().is_none_or(|wait| {
             wait.close();
             wait.try_recv().is_ok()
         });
-        if has_permit {
-            state.grant_next();
+        if let Some(outstanding) = state.outstanding.get_mut(&self.owner) {
+            outstanding.held -= usize::from(has_permit);
+            outstanding.total -= 1;
+            if outstanding.total == 0 {
+                state.outstanding.remove(&self.owner);
+            }
         }
+        state.free += usize::from(has_permit);
+        state.grant();
     }
 }
 
@@ -191,5 +219,24 @@ mod tests {
         drop(running);
         drop(waiter);
         assert_eq!(semaphore.state.lock().free, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_owner_gets_most_permits_but_never_the_last() {
+        for (permits, expected) in [(2, 1), (4, 3), (8, 7), (20, 18), (64, 56)] {
+            let semaphore = FairSemaphore::new(permits, usize::MAX);
+            let acquire = async |owner| {
+                let limit = std::time::Duration::from_secs(1);
+                tokio::time::timeout(limit, semaphore.acquire(owner)).await.ok()
+            };
+            let mut held = Vec::new();
+            while let Some(permit) = acquire("noisy").await {
+                held.push(permit);
+            }
+            assert_eq!(held.len(), expected);
+            assert!(acquire("quiet").await.is_some());
+            let (next, _) = tokio::join!(acquire("noisy"), async { drop(held.pop()) });
+            assert!(next.is_some(), "a released permit goes to the waiter");
+        }
     }
 }

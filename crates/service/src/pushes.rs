@@ -6,9 +6,14 @@ use async_trait::async_trait;
 use varve_model::{Error, TenantId};
 use varve_push::Family;
 
+use crate::Admission;
+
 /// A store for metrics that batch jobs push, compatible with the Prometheus Pushgateway.
 #[async_trait]
 pub trait PushStore: Send + Sync {
+    /// Returns the limits and an empty memory reservation for a push; see [`crate::Writer::admit`].
+    fn admit(&self, tenant: &TenantId) -> Admission;
+
     /// Stores a group of metrics. Its samples are written immediately, and again every minute
     /// until the group is deleted. On success, the group and the samples are durable. Concurrent
     /// pushes of different families to one group all take effect, also across nodes.

@@ -53,7 +53,7 @@ pub struct Query {
 /// empty.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
-    /// IP address of the connection's peer: the client, or the last proxy in front of Varve.
+    /// IP address of the client, or of the last proxy that is not in `server.trusted_proxies`.
     pub address: String,
     /// Value of the `User-Agent` header.
     pub agent: String,
@@ -70,6 +70,9 @@ pub struct Caller {
     /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
     /// and their cost is not charged to the tenant.
     pub is_builtin: bool,
+    /// Whether the request evaluates a rule. Such requests do not queue behind the tenant's other
+    /// queries.
+    pub is_rule: bool,
 }
 
 /// Returns a querier for the requests of a built-in feature, to which `blocked_queries` does not

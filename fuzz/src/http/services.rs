@@ -44,6 +44,9 @@ pub(super) fn services() -> Services {
         tenant_from_basic_auth: true,
         authenticator: None,
         path_prefix: "/varve".to_owned(),
+        cors_origins: Vec::new(),
+        allowed_hosts: Vec::new(),
+        trusted_proxies: Vec::new(),
     }
 }
 

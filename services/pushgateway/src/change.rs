@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use varve_bucket::paths::ObjectPath;
 use varve_model::{Error, TenantId};
-use varve_service::{Push, PushStore};
+use varve_service::{Admission, Push, PushStore};
 
 use crate::group::{Group, GroupingLabels};
 use crate::sample_writer::{SampleWriter, WriteOutcome};
@@ -17,6 +17,10 @@ const MAX_WRITE_ATTEMPTS: usize = 5;
 
 #[async_trait]
 impl PushStore for Pushgateway {
+    fn admit(&self, tenant: &TenantId) -> Admission {
+        self.deps.writer.admit(tenant)
+    }
+
     async fn push(&self, tenant: TenantId, push: Push) -> Result<(), Error> {
         let Push { labels, families, replaces_all } = push;
         let _lock = self.locks.lock(&format::group_dir(&tenant, &labels)).await;

@@ -163,7 +163,10 @@ impl Service {
     pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
         let _span = Span::start("queue");
         let _queued = self.request.as_deref().map(TrackedRequest::enter_queue);
-        self.concurrency.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
+        // No tenant name contains a slash.
+        let is_internal = self.caller.is_rule || self.caller.is_builtin;
+        let queue = [tenant.as_str(), if is_internal { "/rules" } else { "" }].concat();
+        self.concurrency.acquire(&queue).await.map_err(|TooManyOutstanding(count)| {
             let limit = self.config.max_outstanding_per_tenant;
             let text = format!(
                 "tenant {tenant} has {count} queries outstanding, the limit is {limit} \

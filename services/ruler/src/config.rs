@@ -58,7 +58,8 @@ pub struct Config {
     /// Maximum stored size of a group of metrics from the Pushgateway API. A push that would exceed
     /// it fails with 413. Must be greater than 0 and at most 256MiB.
     pub max_push_group_size: ByteSize,
-    /// Maximum number of rule groups evaluated concurrently. Other groups wait.
+    /// Maximum number of rule groups evaluated concurrently. Other groups are queued fairly
+    /// per tenant, and one tenant gets at most about seven eighths.
     pub concurrency: usize,
 }
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures::future::{join, join4};
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
 use varve_ruler_state::StateStore;
-use varve_runtime::{Clock, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{InactiveClusters, Progress, Querier, TenantRegistry, Writer};
+use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
+use varve_service::{Caller, InactiveClusters, Progress, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
@@ -119,15 +119,16 @@ pub struct Ruler {
 /// # Errors
 /// Fails if a setting is invalid or the metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
+    let querier = deps.querier.for_caller(Caller { is_rule: true, ..Caller::default() });
     let shared = Arc::new(Shared {
-        storage: Storage { querier: deps.querier, writer: deps.writer },
+        storage: Storage { querier: querier.unwrap_or(deps.querier), writer: deps.writer },
         bucket: deps.bucket.clone(),
         store: Arc::clone(&deps.store),
         checkpoints: Checkpoints::new(),
         alerts: Arc::clone(&deps.notifier) as _,
         clock: deps.clock,
         metrics: Metrics::new(&deps.registry)?,
-        permits: Semaphore::new(config.concurrency),
+        permits: FairSemaphore::new(config.concurrency, usize::MAX),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
         inactive_clusters: deps.inactive_clusters,
         progress: deps.progress.0,

@@ -203,6 +203,10 @@ fn secrets_are_masked() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let yaml = "bucket: {client: {options: {aws_secret_access_key: hush}}}";
     assert!(!check(dir.path(), yaml, &[]).expect("the configuration is valid").contains("hush"));
+    let yaml = "ruler: {external_url: 'https://ann:hush@varve.example.org/a?token=hush'}";
+    let printed = check(dir.path(), yaml, &[]).expect("the configuration is valid");
+    let printed: Value = parse(&printed).expect("YAML");
+    assert_eq!(printed["ruler"]["external_url"], "https://<secret>@varve.example.org/a?<secret>");
 }
 
 #[test]

@@ -1,17 +1,18 @@
 //! Authenticates requests and enforces the permissions of the route table.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
-use varve_auth::{Authenticator, Right};
+use varve_auth::Authenticator;
 
-use crate::permission::Permission;
+use crate::permission::{Permission, Permissions};
+use crate::request::audit_record::AuditRecord;
 use crate::request::body::drain;
+use crate::request::tenant::record_requested_tenant;
 use crate::response::envelope::ApiError;
 
 /// Maximum number of bytes drained from the body of a rejected request. Some clients read the
@@ -21,39 +22,18 @@ const MAX_DRAIN_BYTES: usize = 1 << 20;
 /// State of the [`authorize`] middleware.
 pub(crate) struct Authorizer {
     pub(crate) authenticator: Arc<Authenticator>,
-    /// Required permissions by route path, without the tenant and `/prometheus` prefixes.
-    pub(crate) permissions: HashMap<&'static str, Permission>,
-}
-
-impl Authorizer {
-    fn required_permission(&self, request: &Request) -> Permission {
-        // A request that matches no route only reaches the 404 handler.
-        let Some(route) = request.extensions().get::<MatchedPath>() else {
-            return Permission::Public;
-        };
-        // Fail closed: a route that is missing from the table requires the highest permission.
-        let permission = self.permissions.get(strip_prefixes(route.as_str())).copied();
-        permission.unwrap_or(Permission::AllTenants(Right::Admin)).for_method(request.method())
-    }
-}
-
-/// Returns the path of a matched route as it appears in the route table.
-fn strip_prefixes(route: &str) -> &str {
-    let route = route.strip_prefix("/tenant/{tenant}").unwrap_or(route);
-    let route = route.strip_prefix("/prometheus").unwrap_or(route);
-    if route.is_empty() { "/" } else { route }
+    pub(crate) permissions: Arc<Permissions>,
 }
 
 /// Rejects unauthenticated requests with 401 and unauthorized requests with 403.
 ///
-/// Authorized requests carry the user's [`varve_auth::Identity`] as an extension. Administrative
-/// requests are logged with the user and the response status.
+/// Authorized requests carry the user's [`varve_auth::Identity`] as an extension.
 pub(crate) async fn authorize(
     State(authorizer): State<Arc<Authorizer>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let permission = authorizer.required_permission(&request);
+    let permission = authorizer.permissions.required(&request);
     let authenticator = &authorizer.authenticator;
     if permission == Permission::Public || !authenticator.is_enabled() {
         return next.run(request).await;
@@ -72,8 +52,8 @@ pub(crate) async fn authorize(
             return response;
         }
     };
-    let audited_uri = permission.is_admin().then(|| request.uri().clone());
-    let response = match permission.check(&identity) {
+    AuditRecord::set_user(request.extensions(), &identity);
+    match permission.check(&identity) {
         Err(message) => {
             reject(request, ApiError::new(StatusCode::FORBIDDEN, "forbidden", message)).await
         }
@@ -81,15 +61,13 @@ pub(crate) async fn authorize(
             request.extensions_mut().insert(Arc::clone(&identity));
             next.run(request).await
         }
-    };
-    if let Some(uri) = audited_uri {
-        let status = response.status().as_u16();
-        tracing::info!(user = identity.name, %uri, status, "admin request");
     }
-    response
 }
 
-async fn reject(request: Request, error: ApiError) -> Response {
-    drain(request.into_body(), MAX_DRAIN_BYTES).await;
+/// Returns the response for `error`, after draining the request body.
+pub(super) async fn reject(request: Request, error: ApiError) -> Response {
+    let (mut parts, body) = request.into_parts();
+    record_requested_tenant(&mut parts).await;
+    drain(body, MAX_DRAIN_BYTES).await;
     error.into_response()
 }

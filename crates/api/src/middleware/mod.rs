@@ -1,7 +1,8 @@
 //! Middleware that applies to every request. [`crate::router()`] defines the order.
 
+pub(crate) mod audit;
 pub(crate) mod authorize;
-pub(crate) mod cors;
+pub(crate) mod browser;
 pub(crate) mod deliver;
 pub(crate) mod instrument;
 pub(crate) mod normalize_path;

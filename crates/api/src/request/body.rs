@@ -21,19 +21,19 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// after sending the whole body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads a body of at most `limit` bytes.
+/// Reads a body of at most `limit` bytes. `setting` is appended to the error for a larger body.
 ///
 /// The inner `Result` holds retryable errors: a timeout, or a failure to reserve from `memory`.
 ///
 /// # Errors
-/// Fails if the body exceeds `limit` (`server.max_write_body`) or cannot be read.
+/// Fails if the body exceeds `limit` or cannot be read.
 pub(crate) async fn receive_body(
     headers: &HeaderMap,
     mut body: Body,
-    limit: usize,
+    (limit, setting): (usize, &str),
     memory: &mut dyn RequestMemory,
 ) -> Result<Result<Bytes, WriteFailure>, ApiError> {
-    let too_large = || ApiError::too_large(limit, " (server.max_write_body)");
+    let too_large = || ApiError::too_large(limit, setting);
     let length = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
     if length.is_some_and(|n| n > limit as u64) {
         return Err(too_large());

@@ -1,6 +1,6 @@
 //! Extracts the client's address, its user agent and Grafana's headers from a request.
 
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::header::{CACHE_CONTROL, USER_AGENT};
@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderValue};
 use varve_model::Matcher;
 use varve_service::Caller;
 
-/// Internal header that carries the peer address to handlers. A value from the client is replaced.
-const PEER_HEADER: &str = "x-varve-peer";
+/// Internal header that carries the client address to handlers. A value from the client is replaced.
+const CLIENT_HEADER: &str = "x-varve-peer";
 /// Number of characters to which header values are truncated.
 const MAX_HEADER_CHARS: usize = 100;
 
@@ -17,7 +17,7 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Mat
     let no_store =
         truncated_header(headers, CACHE_CONTROL.as_str()).to_lowercase().contains("no-store");
     Caller {
-        address: truncated_header(headers, PEER_HEADER),
+        address: truncated_header(headers, CLIENT_HEADER),
         agent: truncated_header(headers, USER_AGENT.as_str()),
         no_store,
         user: truncated_header(headers, "X-Grafana-User"),
@@ -25,6 +25,7 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Mat
         panel: truncated_header(headers, "X-Panel-Id"),
         access_matchers,
         is_builtin: false,
+        is_rule: false,
     }
 }
 
@@ -36,11 +37,11 @@ pub(crate) fn truncated_header(headers: &HeaderMap, name: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(MAX_HEADER_CHARS).collect()
 }
 
-/// Records the peer address of a request in its headers.
-pub(crate) fn set_peer_address(headers: &mut HeaderMap, address: SocketAddr) {
-    let value = HeaderValue::from_str(&address.ip().to_canonical().to_string());
-    headers.remove(PEER_HEADER);
-    headers.extend(value.ok().map(|value| (http::HeaderName::from_static(PEER_HEADER), value)));
+/// Records the client's address in the headers of a request.
+pub(crate) fn set_client_address(headers: &mut HeaderMap, address: Option<IpAddr>) {
+    let value = address.and_then(|address| HeaderValue::try_from(address.to_string()).ok());
+    headers.remove(CLIENT_HEADER);
+    headers.extend(value.map(|value| (http::HeaderName::from_static(CLIENT_HEADER), value)));
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use varve_runtime::trace::Span;
 use varve_service::TenantRegistry;
 
 use crate::permission::Permission;
+use crate::request::audit_record::AuditRecord;
 use crate::request::identity::identity;
 use crate::response::envelope::ApiError;
 
@@ -129,6 +130,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
         let OptionalTenant(named) = OptionalTenant::from_request_parts(parts, state).await?;
         let tenant = named.unwrap_or_else(TenantId::anonymous);
         Span::current().set_text("varve.tenant", &tenant);
+        AuditRecord::set_tenant(&parts.extensions, &tenant);
         DeletionCheck::apply(parts, &tenant)?;
         Ok(Self(tenant))
     }
@@ -146,12 +148,23 @@ impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
             return Ok(Self(Some(tenant.clone())));
         }
         let named = requested(parts).await?.map(|named| named.parse(&named.text)).transpose()?;
+        named.iter().for_each(|tenant| AuditRecord::set_tenant(&parts.extensions, tenant));
         let tenant = match identity(parts) {
             Some(caller) => caller.tenant(named)?,
             None => named,
         };
         let default = || parts.extensions.get().map(|SingleTenant| TenantId::anonymous());
-        Ok(Self(tenant.or_else(default)))
+        let tenant = tenant.or_else(default);
+        tenant.iter().for_each(|tenant| AuditRecord::set_tenant(&parts.extensions, tenant));
+        Ok(Self(tenant))
+    }
+}
+
+/// Records the tenant that a request specifies for the audit log, without authorizing it.
+pub(crate) async fn record_requested_tenant(parts: &mut Parts) {
+    let named = requested(parts).await.ok().flatten();
+    if let Some(tenant) = named.and_then(|named| named.parse(&named.text).ok()) {
+        AuditRecord::set_tenant(&parts.extensions, &tenant);
     }
 }
 

@@ -9,7 +9,6 @@ mod idle_timeout;
 mod reject;
 pub(crate) mod request_line;
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +32,7 @@ use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
 use crate::middleware::deliver::CloseConnection;
-use crate::request::caller::set_peer_address;
+use crate::request::peer::Peer;
 
 /// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
 /// in-flight requests.
@@ -52,13 +51,17 @@ pub fn serve(
     Box::pin(async move {
         // Build the routes once instead of for each request.
         let router = router.with_state(());
+        let local = listener.local_addr();
+        let is_loopback_listener = local.is_ok_and(|address| address.ip().is_loopback());
         let (mut acceptor, served) =
             (ConnectionAcceptor { listener, connections, tls }, TaskTracker::new());
-        while let Some(client) = shutdown.run_until_cancelled(acceptor.accept()).await {
+        while let Some((connection, address)) =
+            shutdown.run_until_cancelled(acceptor.accept()).await
+        {
             let age = max_age - (max_age / 4).mul_f64(random_fraction());
             let expires_at = Instant::now().checked_add(age).filter(|_| !age.is_zero());
             served.spawn(serve_connection(
-                client,
+                (connection, Peer { address: address.ip(), is_loopback_listener }),
                 router.clone(),
                 expires_at,
                 shutdown.child_token(),
@@ -71,7 +74,7 @@ pub fn serve(
 }
 
 async fn serve_connection(
-    (connection, peer): (Connection, SocketAddr),
+    (connection, peer): (Connection, Peer),
     router: Router,
     expires_at: Option<Instant>,
     closing: CancellationToken,
@@ -79,7 +82,7 @@ async fn serve_connection(
     let (go_away, aborted) = (closing.clone(), CancellationToken::new());
     let close = CloseConnection(aborted.clone());
     let service = service_fn(move |mut request: Request<_>| {
-        set_peer_address(request.headers_mut(), peer);
+        request.extensions_mut().insert(peer);
         // An HTTP/2 connection stays open after an aborted response, because other requests use it.
         if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(close.clone());

@@ -138,7 +138,7 @@ async fn routes_enforce_user_permissions() {
         (&get, "/api/v1/status/tsdb", "writer some"),
         (&get, "/api/v1/status/usage", "writer"),
         (&get, "/config/v1/rules", "writer some"),
-        (&post, "/config/v1/rules/x", "reader some"),
+        (&post, "/config/v1/rules/x", "reader writer some"),
         (&get, "/metrics", "reader writer owner some"),
         (&get, "/api/v1/status/memory", "reader writer owner some"),
         (&get, "/debug/pprof/profile", "reader writer owner some"),
@@ -180,6 +180,19 @@ async fn routes_enforce_user_permissions() {
         server.calls.last().starts_with("a instant"),
         "a user with one tenant defaults to that tenant"
     );
+}
+
+#[tokio::test]
+async fn rules_right_permits_only_changes_of_rules() {
+    let server = auth_fixture(&[("ci", user_with(&[Right::Rules], "a"))]);
+    for (method, uri, is_denied) in [
+        (Method::POST, "/config/v1/rules/x", false),
+        (Method::DELETE, "/config/v1/rules/x", false),
+        (Method::POST, "/api/v1/write", true),
+        (Method::POST, "/api/v1/admin/rules/backfill", true),
+    ] {
+        assert_eq!(server.call("ci", &method, uri, "").await.status == 403, is_denied, "{uri}");
+    }
 }
 
 #[tokio::test]

@@ -89,6 +89,9 @@ fn fixture_with_engine(
         tenant_from_basic_auth: false,
         authenticator: None,
         path_prefix: String::new(),
+        cors_origins: vec![crate::AllowedOrigin::any()],
+        allowed_hosts: Vec::new(),
+        trusted_proxies: Vec::new(),
     };
     change(&mut services);
     (router(services).unwrap(), calls)
@@ -98,6 +101,11 @@ struct Fake(CallLog, EngineOptions);
 
 #[async_trait]
 impl PushStore for Fake {
+    fn admit(&self, tenant: &TenantId) -> Admission {
+        let memory = Box::new(FixedMemory(if tenant.as_str() == "busy" { 900 } else { u64::MAX }));
+        Admission { max_body: u64::MAX, max_decompressed: usize::MAX, memory }
+    }
+
     async fn push(&self, _: TenantId, push: Push) -> Result<(), Error> {
         self.0.push(format!("{push:?}"));
         Ok(())

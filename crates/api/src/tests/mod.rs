@@ -1,6 +1,7 @@
 //! Tests that send requests through the router to fake services.
 
 mod access;
+mod browser;
 mod cardinality;
 mod cost;
 mod deletions;

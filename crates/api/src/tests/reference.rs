@@ -29,7 +29,7 @@ Permissions apply only if authentication is enabled:
 |---|---|
 | none | No authentication. |
 | authenticated | Any valid credentials. |
-| `read`, `write`, `admin` | The user has this right and may access the tenant. |
+| `read`, `write`, `rules`, `admin` | The user has this right and may access the tenant. `admin` includes `rules`. |
 | all series | The user has no `matchers` or `labels` restriction. |
 | all tenants | The user has no `matchers` or `labels` restriction and may access all tenants. |
 "#;

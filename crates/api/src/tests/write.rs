@@ -118,3 +118,14 @@ async fn invalid_requests_do_not_reach_the_writer() {
         assert!(got.body.ends_with('\n') && got.body.len() > 10, "{}", got.body);
     }
 }
+
+#[tokio::test]
+async fn push_reserves_memory_for_its_body_and_its_decompressed_size() {
+    let (router, _) = fixture();
+    for (lines, status) in [(20, 200), (40, 503), (100, 503)] {
+        let request = Request::post("/tenant/busy/metrics/job/a");
+        let got =
+            send(&router, request.body(Body::from("# comment\n".repeat(lines))).unwrap()).await;
+        assert_eq!(got.status, status, "{lines} lines: {}", got.body);
+    }
+}

@@ -29,7 +29,8 @@ impl GroupRunner {
     /// Returns `false` if a rule failed with a retryable error. Alerts are sent only if `is_live`,
     /// which is false for catch-up.
     pub(super) async fn evaluate(&self, state: &Mutex<GroupState>, at: i64, is_live: bool) -> bool {
-        let Ok(_permit) = self.shared.permits.acquire().await else { return false };
+        let tenant = self.group().key.tenant.clone();
+        let Ok(_permit) = self.shared.permits.acquire(tenant.as_str()).await else { return false };
         let (group, started) = (Arc::clone(&state.lock().group), self.shared.clock.monotonic());
         let started_ms = self.shared.clock.now_ms();
         if is_live {

@@ -15,12 +15,12 @@ mod waiting;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use varve_alerting::AlertSink;
 use varve_bucket::Bucket;
 use varve_model::Labels;
 use varve_ruler_state::StateStore;
-use varve_runtime::{Clock, RateLimitedLog};
+use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::{InactiveClusters, Progress, TenantRegistry};
 
 use crate::checkpoint::Checkpoints;
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pub(crate) alerts: Arc<dyn AlertSink>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
-    pub(crate) permits: Semaphore,
+    pub(crate) permits: Arc<FairSemaphore>,
     pub(crate) failure_log: RateLimitedLog,
     pub(crate) inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
     pub(crate) progress: watch::Receiver<Option<Arc<Progress>>>,

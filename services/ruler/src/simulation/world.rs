@@ -9,7 +9,7 @@ use futures::future::join;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use varve_bucket::{Bucket, BucketConfig};
 use varve_cluster::{Address, MajorityView, RoleMembers};
@@ -17,7 +17,7 @@ use varve_disk::SimDisk;
 use varve_model::{Error, ErrorKind, Labels, TenantId};
 use varve_promql::parse::Options;
 use varve_ruler_state::{Peers, StateStore};
-use varve_runtime::{Clock, RateLimitedLog};
+use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::{Progress, TenantProgress};
 use varve_testkit::FaultyStore;
 use varve_wire::v1::{StateRequest, StateResponse};
@@ -163,7 +163,7 @@ impl World {
             alerts: Arc::clone(&self.alertmanager) as _,
             clock: Arc::new(self.clock),
             metrics: Metrics::new(&registry).unwrap(),
-            permits: Semaphore::new(config.concurrency),
+            permits: FairSemaphore::new(config.concurrency, usize::MAX),
             failure_log: RateLimitedLog::new(Duration::MAX),
             inactive_clusters: watch::channel(None).1,
             progress: self.progress.subscribe(),

@@ -165,8 +165,25 @@ impl Config {
         for value in options.chain(headers).chain(passwords) {
             "<secret>".clone_into(value);
         }
-        Ok(self.variables.redact_yaml(&to_yaml(&masked)?)?)
+        Ok(hide_url_credentials(&self.variables.redact_yaml(&to_yaml(&masked)?)?))
     }
+}
+
+/// Replaces the user information and the query string of each URL in `yaml`.
+fn hide_url_credentials(yaml: &str) -> String {
+    let hide = |word: &str| {
+        let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
+        let url = rest.trim_end_matches(|c: char| c.is_whitespace() || matches!(c, '"' | '\''));
+        let (location, query) = url.split_once('?').map_or((url, ""), |(at, _)| (at, "?<secret>"));
+        let (user, host) =
+            location.rsplit_once('@').map_or(("", location), |(_, at)| ("<secret>@", at));
+        format!("{scheme}://{user}{host}{query}{}", &rest[url.len()..])
+    };
+    let line = |line: &str| match line.trim_start_matches([' ', '-']).starts_with("regex:") {
+        true => line.to_owned(),
+        false => line.split_inclusive(' ').map(hide).collect(),
+    };
+    yaml.split_inclusive('\n').map(line).collect()
 }
 
 /// Parses the content of a settings file. The error and the warnings start with the file's path.

@@ -131,6 +131,18 @@ pub(crate) struct ServerConfig {
     /// URL path prefix, such as `/varve`, under which all routes are served in addition to `/`. Use
     /// this behind a proxy that does not strip the prefix.
     pub path_prefix: String,
+    /// Origins whose web pages may use the query routes, such as `https://grafana.example.org`. `*`
+    /// allows all origins. No other route accepts requests from pages of another origin.
+    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    pub cors_origins: Vec<varve_api::AllowedOrigin>,
+    /// Public host names that a loopback listener accepts without authentication. `*` allows all
+    /// names. Set this behind a proxy on the same machine that forwards the `Host` header.
+    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    pub allowed_hosts: Vec<varve_api::AllowedHost>,
+    /// Addresses or networks of proxies, such as `10.0.0.0/8`. Logs take the client address from the
+    /// `X-Forwarded-For` header of these proxies.
+    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    pub trusted_proxies: Vec<varve_api::Network>,
     /// Whether the `delete_series` and `clean_tombstones` endpoints are enabled, like Prometheus'
     /// `--web.enable-admin-api`.
     pub admin_api: bool,
@@ -230,6 +242,9 @@ impl Default for ServerConfig {
             tenant_header: varve_api::TenantHeader::default(),
             tenant_from_basic_auth: false,
             path_prefix: String::new(),
+            cors_origins: vec![varve_api::AllowedOrigin::any()],
+            allowed_hosts: Vec::new(),
+            trusted_proxies: Vec::new(),
             admin_api: false,
             max_connection_age: HumanDuration::from_secs(5 * 60),
             warm_up_timeout: HumanDuration::from_secs(5),

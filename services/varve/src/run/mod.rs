@@ -173,6 +173,9 @@ pub(crate) async fn serve(
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
         authenticator,
         path_prefix: config.server.path_prefix.clone(),
+        cors_origins: config.server.cors_origins.clone(),
+        allowed_hosts: config.server.allowed_hosts.clone(),
+        trusted_proxies: config.server.trusted_proxies.clone(),
     })?;
     let is_encrypted = encryption.http.is_some();
     for listener in listeners.http {

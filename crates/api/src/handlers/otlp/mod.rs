@@ -74,7 +74,8 @@ async fn export(
         return Err(WriteFailure { error, retry_after }.into());
     };
     let mut admission = writer.admit(&tenant);
-    let body = receive_body(&parts.headers, body, state.max_body, &mut *admission.memory).await??;
+    let body =
+        receive_body(&parts.headers, body, state.body_limit(), &mut *admission.memory).await??;
     let request = body::read(&body, &format, &mut admission)?;
     let labels = identity(parts).map(|caller| Arc::clone(&caller.labels)).unwrap_or_default();
     let deltas = writer.otlp_deltas(&tenant).with_added_labels(&labels);

@@ -14,6 +14,7 @@ use varve_service::Settings;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::success;
 use crate::response::json::push_strings;
+use crate::services::AllowedOrigin;
 use crate::state::ProcessState;
 
 /// The value reported for unlimited retention: the maximum that Prometheus accepts. Clients would
@@ -40,7 +41,7 @@ pub(crate) async fn flags(
         ("storage.tsdb.path", settings.data_dir.clone()),
         ("storage.tsdb.retention.size", format!("{}B", settings.retention_size)),
         ("storage.tsdb.retention.time", retention(&settings)),
-        ("web.cors.origin", ".*".to_owned()),
+        ("web.cors.origin", origin_pattern(&state.cors_origins)),
         ("web.enable-admin-api", settings.admin_api.to_string()),
         ("web.enable-lifecycle", "false".to_owned()),
         ("web.enable-otlp-receiver", "true".to_owned()),
@@ -52,6 +53,15 @@ pub(crate) async fn flags(
         ),
     ];
     success(|out| push_strings(out, flags.each_ref().map(|(name, value)| (*name, &**value))))
+}
+
+/// Formats the allowed origins as the regular expression that Prometheus uses.
+fn origin_pattern(origins: &[AllowedOrigin]) -> String {
+    let origins = origins.iter().map(AllowedOrigin::as_str);
+    match origins.clone().any(|origin| origin == "*") {
+        true => ".*".to_owned(),
+        false => varve_model::literal_pattern(origins),
+    }
 }
 
 /// Formats the retention period as a Prometheus duration.

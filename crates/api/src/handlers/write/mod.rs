@@ -60,7 +60,7 @@ async fn accept(
     };
     let mut admission = writer.admit(&tenant);
     let received =
-        receive_body(&parts.headers, body, state.max_body, &mut *admission.memory).await?;
+        receive_body(&parts.headers, body, state.body_limit(), &mut *admission.memory).await?;
     let written = match received.and_then(|body| decompress(protocol, &body, &mut admission)) {
         Ok(request) => {
             let labels = identity(&parts).map(|caller| Arc::clone(&caller.labels));

@@ -1,0 +1,78 @@
+//! The connection of a request, and the address of the client behind trusted proxies.
+
+use std::net::IpAddr;
+
+use http::HeaderMap;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// Request extension that describes the connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    /// Whether the listener accepts only connections from this machine.
+    pub(crate) is_loopback_listener: bool,
+}
+
+/// An IP address, or a network in CIDR notation such as `10.0.0.0/8`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Network(IpNet);
+
+impl TryFrom<String> for Network {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        network.map(Self).map_err(|_| format!("{text:?} is neither an IP address nor a network"))
+    }
+}
+
+impl From<Network> for String {
+    fn from(network: Network) -> Self {
+        network.0.to_string()
+    }
+}
+
+impl Peer {
+    /// Returns the nearest address that is not a trusted proxy. Each proxy appends its own peer to
+    /// `X-Forwarded-For`, so the addresses before that one may be forged.
+    pub(crate) fn client(&self, headers: &HeaderMap, trusted: &[Network]) -> IpAddr {
+        let values = headers.get_all("x-forwarded-for").iter().rev();
+        let mut forwarded = values.flat_map(|value| value.to_str().unwrap_or_default().rsplit(','));
+        let mut client = self.address.to_canonical();
+        while trusted.iter().any(|Network(network)| network.contains(&client))
+            && let Some(previous) = forwarded.next().and_then(parse_address)
+        {
+            client = previous.to_canonical();
+        }
+        client
+    }
+}
+
+/// Parses an address. Some load balancers add the port.
+fn parse_address(text: &str) -> Option<IpAddr> {
+    let with_port = || text.trim().parse().ok().map(|address: std::net::SocketAddr| address.ip());
+    text.trim().parse().ok().or_else(with_port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_trusted_proxies_can_name_the_client() {
+        let trusted = ["10.0.0.0/8", "::1"].map(|text| Network::try_from(text.to_owned()).unwrap());
+        for (peer, forwarded, expected) in [
+            ("192.0.2.1", "198.51.100.7", "192.0.2.1"),
+            ("10.0.0.1", "203.0.113.9, 198.51.100.7, 10.0.0.2", "198.51.100.7"),
+            ("::ffff:10.0.0.1", "198.51.100.7:4000", "198.51.100.7"),
+            ("::1", "198.51.100.7, unknown", "::1"),
+        ] {
+            let peer = Peer { address: peer.parse().unwrap(), is_loopback_listener: false };
+            let mut headers = HeaderMap::new();
+            headers.insert("x-forwarded-for", forwarded.parse().unwrap());
+            assert_eq!(peer.client(&headers, &trusted).to_string(), expected);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Tests that one tenant cannot use up the resources that all tenants share.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use varve_runtime::{Clock, SystemClock};
+use varve_tests::client::Client;
+use varve_tests::process::wait_for;
+use varve_tests::remote_write::{body, send, series};
+use varve_tests::varve::Varve;
+
+use crate::BINARY;
+use crate::tenants::TIMEOUT;
+
+/// Starts Varve with a federated cluster that never responds, so that queries of series hang.
+fn with_hanging_cluster(dir: &std::path::Path, settings: &str) -> (Varve, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind a free port");
+    let address = listener.local_addr().expect("get the address");
+    let cluster = format!("{{label_value: far, url: 'http://{address}', timeout: 10m}}");
+    let config = format!(
+        "federation: {{label: site, label_value: near, clusters: [{cluster}]}}\n{settings}"
+    );
+    (Varve::new(BINARY, "varve", dir).config(&config).started(), listener)
+}
+
+fn upload(varve: &Varve, tenant: &str, name: &str, expr: &str) {
+    let group =
+        format!("{{name: {name}, interval: 1s, rules: [{{record: {name}, expr: '{expr}'}}]}}");
+    let url = varve.url("/config/v1/rules/rules");
+    let response = Client::new(tenant, TIMEOUT).write(&url, "application/yaml", group);
+    assert_eq!(response.status, 202, "{}", response.body);
+}
+
+/// Waits until the given number of queries are running or queued.
+fn wait_for_queries(varve: &Varve, count: usize) {
+    wait_for("the queries have arrived", TIMEOUT, || {
+        let listed = varve_tests::http::get(&varve.url("/api/v1/admin/queries"), &[]).json();
+        (listed["data"]["running"].as_array()?.len() >= count).then_some(())
+    });
+}
+
+/// Waits for three more successful rule evaluations.
+fn wait_for_evaluations(varve: &Varve) {
+    let evaluations = || varve.metric("varve_ruler_evaluations_total{outcome=\"ok\"}");
+    let before = evaluations();
+    wait_for("rules are evaluated", Duration::from_secs(30), || {
+        (evaluations() >= before + 3.0).then_some(())
+    });
+}
+
+#[test]
+fn slow_queries_block_neither_other_tenants_nor_rules() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (mut varve, _far) = with_hanging_cluster(dir.path(), "querier: {max_concurrent: 4}");
+    upload(&varve, "noisy", "own", "vector(1)");
+    let url = varve.url("");
+    std::thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| Client::new("noisy", TIMEOUT).query(&url, "sum(up)", 0).is_ok());
+        }
+        wait_for_queries(&varve, 6);
+        let quiet = Client::new("quiet", Duration::from_secs(30)).query(&url, "vector(1)", 0);
+        assert_eq!(quiet.err().map(|response| response.body), None);
+        wait_for_evaluations(&varve);
+        varve.kill();
+    });
+}
+
+#[test]
+fn slow_rule_groups_do_not_block_the_groups_of_another_tenant() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (varve, _far) = with_hanging_cluster(dir.path(), "ruler: {concurrency: 4}");
+    (0..6).for_each(|i| upload(&varve, "noisy", &format!("slow{i}"), "sum(up)"));
+    wait_for_queries(&varve, 3);
+    upload(&varve, "quiet", "own", "vector(1)");
+    wait_for_evaluations(&varve);
+}
+
+#[test]
+fn senders_beyond_the_limit_are_stored_and_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "limits: {inline: {defaults: {max_senders: 3, max_label_value_length: 20}}}\n\
+                  ruler: {sender_down_after: 10s}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let now = SystemClock.now_ms();
+    let write = |tenant: &str, cluster: &str| {
+        let up = series(&[("__name__", "up"), ("cluster", cluster)], &[(now, 1.0)]);
+        send(&varve.write_url(), tenant, body(vec![up])).status
+    };
+    assert_eq!(write("quiet", &"refused".repeat(3)), 400);
+    assert_eq!(["a", "b", "c", "d", "e"].map(|cluster| write("noisy", cluster)), [204; 5]);
+    assert_eq!(write("quiet", "a"), 204);
+
+    let senders = |tenant| {
+        let listed = Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/senders"), &[]);
+        listed.body.matches("\"cluster\":").count()
+    };
+    wait_for("the senders are listed", TIMEOUT, || (senders("quiet") > 0).then_some(()));
+    assert_eq!((senders("noisy"), senders("quiet")), (3, 1));
+    let stored = Client::new("noisy", TIMEOUT).query(&varve.url(""), "count(up)", now / 1000 + 1);
+    assert_eq!(stored.ok().expect("the query succeeds")["result"][0]["value"][1], "5");
+    wait_for("the status names the limit", TIMEOUT, || {
+        let status = varve_tests::http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
+        status.contains("tenant noisy has more than 3 senders (max_senders)").then_some(())
+    });
+}
+
+#[test]
+fn labels_that_a_query_adds_count_toward_its_memory_limit() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "querier: {reads: {max_memory_per_query: 4MiB}, sharding: {enabled: false}}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let now = SystemClock.now_ms();
+    let up = |i: u32| series(&[("__name__", "up"), ("instance", &i.to_string())], &[(now, 1.0)]);
+    assert_eq!(send(&varve.write_url(), "a", body((0..1000).map(up).collect())).status, 204);
+    for (bytes, status) in [(10, 200), (10_000, 422)] {
+        let note = "n".repeat(bytes);
+        for expr in [
+            format!("label_replace(up, 'note', '{note}', '', '')"),
+            format!("label_join(up, 'note', '{note}', 'instance', 'instance')"),
+            format!(
+                "up * on () group_left (note) label_replace(vector(1), 'note', '{note}', '', '')"
+            ),
+        ] {
+            let params = [("query", &*format!("count({expr})"))];
+            let response =
+                Client::new("a", TIMEOUT).post_form(&varve.url("/api/v1/query"), &params);
+            assert_eq!(response.status, status, "{expr:.40}: {:.300}", response.body);
+        }
+    }
+}
