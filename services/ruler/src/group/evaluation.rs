@@ -219,7 +219,7 @@ impl GroupRunner {
                         output = Ok(alert_samples(rule, &state.alerts));
                     }
                 });
-                if is_live {
+                if is_live && self.may_notify(at) {
                     self.send_alerts(&mut state.lock(), i);
                 }
                 output?

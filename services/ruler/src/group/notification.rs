@@ -24,6 +24,15 @@ impl GroupRunner {
         state.rules[i].alerts = alerts;
     }
 
+    /// Returns whether the result for the slot `at` may be sent. An evaluation can outlast a network
+    /// partition, during which another ruler may have resolved its alerts in a later slot.
+    pub(super) fn may_notify(&self, at: i64) -> bool {
+        let (store, group) = (&self.shared.store, self.group());
+        let owns = || store.rulers().is_some_and(|rulers| rulers.members.owns(&group.key.id()));
+        self.shared.clock.now_ms() < at + group.interval
+            || (store.is_sole_owner(self.term) && owns())
+    }
+
     /// Resends the alerts that are due, whether or not the group can be evaluated. Does nothing if
     /// another ruler may have taken over the group, because that ruler may have resolved them.
     pub(crate) fn resend_alerts(&self) {

@@ -96,9 +96,12 @@ impl Querier for FakeStorage {
         let seconds = if text.contains("slow") { 5 } else { 0 };
         let stall = std::mem::take(&mut self.data.lock().stall);
         tokio::time::sleep(Duration::from_secs(seconds) + stall).await;
-        if !(self.is_reachable)() {
-            tokio::time::sleep(Duration::from_secs(120)).await;
-            return Err(Error::new(ErrorKind::Timeout, "the query timed out"));
+        let deadline = Instant::now() + Duration::from_secs(180);
+        while !(self.is_reachable)() {
+            if Instant::now() >= deadline {
+                return Err(Error::new(ErrorKind::Timeout, "the query timed out"));
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let mut data = self.data.lock();
         if data.failing.is_some_and(|metric| text.starts_with(metric)) {

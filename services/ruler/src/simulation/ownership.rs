@@ -119,6 +119,19 @@ async fn isolated_ruler_takes_over_nothing_and_revives_no_alert() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn evaluation_that_outlasts_an_isolation_revives_no_alert() {
+    let world = firing(3).await;
+    world.isolate(3);
+    // With the query offset, the next slot is the last in which the alerts fire.
+    world.data.lock().broken_until_ms = world.now();
+    tokio::time::sleep(Duration::from_secs(130)).await;
+    assert_histories(&world, (1, false));
+    world.reconnect();
+    world.run(3).await;
+    assert_histories(&world, (1, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn alerts_are_resent_while_queries_hang_and_no_ruler_has_a_majority() {
     let world = firing(2).await;
     world.stop_controller();
