@@ -47,6 +47,8 @@ pub struct Distributor {
     pub(crate) cache_health: Mutex<CacheHealth>,
     pub(crate) limited_metrics: Mutex<LimitedMetrics>,
     pub(crate) senders: SenderDirectory,
+    /// The IDs under which the series of rules and pushes are cached. They are not monitored.
+    pub(crate) internal_senders: SenderDirectory,
     pub(crate) rates: RateLimiter,
     /// The rate limits of rule results, which senders must not be able to use up.
     pub(crate) rule_rates: RateLimiter,
@@ -96,6 +98,7 @@ impl Distributor {
             cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
             limited_metrics: Mutex::default(),
             senders: SenderDirectory::default(),
+            internal_senders: SenderDirectory::internal(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),
             // `max_inflight_bytes` already bounds the number of waiting requests.
             concurrency: FairSemaphore::new(config.max_concurrent, usize::MAX),

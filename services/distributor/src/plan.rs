@@ -33,6 +33,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) senders: &'a Senders,
     /// A snapshot of the registered senders, taken when the request arrived.
     pub(crate) known_senders: SenderList,
+    /// Whether the request comes from a rule or a push. Only the replica of such a series matters.
+    pub(crate) is_internal: bool,
     pub(crate) now_ms: i64,
     pub(crate) fingerprints: &'a TenantFingerprints,
     pub(crate) times: TimeBounds,
@@ -134,8 +136,11 @@ impl Planner<'_> {
                         Ok(mut pairs) => {
                             progress_id = Some(progress::series_id(&pairs));
                             let replica_labels = &self.limits.ha_replica_labels;
-                            let identity =
+                            let mut identity =
                                 Identity::extract(self.tenant, &mut pairs, replica_labels);
+                            if self.is_internal {
+                                (identity.cluster, identity.prometheus) = Default::default();
+                            }
                             let labels = validate::labels(&pairs, self.limits);
                             let limit = self.limits.max_senders;
                             server = identity.server();

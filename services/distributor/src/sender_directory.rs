@@ -40,6 +40,14 @@ struct Tenants {
 }
 
 impl SenderDirectory {
+    /// Creates the directory for the writes of Varve itself. Its epochs differ from the default ones.
+    pub(crate) fn internal() -> Self {
+        Self {
+            tenants: RwLock::new(Tenants { epoch: 1 << 31, ..Tenants::default() }),
+            ..Self::default()
+        }
+    }
+
     /// Returns the current registry of a tenant.
     pub(crate) fn of(&self, tenant: &TenantId) -> Arc<Senders> {
         if let Some(senders) = self.tenants.read().by_id.get(tenant) {

@@ -156,7 +156,8 @@ impl Distributor {
         let count = self.partitions.count();
         let spread = self.partitions.spread(tenant);
         let shards = Shards::new(tenant, count, &limits, spread);
-        let senders = self.senders.of(tenant);
+        let is_internal = producer.is_some();
+        let senders = if is_internal { &self.internal_senders } else { &self.senders }.of(tenant);
         // Cached entries hold sender IDs, which are valid for one epoch.
         let generation = limits.generation(count, shards.len()).wrapping_add(senders.epoch);
         let plan = Planner {
@@ -167,6 +168,7 @@ impl Distributor {
             references: &self.references,
             senders: &senders,
             known_senders: senders.all(),
+            is_internal,
             now_ms: self.clock.now_ms(),
             fingerprints: &fingerprints,
             times: TimeBounds::new(self.clock.now_ms(), &limits),
