@@ -10,12 +10,16 @@ use crate::{Data, Template};
 
 /// Maximum length of the output and of each string that a function returns, in bytes.
 pub(crate) const MAX_LENGTH: usize = 1 << 20;
-/// Maximum total [size](Value::size) of the arguments of one function call.
-const MAX_ARGUMENT_BYTES: usize = 4 << 20;
+/// Maximum total [size](Value::size) of the values that are converted to text at once.
+const MAX_FORMATTED_BYTES: usize = 4 << 20;
+/// The functions that accept query results of any size, because they do not convert them to text.
+const RESULT_FUNCTIONS: [&str; 6] = ["len", "index", "first", "sortByLabel", "not", "args"];
 /// Maximum total size of all values that one expansion copies or creates.
-const MAX_VALUE_BYTES: usize = 64 << 20;
+pub(crate) const MAX_VALUE_BYTES: usize = 64 << 20;
 /// Number of steps that a query counts for.
-const QUERY_STEPS: usize = 100;
+const QUERY_STEPS: usize = 10;
+/// Number of samples in a `range` that count as one step.
+const SAMPLES_PER_STEP: usize = 16;
 /// Maximum length of an error message, which may contain values, in characters.
 const MAX_ERROR_CHARS: usize = 1_000;
 /// Maximum number of steps. Each executed node and each iteration over an integer is one step.
@@ -83,6 +87,7 @@ impl Executor<'_> {
             Node::Print(pipeline) => {
                 let value = self.pipeline(pipeline, dot)?;
                 if pipeline.variables.is_empty() {
+                    check_total_size(std::slice::from_ref(&value), MAX_FORMATTED_BYTES)?;
                     self.write(&value.to_string())?;
                 }
             }
@@ -121,13 +126,18 @@ impl Executor<'_> {
         }
     }
 
-    /// Counts a value that was copied or created.
-    fn count(&mut self, value: Value) -> ExecResult<Value> {
-        self.value_bytes += value.size();
+    /// Counts `bytes` for a value that was copied or created.
+    fn count(&mut self, bytes: usize, value: Value) -> ExecResult<Value> {
+        self.value_bytes += bytes;
         match self.value_bytes > MAX_VALUE_BYTES {
             true => Err(format!("exceeded maximum total size of values ({MAX_VALUE_BYTES} bytes)")),
             false => Ok(value),
         }
+    }
+
+    /// Counts a copy of a value. Only strings do not share their content.
+    fn count_copy(&mut self, value: Value) -> ExecResult<Value> {
+        self.count(if let Value::Text(text) = &value { text.len() } else { 0 }, value)
     }
 
     fn write(&mut self, text: &str) -> ExecResult<()> {
@@ -155,7 +165,10 @@ impl Executor<'_> {
             self.pipeline(&Pipeline { variables: Vec::new(), ..branch.pipeline.clone() }, dot)?;
         let numbered = |values: Vec<Value>| (0..).map(Value::Int).zip(values).collect();
         let items: Vec<(Value, Value)> = match over {
-            Value::Samples(samples) => numbered(samples.into_iter().map(Value::Sample).collect()),
+            Value::Samples(samples) => {
+                self.step(samples.len() / SAMPLES_PER_STEP)?;
+                numbered(samples.iter().cloned().map(Value::Sample).collect())
+            }
             Value::Labels(labels) => {
                 labels.iter().map(|(name, value)| (Value::text(name), Value::text(value))).collect()
             }
@@ -224,7 +237,7 @@ impl Executor<'_> {
                 let mut arguments = self.values(&command.arguments, dot)?;
                 arguments.extend(last);
                 let base = self.operand(base, dot)?;
-                fields(base, names, &arguments)
+                self.count_copy(fields(base, names, &arguments)?)
             }
             Operand::Nil => Err("nil is not a command".to_owned()),
             _ if last.is_some() => Err("can't give argument to non-function".to_owned()),
@@ -261,13 +274,13 @@ impl Executor<'_> {
         let mut values = self.values(arguments, dot)?;
         values.extend(last);
         let failed = |cause: String| format!("error calling {name}: {cause}");
-        if values.iter().map(Value::size).sum::<usize>() > MAX_ARGUMENT_BYTES {
-            return Err(failed(format!("the arguments exceed {MAX_ARGUMENT_BYTES} bytes")));
+        if !RESULT_FUNCTIONS.contains(&name) {
+            check_total_size(&values, MAX_FORMATTED_BYTES).map_err(failed)?;
         }
         self.step(if name == "query" { QUERY_STEPS } else { 0 })?;
         match (function.call)(self.data, &values).map_err(failed)? {
             Value::Text(text) if text.len() > MAX_LENGTH => Err(failed(result_too_long())),
-            result => self.count(result),
+            result => self.count(result.size(), result),
         }
     }
 
@@ -295,9 +308,21 @@ impl Executor<'_> {
                 let base = self.operand(base, dot)?;
                 fields(base, names, &[])
             }
-        };
-        self.count(value?)
+        }?;
+        self.count_copy(value)
     }
+}
+
+/// Checks that the total size of `values` is at most `limit`.
+pub(crate) fn check_total_size(values: &[Value], limit: usize) -> ExecResult<()> {
+    let mut total = 0;
+    for value in values {
+        total += value.size();
+        if total > limit {
+            return Err(format!("the values exceed {limit} bytes"));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn result_too_long() -> String {

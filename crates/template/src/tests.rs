@@ -164,11 +164,13 @@ fn intermediate_values_are_bounded() {
     for (template, expected) in [
         ("{{ $x := print $labels.wide $labels.wide }}", "the result exceeds"),
         ("{{ $x := reReplaceAll \"w\" \"abc\" $labels.wide }}", "the result exceeds"),
-        ("{{ $x := args . . . . . . . . }}", "the arguments exceed"),
+        ("{{ $x := print . . . . . . . . }}", "the values exceed"),
         ("{{ range 200 }}{{ $x := $labels.wide }}{{ end }}", "total size of values"),
-        ("{{ range 1100 }}{{ $x := query \"up\" }}{{ end }}", "number of steps"),
+        ("{{ range 11000 }}{{ $x := query \"up\" }}{{ end }}", "number of steps"),
     ] {
         let error = expand(template, &series, 1.0).unwrap_err();
         assert!(error.contains(expected), "{template}: {error}");
     }
+    let shared = "{{ $all := $labels }}{{ range 1000 }}{{ if eq . 0 }}{{ len $all }}{{ end }}{{ $x := len $all }}{{ end }}";
+    assert_eq!(expand(shared, &series, 1.0).as_deref(), Ok("1"));
 }

@@ -26,7 +26,7 @@ pub(crate) enum Value {
     Labels(Labels),
     Args(Arc<BTreeMap<String, Value>>),
     Sample(Arc<InstantSample>),
-    Samples(Vec<Arc<InstantSample>>),
+    Samples(Arc<[Arc<InstantSample>]>),
     Histogram(Arc<Histogram>),
     Time(Time),
     Span(Span),

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use super::string;
 use crate::Data;
+use crate::exec::{MAX_VALUE_BYTES, check_total_size};
 use crate::value::Value;
 
 type FunctionResult = Result<Value, String>;
 
 /// Packs arguments into a map with the keys `arg0`, `arg1` and so on, for passing to a template.
 pub(super) fn args(_: &Data<'_>, values: &[Value]) -> FunctionResult {
+    check_total_size(values, MAX_VALUE_BYTES)?;
     let named = values.iter().enumerate().map(|(i, value)| (format!("arg{i}"), value.clone()));
     Ok(Value::Args(Arc::new(named.collect())))
 }
@@ -53,7 +55,7 @@ pub(super) fn sort_by_label(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     let Value::Samples(samples) = &values[1] else {
         return Err(format!("expected a query result; found {}", values[1]));
     };
-    let mut samples = samples.clone();
+    let mut samples = samples.to_vec();
     samples.sort_by(|a, b| a.labels.get(name).cmp(b.labels.get(name)));
-    Ok(Value::Samples(samples))
+    Ok(Value::Samples(samples.into()))
 }
