@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::client::Client;
+use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
@@ -34,7 +35,7 @@ fn upload(varve: &Varve, tenant: &str, name: &str, expr: &str) {
 /// Waits until the given number of queries are running or queued.
 fn wait_for_queries(varve: &Varve, count: usize) {
     wait_for("the queries have arrived", TIMEOUT, || {
-        let listed = varve_tests::http::get(&varve.url("/api/v1/admin/queries"), &[]).json();
+        let listed = http::get(&varve.url("/api/v1/admin/queries"), &[]).json();
         (listed["data"]["running"].as_array()?.len() >= count).then_some(())
     });
 }
@@ -59,6 +60,8 @@ fn slow_queries_block_neither_other_tenants_nor_rules() {
             scope.spawn(|| Client::new("noisy", TIMEOUT).query(&url, "sum(up)", 0).is_ok());
         }
         wait_for_queries(&varve, 6);
+        (0..2).for_each(|i| upload(&varve, "noisy", &format!("slow{i}"), "sum(up)"));
+        wait_for_queries(&varve, 8);
         let quiet = Client::new("quiet", Duration::from_secs(30)).query(&url, "vector(1)", 0);
         assert_eq!(quiet.err().map(|response| response.body), None);
         wait_for_evaluations(&varve);
@@ -79,7 +82,7 @@ fn slow_rule_groups_do_not_block_the_groups_of_another_tenant() {
 #[test]
 fn senders_beyond_the_limit_are_stored_and_reported() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = "limits: {inline: {defaults: {max_senders: 3, max_label_value_length: 20}}}\n\
+    let config = "limits: {inline: {defaults: {max_senders: 3, max_label_value_length: 40}}}\n\
                   ruler: {sender_down_after: 10s}";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     let now = SystemClock.now_ms();
@@ -87,9 +90,13 @@ fn senders_beyond_the_limit_are_stored_and_reported() {
         let up = series(&[("__name__", "up"), ("cluster", cluster)], &[(now, 1.0)]);
         send(&varve.write_url(), tenant, body(vec![up])).status
     };
-    assert_eq!(write("quiet", &"refused".repeat(3)), 400);
+    assert_eq!(write("quiet", &"refused".repeat(6)), 400);
     assert_eq!(["a", "b", "c", "d", "e"].map(|cluster| write("noisy", cluster)), [204; 5]);
     assert_eq!(write("quiet", "a"), 204);
+    for cluster in ["w", "x", "y", "z"] {
+        let url = varve.url(&format!("/tenant/quiet/metrics/job/batch/cluster/{cluster}"));
+        assert_eq!(http::send(http::client().post(url).body("a 1\n")).status, 200);
+    }
 
     let senders = |tenant| {
         let listed = Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/senders"), &[]);
@@ -100,7 +107,8 @@ fn senders_beyond_the_limit_are_stored_and_reported() {
     let stored = Client::new("noisy", TIMEOUT).query(&varve.url(""), "count(up)", now / 1000 + 1);
     assert_eq!(stored.ok().expect("the query succeeds")["result"][0]["value"][1], "5");
     wait_for("the status names the limit", TIMEOUT, || {
-        let status = varve_tests::http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
+        let status = http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
+        assert!(!status.contains("tenant quiet has more"), "pushes are not senders: {status}");
         status.contains("tenant noisy has more than 3 senders (max_senders)").then_some(())
     });
 }

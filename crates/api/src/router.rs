@@ -113,13 +113,18 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         TenantSources::new(services.tenant_header, services.tenant_from_basic_auth);
     let browser_guard = BrowserGuard {
         permissions: Arc::clone(&permissions),
-        authenticator: services.authenticator,
+        authenticator: services.authenticator.clone(),
         tenant_sources: tenant_sources.clone(),
         origins: services.cors_origins,
         hosts: services.allowed_hosts,
     };
-    let trusted_proxies = services.trusted_proxies;
-    let auditor = Auditor { permissions, trusted_proxies, clock, denials: Default::default() };
+    let auditor = Auditor {
+        permissions,
+        authenticator: services.authenticator,
+        trusted_proxies: services.trusted_proxies,
+        clock,
+        denials: Default::default(),
+    };
     let app = app
         .layer(CatchPanicLayer::custom(panic_response))
         .layer(map_response(mark_large))

@@ -12,6 +12,8 @@ use tokio::sync::oneshot;
 
 /// Maximum ratio of the permits that one owner holds to the free permits.
 const MAX_HELD_PER_FREE: usize = 7;
+/// Minimum number of permits of which one is kept for other owners.
+const MIN_PERMITS_FOR_RESERVE: usize = 4;
 
 /// A semaphore with one queue per owner. Permits are granted to the queues in round-robin order.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ pub struct FairSemaphore {
 #[derive(Debug)]
 struct State {
     free: usize,
-    /// [`MAX_HELD_PER_FREE`], or less if one owner could otherwise take all permits.
+    /// [`MAX_HELD_PER_FREE`], adjusted for a small number of permits.
     held_per_free: usize,
     outstanding: HashMap<Arc<str>, Outstanding>,
     /// Owners with waiters, in the order in which they are served.
@@ -59,7 +61,10 @@ impl FairSemaphore {
     pub fn new(permits: usize, max_outstanding: usize) -> Arc<Self> {
         let state = State {
             free: permits.max(1),
-            held_per_free: permits.saturating_sub(1).clamp(1, MAX_HELD_PER_FREE),
+            held_per_free: match permits {
+                ..MIN_PERMITS_FOR_RESERVE => MIN_PERMITS_FOR_RESERVE,
+                _ => MAX_HELD_PER_FREE.min(permits - 1),
+            },
             outstanding: HashMap::new(),
             rotation: VecDeque::new(),
             waiting: HashMap::new(),
@@ -223,7 +228,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_owner_gets_most_permits_but_never_the_last() {
-        for (permits, expected) in [(2, 1), (4, 3), (8, 7), (20, 18), (64, 56)] {
+        for (permits, expected) in [(4, 3), (8, 7), (20, 18), (64, 56)] {
             let semaphore = FairSemaphore::new(permits, usize::MAX);
             let acquire = async |owner| {
                 let limit = std::time::Duration::from_secs(1);

@@ -70,8 +70,7 @@ pub struct Caller {
     /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
     /// and their cost is not charged to the tenant.
     pub is_builtin: bool,
-    /// Whether the request evaluates a rule. Such requests do not queue behind the tenant's other
-    /// queries.
+    /// Whether the request evaluates a rule. Such requests do not queue behind other queries.
     pub is_rule: bool,
 }
 

@@ -31,6 +31,8 @@ pub struct Service {
     pub(crate) shards: Arc<ShardService>,
     pub(crate) cache: Option<Arc<ResultsCache>>,
     pub(crate) concurrency: Arc<FairSemaphore>,
+    /// The slots for rules and built-in features, which dashboards must not be able to use up.
+    pub(crate) internal_concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Metrics,
     pub(crate) log: Option<Arc<QueryLog>>,
     pub(crate) last_queried: Arc<LastQueried>,
@@ -93,7 +95,8 @@ pub fn start(
         "Memory used by the results cache, in bytes.",
         Box::new(move || cached.as_ref().map_or(0, |cache| cache.memory()) as f64),
     )?))?;
-    let concurrency = FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
+    let slots = || FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
+    let (concurrency, internal_concurrency) = (slots(), slots());
     let metrics = Metrics::new(registry)?;
     let last_queried = Arc::new(LastQueried::new(bucket, Arc::clone(&clock)));
     let activity =
@@ -114,6 +117,7 @@ pub fn start(
         shards: Arc::new(shards),
         cache,
         concurrency,
+        internal_concurrency,
         metrics,
         log,
         last_queried,
@@ -163,10 +167,9 @@ impl Service {
     pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
         let _span = Span::start("queue");
         let _queued = self.request.as_deref().map(TrackedRequest::enter_queue);
-        // No tenant name contains a slash.
         let is_internal = self.caller.is_rule || self.caller.is_builtin;
-        let queue = [tenant.as_str(), if is_internal { "/rules" } else { "" }].concat();
-        self.concurrency.acquire(&queue).await.map_err(|TooManyOutstanding(count)| {
+        let slots = if is_internal { &self.internal_concurrency } else { &self.concurrency };
+        slots.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
             let limit = self.config.max_outstanding_per_tenant;
             let text = format!(
                 "tenant {tenant} has {count} queries outstanding, the limit is {limit} \

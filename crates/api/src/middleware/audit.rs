@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use http::{Method, Uri};
 use parking_lot::Mutex;
-use varve_auth::Right;
+use varve_auth::{Authenticator, Right};
 use varve_runtime::Clock;
 
 use crate::permission::{Permission, Permissions};
@@ -28,6 +28,7 @@ const CLIENT_CLOSED: u16 = 499;
 /// State of the [`audit`] middleware.
 pub(crate) struct Auditor {
     pub(crate) permissions: Arc<Permissions>,
+    pub(crate) authenticator: Option<Arc<Authenticator>>,
     pub(crate) trusted_proxies: Vec<Network>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) denials: Mutex<Denials>,
@@ -69,6 +70,16 @@ struct Entry {
 }
 
 impl Entry {
+    /// Returns whether the request was rejected, or ended before it was authenticated.
+    fn is_denied(&self) -> bool {
+        let needs_user = || {
+            self.permission != Permission::Public
+                && self.auditor.authenticator.as_ref().is_some_and(|auth| auth.is_enabled())
+        };
+        matches!(self.status, 401 | 403)
+            || (self.method != Method::OPTIONS && self.record.user().is_none() && needs_user())
+    }
+
     fn is_change(&self) -> bool {
         match self.permission {
             Permission::Tenant(Right::Write) => self.method == Method::DELETE,
@@ -80,15 +91,16 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let (user, tenant) = (self.record.user(), self.record.tenant());
-        let (event, suppressed) = match self.status {
-            401 | 403 => {
-                let passed = self.auditor.denials.lock().pass(self.auditor.clock.monotonic());
-                let Some(suppressed) = passed else { return };
-                ("request denied", Some(suppressed).filter(|count| *count > 0))
-            }
-            _ if self.is_change() => ("change requested", None),
-            _ if self.permission.is_admin() && user.is_some() => ("admin request", None),
-            _ => return,
+        let (event, suppressed) = if self.is_denied() {
+            let passed = self.auditor.denials.lock().pass(self.auditor.clock.monotonic());
+            let Some(suppressed) = passed else { return };
+            ("request denied", Some(suppressed).filter(|count| *count > 0))
+        } else if self.is_change() {
+            ("change requested", None)
+        } else if self.permission.is_admin() && user.is_some() {
+            ("admin request", None)
+        } else {
+            return;
         };
         let uri: String = self.uri.to_string().chars().take(MAX_URI_CHARS).collect();
         let (client, status) = (self.client.map(tracing::field::display), self.status);

@@ -128,7 +128,9 @@ fn authority(request: &Request) -> &str {
 /// Checks that a request is not from a page of another origin, or only follows a link.
 fn check_origin(request: &Request, permission: Permission) -> Result<(), String> {
     let header = |name: &str| request.headers().get(name).map(|v| v.to_str().unwrap_or_default());
-    let is_link = request.method().is_safe() && header("sec-fetch-dest") == Some("document");
+    let is_link = !permission.is_admin()
+        && request.method().is_safe()
+        && header("sec-fetch-dest") == Some("document");
     let is_own = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         // Over plain HTTP, browsers send only `Origin`. A proxy may have replaced `Host`.

@@ -58,7 +58,7 @@ async fn own_pages_and_links_are_accepted() {
         (Method::POST, CHANGE, [proxied, ("x-varve-ui", "1")]),
         (
             Method::GET,
-            "/config",
+            "/metrics",
             [("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")],
         ),
     ] {

@@ -175,8 +175,10 @@ fn hide_url_credentials(yaml: &str) -> String {
         let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
         let url = rest.trim_end_matches(|c: char| c.is_whitespace() || matches!(c, '"' | '\''));
         let (location, query) = url.split_once('?').map_or((url, ""), |(at, _)| (at, "?<secret>"));
-        let (user, host) =
-            location.rsplit_once('@').map_or(("", location), |(_, at)| ("<secret>@", at));
+        // An at sign in a path has a slash before it, but so may a password.
+        let is_user = |(user, _): &(&str, &str)| user.contains(':') || !user.contains('/');
+        let user = location.rsplit_once('@').filter(is_user);
+        let (user, host) = user.map_or(("", location), |(_, at)| ("<secret>@", at));
         format!("{scheme}://{user}{host}{query}{}", &rest[url.len()..])
     };
     let line = |line: &str| match line.trim_start_matches([' ', '-']).starts_with("regex:") {
