@@ -114,6 +114,21 @@ fn senders_beyond_the_limit_are_stored_and_reported() {
 }
 
 #[test]
+fn tenant_at_its_series_limit_is_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "limits: {inline: {defaults: {max_series: 1}}}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    for (name, status) in [("first", 204), ("second", 400)] {
+        let one = series(&[("__name__", name)], &[(SystemClock.now_ms(), 1.0)]);
+        assert_eq!(send(&varve.write_url(), "a", body(vec![one])).status, status);
+    }
+    wait_for("the status names the limit", TIMEOUT, || {
+        let status = http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
+        status.contains("tenant a has reached its series limit (max_series)").then_some(())
+    });
+}
+
+#[test]
 fn labels_that_a_query_adds_count_toward_its_memory_limit() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "querier: {reads: {max_memory_per_query: 4MiB}, sharding: {enabled: false}}";

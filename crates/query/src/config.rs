@@ -33,7 +33,7 @@ impl Default for QueryConfig {
     fn default() -> Self {
         Self {
             max_memory: ByteSize::memory_share(32),
-            max_memory_per_tenant: ByteSize::memory_share(32),
+            max_memory_per_tenant: ByteSize::memory_share(28),
             max_memory_per_query: ByteSize::memory_share(16),
             call_timeout: HumanDuration::from_secs(60),
             refresh_ahead: HumanDuration::from_secs(90),

@@ -12,9 +12,9 @@ use varve_wire::remote_write::Fingerprints;
 
 use crate::cache::ReferenceCache;
 use crate::health::CacheHealth;
-use crate::limited_metrics::LimitedMetrics;
 use crate::rate::RateLimiter;
 use crate::sender_directory::SenderDirectory;
+use crate::series_limits::ReachedLimits;
 use crate::{Config, Metrics, Overrides, Partitions};
 
 /// The dependencies of a distributor.
@@ -45,7 +45,7 @@ pub struct Distributor {
     pub(crate) fingerprints: Fingerprints,
     pub(crate) references: ReferenceCache,
     pub(crate) cache_health: Mutex<CacheHealth>,
-    pub(crate) limited_metrics: Mutex<LimitedMetrics>,
+    pub(crate) reached_limits: Mutex<ReachedLimits>,
     pub(crate) senders: SenderDirectory,
     /// The IDs under which the series of rules and pushes are cached. They are not monitored.
     pub(crate) internal_senders: SenderDirectory,
@@ -96,7 +96,7 @@ impl Distributor {
                 metrics.cache.clone(),
             ),
             cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
-            limited_metrics: Mutex::default(),
+            reached_limits: Mutex::default(),
             senders: SenderDirectory::default(),
             internal_senders: SenderDirectory::internal(),
             inflight: MemoryBudget::new(config.max_inflight_bytes.0),

@@ -16,7 +16,6 @@ mod error;
 mod forward;
 mod grpc;
 mod health;
-mod limited_metrics;
 mod limits;
 mod metrics;
 mod partitions;
@@ -28,6 +27,7 @@ mod reply;
 mod retention_rule;
 mod sender_directory;
 mod senders;
+mod series_limits;
 mod shard;
 mod shared_call;
 #[cfg(test)]

@@ -178,6 +178,14 @@ limits! {
     query_max_samples_read: u64 = 0;
     /// Timeout for the tenant's read requests, which overrides `querier.timeout`.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
+    /// Maximum number of uploaded rule groups. Uploads of further groups fail with 400. 0 means no
+    /// limit. Groups from files and Kubernetes do not count, and the next two limits do not apply to
+    /// them.
+    max_rule_groups: u32 = 2000;
+    /// Maximum number of rules in an uploaded group. 0 means no limit.
+    max_rules_per_group: u32 = 1000;
+    /// Minimum `interval` that an uploaded group may specify.
+    min_rule_interval: HumanDuration = HumanDuration::from_secs(1);
     /// Alertmanagers that receive the tenant's alerts instead of `ruler.alerting.alertmanagers`. An
     /// entry inherits no credentials or TLS settings, and its secrets must be in files. An empty list
     /// selects `ruler.alerting.alertmanagers`.

@@ -235,7 +235,7 @@ impl Distributor {
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
-        self.note_limited_metric(tenant, &outcome.refusals);
+        self.note_series_limits(tenant, &outcome.refusals);
         if producer.is_none() {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
             let (stats, now_ms) = (&plan.sender_stats, self.clock.now_ms());

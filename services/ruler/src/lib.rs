@@ -27,6 +27,7 @@ mod simulation;
 mod state;
 mod storage;
 mod supervisor;
+mod upload_limits;
 mod uploaded;
 
 pub use backfill::{BackfillHost, Backfiller};
@@ -37,3 +38,4 @@ pub use listing::BuiltinGroup;
 pub use ruler::{Deps, Ruler, StartError, start};
 pub use rules::MetadataFeatures;
 pub use state::state_objects;
+pub use upload_limits::{UploadLimits, UploadLimitsFn};

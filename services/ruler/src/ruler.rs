@@ -28,7 +28,7 @@ use crate::rules::{Kind, MetadataFeatures};
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
 use crate::uploaded::Uploaded;
-use crate::{Backfiller, BuiltinGroup, Config};
+use crate::{Backfiller, BuiltinGroup, Config, UploadLimitsFn};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
@@ -67,6 +67,8 @@ pub struct Deps {
     pub progress: (watch::Receiver<Option<Arc<Progress>>>, Arc<Notify>),
     /// The usage counters and the deleted tenants.
     pub tenants: Arc<TenantRegistry>,
+    /// The limits on uploaded groups.
+    pub upload_limits: UploadLimitsFn,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
@@ -104,6 +106,7 @@ pub struct Ruler {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
+    pub(crate) upload_limits: UploadLimitsFn,
     /// The groups that have been deleted but not ended yet.
     deleted: tokio::sync::Mutex<DeletedGroups>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
@@ -151,6 +154,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         shared,
         notifier: deps.notifier,
         uploaded: Uploaded::new(deps.bucket, deps.store),
+        upload_limits: deps.upload_limits,
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,

@@ -105,6 +105,8 @@ impl Rules for Ruler {
         let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
         let parse_options = self.shared.storage.parse_options();
         self.check_not_configured(&key).await?;
+        let existing = RuleStore::count_unless_stored(&self.shared.bucket, &key).await?;
+        (self.upload_limits)(&tenant).check(&config, existing)?;
         Group::new(key, &config, &self.config, &parse_options).map_err(Error::invalid)?;
         RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config).await?;
         self.reload_all().await;

@@ -138,3 +138,23 @@ fn upload_cannot_replace_a_group_from_a_file() {
     assert!(listed.contains("configured") && !listed.contains("uploaded"), "{listed}");
     assert_eq!(call(&varve, "DELETE", &namespace, "").status, 202);
 }
+
+#[test]
+fn uploads_beyond_the_limits_are_rejected() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "limits: {inline: {defaults: {max_rule_groups: 1, max_rules_per_group: 2}}}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    for (name, interval, rules, limit) in [
+        ("a/1", "1m", 3, "max_rules_per_group"),
+        ("a/1", "10ms", 1, "min_rule_interval"),
+        ("a/1", "1s", 2, ""),
+        ("b", "1m", 1, "max_rule_groups"),
+        ("a/1", "1m", 1, ""),
+    ] {
+        let rules = vec!["{record: one, expr: vector(1)}"; rules].join(", ");
+        let group = format!("{{name: {name}, interval: {interval}, rules: [{rules}]}}");
+        let response = call(&varve, "POST", "/team", &group);
+        assert_eq!(response.status, if limit.is_empty() { 202 } else { 400 }, "{}", response.body);
+        assert!(response.body.contains(limit), "{}", response.body);
+    }
+}

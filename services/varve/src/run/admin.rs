@@ -233,7 +233,7 @@ impl ProcessAdmin {
             .distributor
             .get()
             .into_iter()
-            .flat_map(|d| [d.limited_metric_problems(), d.sender_problems()].concat());
+            .flat_map(|d| [d.series_limit_problems(), d.sender_problems()].concat());
         let own =
             [failure, self.stale_address_problem(), bucket, cache, self.trace_export_problem()];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());

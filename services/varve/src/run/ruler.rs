@@ -11,7 +11,7 @@ use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
-use varve_ruler::{BuiltinGroup, Ruler};
+use varve_ruler::{BuiltinGroup, Ruler, UploadLimits, UploadLimitsFn};
 use varve_ruler_state::StateStore;
 use varve_sender_monitor::SenderMonitor;
 use varve_service::{Querier, Writer};
@@ -98,6 +98,7 @@ impl RulerServices {
             inactive_clusters: sender_monitor.inactive_clusters(),
             progress: sender_monitor.progress(),
             tenants: Arc::clone(&shared.tenants),
+            upload_limits: upload_limits(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
             metadata_features: varve_ruler::MetadataFeatures {
@@ -151,6 +152,19 @@ pub(super) fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
     Arc::new(move || RoleMembers {
         local_node: cluster.node().unwrap_or(0),
         nodes: cluster.live_nodes(role.name()),
+    })
+}
+
+fn upload_limits(shared: &SharedDeps) -> UploadLimitsFn {
+    let overrides = shared.overrides.clone();
+    Arc::new(move |tenant| {
+        let overrides = overrides.borrow();
+        let limits = overrides.tenant(tenant);
+        UploadLimits {
+            max_groups: limits.max_rule_groups,
+            max_rules: limits.max_rules_per_group,
+            min_interval: limits.min_rule_interval,
+        }
     })
 }
 
