@@ -288,7 +288,7 @@ fn audit_log_names_the_user_tenant_and_client_of_changes_and_denials() {
         ("edge", "/metrics/job/a", "a 1\n", 200),
         ("edge", "/tenant/a/config/v1/rules/team", group, 403),
         ("edge", "/tenant/b/metrics/job/a", "a 1\n", 403),
-        ("nobody", "/tenant/a/api/v1/write", "", 401),
+        ("unknown", "/tenant/a/api/v1/write", "", 401),
     ] {
         let request = http::client().post(varve.url(path)).bearer_auth(token(user)).body(body);
         let response = http::send(request.header("X-Forwarded-For", "198.51.100.7"));
