@@ -105,7 +105,7 @@ fn senders_beyond_the_limit_are_stored_and_reported() {
     wait_for("the senders are listed", TIMEOUT, || (senders("quiet") > 0).then_some(()));
     assert_eq!((senders("noisy"), senders("quiet")), (3, 1));
     let stored = Client::new("noisy", TIMEOUT).query(&varve.url(""), "count(up)", now / 1000 + 1);
-    assert_eq!(stored.ok().expect("the query succeeds")["result"][0]["value"][1], "5");
+    assert_eq!(stored.expect("the query succeeds")["result"][0]["value"][1], "5");
     wait_for("the status names the limit", TIMEOUT, || {
         let status = http::get(&varve.url("/api/v1/admin/cluster"), &[]).body;
         assert!(!status.contains("tenant quiet has more"), "pushes are not senders: {status}");
