@@ -1,6 +1,7 @@
 //! The memory usage of queries over many blocks.
 
 use varve_tests::client::Client;
+use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::report::report;
 use varve_tests::varve::Varve;
@@ -36,7 +37,8 @@ fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
     varve.start();
 
     let resident = || varve.metric("process_resident_memory_bytes");
-    assert_count(&varve, NO_MATCH, 0);
+    // This query reads one block. It loads the code for reading, which is also resident memory.
+    assert_count(&varve, &format!(r#"m1{{pod="1-{:0200}"}}"#, 1), 1);
     let (before, client) = (resident(), Client::new(TENANT, TIMEOUT));
     for _ in 0..3 {
         assert_count(&varve, NO_MATCH, 0);
@@ -45,8 +47,10 @@ fn repeated_queries_over_many_blocks_stay_within_the_reader_cache_size() {
         let found = client.get(&varve.url("/api/v1/series"), &matcher).json();
         assert_eq!(found["data"].as_array().map(Vec::len), Some(DAYS as usize));
     }
-    // The label values of all blocks take 48 MB, and twice that while they are decoded.
-    let growth_mb = (resident() - before) / 1e6;
+    // The label values of all blocks take 48 MB. The allocator returns the memory that the queries
+    // have freed only after some seconds, and never returns memory that a cache still holds.
+    let growth_mb = wait_for("less than 40 MB of additional memory is resident", TIMEOUT, || {
+        Some((resident() - before) / 1e6).filter(|growth_mb| *growth_mb < 40.0)
+    });
     report(format!("resident memory grew by {growth_mb:.0} MB"));
-    assert!(growth_mb < 60.0, "resident memory grew by {growth_mb} MB");
 }
