@@ -169,6 +169,22 @@ groups:
           summary: "A sender's series count is growing rapidly."
           description: "Prometheus {{ $labels.sender_prometheus }} in cluster {{ $labels.sender_cluster }} has {{ $value | humanize }} more series than an hour ago."
           runbook_url: docs/operations/runbooks.md#varvecardinalityspike
+      - alert: VarveSeriesMemoryHigh
+        expr: varve_ingester_series_memory_bytes / varve_ingester_series_memory_threshold_bytes > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "An ingester has little memory for new series."
+          description: "The series on {{ $labels.instance }} use {{ $value | humanizePercentage }} of the memory from which new series are refused."
+          runbook_url: docs/operations/runbooks.md#varveseriesmemoryhigh
+      - alert: VarveSeriesMemoryFull
+        expr: sum by (job) (rate(varve_distributor_refused_total{reason="memory_limit"}[5m])) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Varve is refusing new series for lack of memory."
+          description: "{{ $labels.job }} is refusing the new series of the tenants that have grown. Run `varve cluster status` to see the tenants."
+          runbook_url: docs/operations/runbooks.md#varveseriesmemoryfull
       - alert: VarveTenantNearLimit
         expr: max by (job, tenant, limit) (varve_tenant_limit_utilization_ratio) > 0.8
         for: 15m
@@ -177,6 +193,22 @@ groups:
           summary: "A tenant is close to one of its limits."
           description: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.limit }}."
           runbook_url: docs/operations/runbooks.md#varvetenantnearlimit
+      - alert: VarveSeriesLimitReached
+        expr: sum by (job, tenant, reason, group) (rate(varve_distributor_series_limit_refused_total[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A series limit is refusing new series."
+          description: "New series of tenant {{ $labels.tenant }} are refused with the reason {{ $labels.reason }}. {{ $labels.group }}"
+          runbook_url: docs/operations/runbooks.md#varveserieslimitreached
+      - alert: VarveTenantLimitReached
+        expr: sum by (job) (increase(varve_tenants_refused_requests_total[10m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Varve is refusing new tenants."
+          description: "{{ $labels.job }} has reached tenants.max_tenants. Run `varve cluster status` to see a refused tenant."
+          runbook_url: docs/operations/runbooks.md#varvetenantlimitreached
       - alert: VarveQueriesFailing
         expr: sum by (job) (rate(varve_querier_queries_total{outcome=~"unavailable|timeout|corrupt|internal"}[5m])) / sum by (job) (rate(varve_querier_queries_total[5m])) > 0.05
         for: 10m
@@ -193,6 +225,14 @@ groups:
           summary: "Rule evaluations are failing or late."
           description: "{{ $labels.job }} is failing to evaluate some rules, or is missing their scheduled evaluations."
           runbook_url: docs/operations/runbooks.md#varverulesfailing
+      - alert: VarveAlertLimitReached
+        expr: sum by (job) (varve_ruler_limited_rules) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Alerting rules cannot create new alerts."
+          description: "{{ $value }} rules of {{ $labels.job }} have reached a limit on alerts. Run `varve cluster status` to see the tenants and rules."
+          runbook_url: docs/operations/runbooks.md#varvealertlimitreached
       - alert: VarveRulesWaiting
         expr: sum by (job) (varve_ruler_waiting_groups{cause!="cluster"}) > 0
         for: 10m

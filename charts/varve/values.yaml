@@ -92,10 +92,10 @@ volume:
   # Defaults to the cluster's default storage class.
   storageClass: ""
 
-# Resource requests and limits of each pod. Varve's memory budgets scale with the memory limit; for
-# example, queries may use a quarter of it. Each active series needs an additional 1 to 2.5 KB
-# (docs/operations/overload.md). Without a limit, the budgets scale with the node's memory, up to 8
-# GiB.
+# Resource requests and limits of each stateful pod. The memory request and limit default to 4Gi. If
+# you set only one of them, the other gets the same value. Each active series needs about 4 KB in
+# each pod that stores it, and Varve refuses new series when memory is short. All memory budgets
+# scale with the limit (docs/operations/overload.md).
 resources: {}
   # requests: {cpu: "1", memory: 4Gi}
   # limits: {memory: 8Gi}
@@ -162,7 +162,7 @@ topologySpreadConstraints:
 
 # Stateless Deployments that run selected roles in addition to the stateful pods. Use them to scale
 # queries or writes independently. Grafana's data sources point to the first workers with the
-# querier role.
+# querier role. The memory request and limit of a worker default to 2Gi.
 workers: {}
   # queriers:
   #   roles: [querier, store-gateway]

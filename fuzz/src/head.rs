@@ -50,7 +50,8 @@ async fn exercise_partition(partition: &Partition) {
     for series in partition.select(&tenant(), &[], TimeRange::ALL) {
         let _ = series.map(|series| series.decode(TimeRange::ALL).is_ok());
     }
-    let _ = partition.exemplars(&tenant(), &[Vec::new()], TimeRange::ALL);
+    let memory = varve_runtime::memory::MemoryPool::new(u64::MAX).lease();
+    let _ = partition.exemplars(&tenant(), &[Vec::new()], TimeRange::ALL, &memory);
     partition.label_names(&tenant(), &[], TimeRange::ALL, &mut PageBuilder::default());
     partition.metadata(&tenant(), None, 0);
     for cut in partition.unfinished_cuts() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message;
-use varve_model::{Labels, METRIC_NAME};
+use varve_model::{Labels, METRIC_NAME, RequestMemory};
 use varve_push::{Family, group, parse_protobuf, parse_text};
 use varve_wire::prompb::client::{
     Bucket, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType, Quantile, Summary,
@@ -55,8 +55,10 @@ pub(crate) fn seeds() -> Seeds {
 pub(crate) fn request(bytes: &[u8]) {
     let [selector, input @ ..] = bytes else { return };
     match selector % 3 {
-        TEXT => check_families(&parse_text(input).unwrap_or_default()),
-        PROTOBUF => check_families(&parse_protobuf(input).unwrap_or_default()),
+        TEXT => check_families(&parse_text(input, &RequestMemory::default()).unwrap_or_default()),
+        PROTOBUF => {
+            check_families(&parse_protobuf(input, &RequestMemory::default()).unwrap_or_default());
+        }
         _ => group(&String::from_utf8_lossy(input)).iter().for_each(check_group),
     }
 }
@@ -68,7 +70,8 @@ fn check_families(families: &[Family]) {
         assert!(series.iter().all(|(labels, _)| labels.metric_name().starts_with(name)));
         // Without a `TYPE` comment, each metric name becomes a family of its own.
         let text: String = series.iter().map(|(labels, value)| line(labels, *value)).collect();
-        let parsed = parse_text(text.as_bytes()).expect("the printed family parses");
+        let parsed = parse_text(text.as_bytes(), &RequestMemory::default())
+            .expect("the printed family parses");
         let mut parsed: Vec<_> = parsed.into_iter().flat_map(|family| family.series).collect();
         parsed.sort_by(|a, b| a.0.cmp(&b.0));
         assert_eq!(parsed.len(), series.len());

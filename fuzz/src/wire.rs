@@ -77,7 +77,7 @@ pub(crate) fn read_v2(bytes: &[u8]) -> Result<Counts, DecodeError> {
 
 /// Checks the decoder for a decompressed remote read request.
 pub(crate) fn remote_read(bytes: &[u8]) {
-    let handwritten = ReadRequest::decode(bytes);
+    let handwritten = ReadRequest::decode(bytes, &Default::default());
     if let (Ok(generated), Ok(handwritten)) = (prompb::v1::ReadRequest::decode(bytes), handwritten)
     {
         let ends = generated.queries.iter().map(|q| q.end_timestamp_ms);

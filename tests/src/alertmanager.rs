@@ -43,11 +43,30 @@ impl Alertmanager {
     /// timeout. Otherwise, the first peer could report an alert as resolved during the wait, and
     /// the second peer would then report the alert as firing.
     pub fn start(name: &str, dir: &Path, receiver: &Receiver, peers: &[Self]) -> Option<Self> {
+        Self::start_with_routes(name, dir, receiver, peers, "")
+    }
+
+    /// Starts a single Alertmanager that accepts the alerts of `tenant` but does not notify
+    /// `receiver` of them.
+    pub fn start_muting(name: &str, dir: &Path, receiver: &Receiver, tenant: &str) -> Option<Self> {
+        let route = format!(
+            "{{matchers: ['varve_tenant={tenant}'], receiver: muted, group_by: [varve_tenant], group_interval: 1h}}"
+        );
+        Self::start_with_routes(name, dir, receiver, &[], &route)
+    }
+
+    fn start_with_routes(
+        name: &str,
+        dir: &Path,
+        receiver: &Receiver,
+        peers: &[Self],
+        routes: &str,
+    ) -> Option<Self> {
         let program = dependency::ALERTMANAGER.require()?;
         let config = dir.join(format!("{name}.yml"));
         let url = &receiver.url;
         let text = format!(
-            "route: {{receiver: test, group_by: ['...'], group_wait: 0s, group_interval: 10s, repeat_interval: 4h}}\nreceivers: [{{name: test, webhook_configs: [{{url: '{url}', send_resolved: true}}]}}]\n"
+            "route: {{receiver: test, group_by: ['...'], group_wait: 0s, group_interval: 10s, repeat_interval: 4h, routes: [{routes}]}}\nreceivers: [{{name: muted}}, {{name: test, webhook_configs: [{{url: '{url}', send_resolved: true}}]}}]\n"
         );
         std::fs::write(&config, text).expect("write configuration");
         let (port, gossip_port) = (free_port(), free_port());
@@ -73,6 +92,13 @@ impl Alertmanager {
     /// Returns the `host:port` address that accepts alerts.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
+    }
+
+    /// Returns the number of firing and resolved alerts received so far, including repetitions.
+    pub fn received_alerts(&self) -> u64 {
+        let metrics = http::get(&format!("http://{}/metrics", self.address()), &[]).body;
+        let lines = metrics.lines().filter(|l| l.starts_with("alertmanager_alerts_received_total"));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>() as u64
     }
 }
 

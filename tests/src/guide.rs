@@ -84,7 +84,8 @@ pub fn parse_yaml(text: &str) -> Value {
     value
 }
 
-fn yaml_example(page: &str, marker: &str) -> Value {
+/// Returns the first YAML example in `page` that contains `marker`.
+pub fn yaml_example(page: &str, marker: &str) -> Value {
     parse_yaml(&example(page, marker))
 }
 

@@ -34,6 +34,7 @@ pub mod remote_write;
 pub mod report;
 pub mod scrape;
 pub mod seed;
+pub mod series_flood;
 pub mod streaming;
 pub mod thanos;
 #[cfg(test)]

@@ -24,7 +24,6 @@ pub struct Varve {
     dir: PathBuf,
     /// The emulated machine to run on, or `None` for the test's own network namespace.
     machine: Option<Machine>,
-    container: Option<Arc<Container>>,
     http: u16,
     /// Whether the HTTP API uses TLS.
     https: bool,
@@ -32,6 +31,8 @@ pub struct Varve {
     args: Vec<String>,
     env: Vec<(String, String)>,
     process: Option<Process>,
+    /// Dropped after `process`, because a cgroup with a process cannot be removed.
+    container: Option<Arc<Container>>,
 }
 
 impl Varve {
@@ -64,7 +65,7 @@ impl Varve {
         self
     }
 
-    /// Runs the process in a memory-limited container.
+    /// Runs the process within the limits of a container.
     pub fn in_container(mut self, container: &Arc<Container>) -> Self {
         self.container = Some(Arc::clone(container));
         self
@@ -211,9 +212,12 @@ impl Varve {
     /// Starts the process without waiting for it to become ready.
     pub fn launch(&mut self) {
         let wrapped = self.machine.as_ref().map(|machine| machine.command(&self.binary));
-        let wrapped =
-            wrapped.or(self.container.as_ref().map(|container| container.command(&self.binary)));
         let mut command = wrapped.unwrap_or_else(|| Command::new(&self.binary));
+        if let Some(container) = &self.container {
+            let inner = command;
+            command = container.command(inner.get_program().as_ref());
+            command.args(inner.get_args());
+        }
         command
             .arg("run")
             .args(["--http-listen", &format!("{}:{}", self.host(), self.http)])

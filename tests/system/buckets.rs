@@ -4,7 +4,6 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -154,8 +153,8 @@ fn local_bucket_survives_node_replacement_and_catalog_rebuild() {
     varve.terminate();
 
     std::fs::remove_dir_all(bucket_dir.join("t/catalog")).expect("delete the catalog");
-    let rebuilt = Command::new(BINARY)
-        .args(["tools", "bucket", "rebuild-catalog", "--config-file"])
+    let rebuilt = crate::tools(dir.path())
+        .args(["bucket", "rebuild-catalog", "--config-file"])
         .arg(dir.path().join("second.yaml"))
         .output()
         .expect("run varve");

@@ -1,7 +1,5 @@
 //! Tests `varve tools compare`, which runs dashboard queries against Prometheus and Varve.
 
-use std::process::Command;
-
 use serde_json::json;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::oracle::{Oracle, OracleOptions};
@@ -53,8 +51,8 @@ fn compare_reports_differences_by_panel() {
     std::fs::write(dashboards_dir.join("shop.json"), dashboard.to_string())
         .expect("write a dashboard");
     let compare = || {
-        let out = Command::new(BINARY)
-            .args(["tools", "compare", old.url(), &new.url(""), "--dashboards"])
+        let out = crate::tools(dir.path())
+            .args(["compare", old.url(), &new.url(""), "--dashboards"])
             .arg(dir.path().join("dashboards"))
             .output()
             .expect("run varve");

@@ -114,6 +114,40 @@ fn senders_beyond_the_limit_are_stored_and_reported() {
 }
 
 #[test]
+fn changing_senders_do_not_grow_the_sender_monitor() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "limits: {inline: {defaults: {max_senders: 3}}}\nruler: {sender_down_after: 4s}";
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(config);
+    // A restart empties the distributor's registry, but not the saved state of the monitor.
+    for round in 0..3 {
+        varve.start();
+        let newest = format!("changing{round}b");
+        let senders = wait_for("the newest sender is tracked", TIMEOUT, || {
+            for cluster in ["steady", &format!("changing{round}a"), &newest] {
+                let labels = [("__name__", "up"), ("cluster", cluster)];
+                let up = series(&labels, &[(SystemClock.now_ms(), 1.0)]);
+                assert_eq!(send(&varve.write_url(), "a", body(vec![up])).status, 204);
+            }
+            let listed = Client::new("a", TIMEOUT).get(&varve.url("/api/v1/senders"), &[]).body;
+            listed.contains(&newest).then_some(listed)
+        });
+        assert_eq!(senders.matches("\"cluster\":").count(), 3, "{senders}");
+        assert!(senders.contains("steady"), "{senders}");
+        let metrics = http::get(&varve.url("/metrics"), &[]).body;
+        assert!(metrics.matches("\nvarve_sender_lag_seconds{").count() <= 3);
+        if round < 2 {
+            varve.terminate();
+        }
+    }
+    // The progress of senders follows the list at its next poll.
+    let saved = wait_for("the progress of the newest sender is saved", TIMEOUT, || {
+        let saved = std::fs::read_to_string(varve.data_dir().join("ruler/progress.json")).ok()?;
+        saved.contains("changing2b").then_some(saved)
+    });
+    assert!(!saved.contains("changing0"), "{saved}");
+}
+
+#[test]
 fn tenant_at_its_series_limit_is_reported() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "limits: {inline: {defaults: {max_series: 1}}}";

@@ -253,8 +253,8 @@ fn killed_import_resumes_without_duplicates() {
 
     // A rebuilt catalog has the same samples and still records which blocks were imported. If both
     // imports uploaded a block, the catalog may list the other copy.
-    let mut rebuild = Command::new(BINARY);
-    rebuild.args(["tools", "bucket", "rebuild-catalog", "--bucket-url"]).arg(fixture.bucket());
+    let mut rebuild = crate::tools(fixture.dir.path());
+    rebuild.args(["bucket", "rebuild-catalog", "--bucket-url"]).arg(fixture.bucket());
     assert!(rebuild.output().expect("run varve").status.success());
     let samples = |blocks: &[BlockEntry]| {
         let mut all: Vec<_> = blocks.iter().map(|b| (b.range, b.cut, b.samples)).collect();

@@ -1,6 +1,8 @@
 //! Tests that a tenant depends only on its own partitions and cannot act on the cluster.
 
+use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use varve_tests::client::Client;
@@ -90,12 +92,37 @@ fn cluster_routes_are_not_served_under_a_prefix() {
     assert_eq!(http::get(&varve.url("/metrics"), &[]).status, 200);
 }
 
+/// Returns the files under `dir` that contain `text`.
+fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let search = |path: PathBuf| match fs::read(&path) {
+        Ok(bytes) => Vec::from_iter(String::from_utf8_lossy(&bytes).contains(text).then_some(path)),
+        Err(_) => files_with(&path, text),
+    };
+    paths.flat_map(search).collect()
+}
+
 #[test]
 fn other_users_cannot_read_the_cluster_secret() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let varve = Varve::new(BINARY, "varve", dir.path()).started();
-    let (file, tables) =
-        (varve.data_dir().join("cluster.json"), varve.data_dir().join("bucket/__varve/cluster"));
-    let mode = |path| std::fs::metadata(path).expect("read the metadata").permissions().mode();
-    assert_eq!((mode(&file) & 0o077, mode(&tables) & 0o007), (0, 0));
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let (file, bucket) = (varve.data_dir().join("cluster.json"), varve.data_dir().join("bucket"));
+    let saved = fs::read(&file).expect("read cluster.json");
+    let saved: serde_json::Value = serde_json::from_slice(&saved).expect("valid JSON");
+    let secret = saved["table"]["secret"].as_str().expect("the table has a secret");
+    let mode = |path: &Path| fs::metadata(path).expect("read the metadata").permissions().mode();
+    assert_eq!(mode(&file) & 0o077, 0);
+
+    // The second round finds the permissions of release 0.1.0, or of a careless copy.
+    for _ in 0..2 {
+        varve.terminate();
+        let mut paths = files_with(dir.path(), secret);
+        assert!(paths.len() > 1, "{paths:?}");
+        paths.extend([bucket.join("__varve/cluster"), bucket.join("~scratch")]);
+        for path in paths {
+            assert_eq!(mode(&path) & 0o007, 0, "{}", path.display());
+            fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("set the permissions");
+        }
+        varve.start();
+    }
 }

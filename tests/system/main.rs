@@ -21,6 +21,7 @@ mod cluster;
 mod collector;
 mod compaction;
 mod compaction_fleet;
+mod compaction_memory;
 mod compare_tool;
 mod completions;
 mod configuration;
@@ -68,6 +69,7 @@ mod remote_write_2;
 mod remote_write_modes;
 mod replacement;
 mod replicas;
+mod request_memory;
 mod results_cache;
 mod retention;
 mod rollups;
@@ -76,6 +78,8 @@ mod seam;
 mod self_monitoring;
 mod senders;
 mod series_balance;
+mod series_limits;
+mod series_memory;
 mod sharding;
 mod slow_clients;
 mod small_disks;
@@ -94,3 +98,10 @@ mod workload;
 
 /// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");
+
+/// Returns the command `varve tools`. It runs in `dir`, where it creates its default data directory.
+fn tools(dir: &std::path::Path) -> std::process::Command {
+    let mut command = std::process::Command::new(BINARY);
+    command.arg("tools").current_dir(dir);
+    command
+}

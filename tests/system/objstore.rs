@@ -1,7 +1,6 @@
 //! Tests Thanos' `objstore.yml` and the errors of each provider against real servers.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -82,8 +81,8 @@ fn write(dir: &Path, name: &str, content: &Value) -> String {
 
 /// Runs `varve tools` with the foreign variables. Returns its output, or its error output.
 fn tool(dir: &Path, args: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(BINARY);
-    command.arg("tools").args(args).current_dir(dir).envs(FOREIGN_VARIABLES);
+    let mut command = crate::tools(dir);
+    command.args(args).envs(FOREIGN_VARIABLES);
     let output = command.output().expect("run varve");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

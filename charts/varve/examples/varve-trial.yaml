@@ -12,6 +12,9 @@ limits:
   defaults:
     retention: 15d
 
+resources:
+  limits: {memory: 2Gi}
+
 volume:
   size: 20Gi
 

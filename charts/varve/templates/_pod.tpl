@@ -1,7 +1,14 @@
-{{/* The pod spec. Arguments: root, roles (empty means all), resources, selector. */}}
+{{/* The pod spec. Arguments: root, roles (empty means all), resources, defaultMemory,
+selector. */}}
 {{- define "varve.pod" -}}
 {{- $roles := .roles }}
-{{- $resources := .resources }}
+{{- $resources := deepCopy (.resources | default dict) }}
+{{- /* The defaults are not in values.yaml, where a request could exceed a lower limit of the user. */}}
+{{- $requests := $resources.requests | default dict }}
+{{- $limits := $resources.limits | default dict }}
+{{- $limit := $limits.memory | default $requests.memory | default .defaultMemory }}
+{{- $_ := set $resources "limits" (set $limits "memory" $limit) }}
+{{- $_ = set $resources "requests" (set $requests "memory" ($requests.memory | default $limit)) }}
 {{- $selector := .selector }}
 {{- $ruleConfigMaps := list }}
 {{- range .root.Values.rules.configMaps }}
@@ -116,10 +123,8 @@ containers:
       preStop:
         sleep:
           seconds: 5
-    {{- with $resources }}
     resources:
-      {{- toYaml . | nindent 6 }}
-    {{- end }}
+      {{- toYaml $resources | nindent 6 }}
     {{- with .Values.securityContext }}
     securityContext:
       {{- toYaml . | nindent 6 }}

@@ -22,7 +22,7 @@ spec:
       {{- dict "root" . "labels" (include "varve.labels" .) | include "varve.podMetadata" | nindent 6 }}
     spec:
       {{- $selector := include "varve.selector" . }}
-      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "selector" $selector | include "varve.pod" | nindent 6 }}
+      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "defaultMemory" "4Gi" "selector" $selector | include "varve.pod" | nindent 6 }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,6 +1,7 @@
 //! Selects the alerts that are due, and passes them to their destination.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use varve_model::Labels;
 
@@ -18,7 +19,7 @@ pub struct OutgoingAlert {
     /// The time at which the alert was resolved, or at which it expires unless it is resent.
     pub ends_ms: i64,
     /// The expression of the alerting rule, for the generator URL.
-    pub expr: String,
+    pub expr: Arc<str>,
 }
 
 /// A destination of alerts.
@@ -43,6 +44,7 @@ impl dyn AlertSink + '_ {
         expr: &str,
     ) {
         let until = at + 4 * interval.max(resend_delay);
+        let expr = Arc::<str>::from(expr);
         let due = alerts.filter(|alert| alert.is_due(at, resend_delay));
         let outgoing = due.map(|alert| {
             alert.sent_ms = Some(at);
@@ -51,7 +53,7 @@ impl dyn AlertSink + '_ {
                 annotations: alert.annotations.clone(),
                 starts_ms: alert.fired_ms.unwrap_or(at),
                 ends_ms: alert.resolved_ms.unwrap_or(until),
-                expr: expr.to_owned(),
+                expr: Arc::clone(&expr),
             }
         });
         self.send(tenant, outgoing.collect());

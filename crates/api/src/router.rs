@@ -40,7 +40,11 @@ const WRITE_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     let clock = services.clock;
     let metrics = Metrics::new(&services.registry)?;
-    let delivery = Delivery { stall_timeout: services.stall_timeout, metrics: metrics.clone() };
+    let delivery = Delivery {
+        stall_timeout: services.stall_timeout,
+        metrics: metrics.clone(),
+        requests: services.requests,
+    };
     let instrumentation = Arc::new(Instrumentation { metrics, clock: Arc::clone(&clock) });
     let query_state = services.querier.clone().map(|querier| QueryRole {
         querier,

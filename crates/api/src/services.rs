@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use varve_auth::Authenticator;
 use varve_runtime::Clock;
 use varve_service::{
-    Admin, PushStore, Querier, Rules, Senders, ServiceSlot, TenantRegistry, Tenants, Writer,
+    Admin, PushStore, Querier, RequestPool, Rules, Senders, ServiceSlot, TenantRegistry, Tenants,
+    Writer,
 };
 
 use crate::request::peer::Network;
@@ -46,6 +47,8 @@ pub struct Services {
     pub process: ProcessInfo,
     /// Maximum size of a write request body before decompression, in bytes.
     pub max_write_body: usize,
+    /// Memory for all requests other than writes.
+    pub requests: RequestPool,
     /// Time after which a response is aborted if the client reads none of it.
     pub stall_timeout: Duration,
     /// Header that specifies the tenant, in addition to `X-Scope-OrgID` and `THANOS-TENANT`.

@@ -11,7 +11,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use ring::digest::{SHA256, digest};
 use tokio::sync::watch;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::config::parse_settings;
 use varve_runtime::{Files, watch_files};
 
@@ -179,6 +179,11 @@ impl Authenticator {
     /// Returns whether any user has a basic auth password.
     pub fn has_passwords(&self) -> bool {
         !self.database.borrow().passwords.is_empty()
+    }
+
+    /// Returns whether a user without access to all tenants has access to `tenant`.
+    pub fn lists_tenant(&self, tenant: &TenantId) -> bool {
+        self.database.borrow().users.iter().any(|user| user.identity.lists_tenant(tenant))
     }
 
     /// Authenticates a request by its headers.

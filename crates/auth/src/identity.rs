@@ -106,6 +106,11 @@ impl Identity {
         self.tenants.is_none()
     }
 
+    /// Returns whether the user's list of tenants contains the name of `tenant`.
+    pub(crate) fn lists_tenant(&self, tenant: &TenantId) -> bool {
+        self.tenants.as_ref().is_some_and(|tenants| tenants.contains(tenant))
+    }
+
     /// Resolves and authorizes the tenant of a request. If the request specifies no tenant, a user
     /// with exactly one tenant gets that tenant.
     ///

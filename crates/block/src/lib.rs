@@ -31,7 +31,8 @@ mod schema;
 mod write;
 
 pub use compact::{
-    CompactError, CompactSpec, CompactTarget, MAX_OUTPUTS_PER_PASS, MAX_SOURCES, compact,
+    CompactError, CompactSpec, CompactTarget, LabelLimits, MAX_OUTPUTS_PER_PASS, MAX_SOURCES,
+    compact,
 };
 pub use digests::Digests;
 pub use encoded::{ChunkKind, EncodedChunk, EncodedSeries};

@@ -120,6 +120,11 @@ pub fn cluster() -> ObjectPath {
     ObjectPath::from_parts(["__varve", "cluster"])
 }
 
+/// Returns the directories whose objects can contain the cluster secret.
+pub(crate) fn secret_directories() -> [ObjectPath; 2] {
+    [cluster(), probe().join("intents")]
+}
+
 /// Returns the path of the marker that shows that the bucket has had a cluster.
 pub fn has_cluster() -> ObjectPath {
     probe().join("has-cluster")

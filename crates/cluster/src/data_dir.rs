@@ -122,6 +122,11 @@ impl DataDir {
             // A killed process may have renamed the file without syncing the directory.
             let (disk, file) = (Arc::clone(&data_dir.disk), path.clone());
             blocking(move || disk.sync_parent(&file)).await.map_err(|e| failed(&path, &e))?;
+            // A copy of the data directory may have lost the permissions that protect the secret.
+            let (disk, file) = (Arc::clone(&data_dir.disk), path.clone());
+            if let Err(error) = blocking(move || disk.deny_others(&file)).await {
+                tracing::warn!(%error, path = %path.display(), "failed to restrict permissions; other users may be able to read the cluster secret");
+            }
         }
         Ok((data_dir, table))
     }

@@ -92,6 +92,12 @@ pub trait Disk: Send + Sync + 'static {
         self.create(path)
     }
 
+    /// Removes all permissions on a file or directory from the users who are neither its owner nor in
+    /// its group.
+    fn deny_others(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 

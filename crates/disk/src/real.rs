@@ -4,9 +4,9 @@
 //! full disk is detected before any data is written. On macOS, `std::fs` syncs with `F_FULLFSYNC`,
 //! which also flushes the drive's cache.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -34,6 +34,13 @@ impl Disk for RealDisk {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create_new(true).mode(0o600).open(path)?;
         Ok(Arc::new(RealFile { file }))
+    }
+
+    fn deny_others(&self, path: &Path) -> io::Result<()> {
+        match fs::metadata(path)?.mode() {
+            mode if mode & 0o007 == 0 => Ok(()),
+            mode => fs::set_permissions(path, Permissions::from_mode(mode & !0o007)),
+        }
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {

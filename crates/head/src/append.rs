@@ -11,25 +11,26 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use varve_block::EncodedSeries;
-use varve_model::{HashRange, Labels, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, TenantId};
 use varve_wal::EntryKind;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
+use crate::activity::Activity;
 use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
-use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples, times};
-use crate::metric_limit::{MetricCheck, MetricReservation};
-use crate::partition::Inner;
+use crate::group_counts;
+use crate::group_limit::{GroupCheck, GroupReservation};
+use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples};
+use crate::memory_admission::{self, AdmittedSeries, SeriesMemory, SeriesOrigin};
+use crate::partition::{Inner, blocking};
 use crate::skipped::{PositionMap, RefusedSeries, SkipReason, SkippedSeries};
-use crate::tenant::DEFAULT_OUT_OF_ORDER;
+use crate::state::State;
+use crate::tenant::{DEFAULT_OUT_OF_ORDER, Tenant};
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
 
-/// Factor by which moved series may exceed the series limit. New series can use up the limit of a
-/// head before the moved series arrive.
-const MOVED_SERIES_LIMIT_FACTOR: u64 = 2;
-/// Maximum time between the samples of a moved series in its earlier head and in this head, in
-/// milliseconds.
-const MOVED_SERIES_GAP_MS: i64 = 10 * 60_000;
+/// Factor by which returning and moved series may exceed a series limit. New series can use up the
+/// limit before these series arrive.
+const RETURNING_SERIES_LIMIT_FACTOR: u64 = 2;
 
 /// The sender of a batch, and the stored samples that the batch is compared with. The default is a
 /// sender without an HA replica label, and no samples outside the head.
@@ -39,11 +40,13 @@ pub struct AppendContext<'a> {
     pub ha_server: Option<u64>,
     /// The source of stored samples that the head does not have.
     pub shipped: &'a dyn ShippedSamples,
+    /// The memory for new series, or `None` if it is unlimited.
+    pub memory: Option<&'a dyn SeriesMemory>,
 }
 
 impl Default for AppendContext<'_> {
     fn default() -> Self {
-        Self { ha_server: None, shipped: &NoShippedSamples }
+        Self { ha_server: None, shipped: &NoShippedSamples, memory: None }
     }
 }
 
@@ -94,10 +97,13 @@ struct BatchCheck {
     removals: u64,
     /// New series refused by a series limit.
     skipped: SkippedSeries,
-    /// Number of the tenant's series in the partition's hash range, including new series in batches
-    /// that are not applied yet.
+    /// The position in [`AppendLimits::groups`] of the limit that has refused a series, by the
+    /// position of the series.
+    refusing_limits: HashMap<usize, usize>,
+    /// Number of the tenant's active series in the partition's hash range, including new series in
+    /// batches that are not applied yet.
     series: u64,
-    reservations: (Reservation, MetricReservation),
+    reservations: (Reservation, GroupReservation),
 }
 
 /// Implements [`crate::Partition::append`].
@@ -105,19 +111,26 @@ pub(crate) async fn append(
     inner: &Arc<Inner>,
     bytes: Bytes,
     limits: AppendLimits,
-    AppendContext { ha_server, shipped }: AppendContext<'_>,
+    AppendContext { ha_server, shipped, memory }: AppendContext<'_>,
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
-    let mut checked = check(inner, &batch, &limits, &HashSet::new());
+    let mut checked = count_and_check(inner, &batch, &limits, &HashSet::new()).await?;
     if !checked.skipped.is_empty() {
-        let moved = shipped.find_moved(refused_series(&batch, &checked.skipped)).await;
+        let is_refused = |position| checked.skipped.get(position).is_some();
+        let moved = shipped.find_moved(ShippedQuery::for_moved(&batch, is_refused)).await;
         if !moved.is_empty() {
             drop(checked);
-            checked = check(inner, &batch, &limits, &moved);
+            checked = count_and_check(inner, &batch, &limits, &moved).await?;
         }
     }
     if !checked.unknown.is_empty() {
         return Ok(AppendOutcome { unknown: checked.unknown, ..AppendOutcome::default() });
+    }
+    let mut admitted = AdmittedSeries::default();
+    if let Some(memory) = memory {
+        let origin = if limits.is_rule_result { SeriesOrigin::Rule } else { SeriesOrigin::Sender };
+        let content = (&mut batch, &mut checked.skipped);
+        admitted = memory_admission::admit(inner, content, origin, (memory, shipped)).await?;
     }
     let out_of_order_window = limits.out_of_order_window_ms.max(0);
     if checked.out_of_order != out_of_order_window || checked.first_reference.is_some() {
@@ -135,8 +148,9 @@ pub(crate) async fn append(
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
         duplicates = Some(removal.await);
     }
-    let is_unmodified =
-        skipped.is_empty() && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
+    let is_unmodified = skipped.is_empty()
+        && !admitted.has_removed_metadata
+        && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
     let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
     let mut outcome = AppendOutcome::default();
     if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
@@ -150,57 +164,42 @@ pub(crate) async fn append(
         if !outcome.unknown.is_empty() {
             return Ok(AppendOutcome { unknown: outcome.unknown, ..AppendOutcome::default() });
         }
-        refuse(inner, &positions.refused, &limits, checked.series, &mut outcome);
+        refuse(inner, &positions.refused, &limits, (&checked, &admitted), &mut outcome);
     }
     if let Some(duplicates) = duplicates.filter(|_| outcome.unknown.is_empty()) {
         inner.shared.metrics.deduplicated.inc_by(duplicates.confirm(&mut outcome).await?);
     }
-    drop(checked.reservations);
+    drop((checked.reservations, admitted));
     Ok(outcome)
 }
 
-/// Returns the request for the series that a series limit has refused.
-fn refused_series(batch: &WriteBatch, skipped: &SkippedSeries) -> ShippedQuery {
-    let (mut series, mut first, mut last) = (HashSet::new(), i64::MAX, i64::MIN);
-    for (position, sent) in batch.series.iter().enumerate() {
-        if let (SeriesId::New(labels), Some(_)) = (&sent.id, skipped.get(position)) {
-            series.insert(labels);
-            times(sent).for_each(|time| (first, last) = (first.min(time), last.max(time)));
-        }
-    }
-    ShippedQuery {
-        tenant: batch.tenant.clone(),
-        series: series.into_iter().cloned().collect(),
-        range: TimeRange::new(
-            first.min(last).saturating_sub(MOVED_SERIES_GAP_MS),
-            last.saturating_add(MOVED_SERIES_GAP_MS),
-        ),
-        released_at: 0,
-    }
-}
-
-/// Records in `outcome` the series that a series limit has refused. `series` is the number of the
-/// tenant's series in the partition.
+/// Records in `outcome` the series that a limit has refused.
 fn refuse(
     inner: &Inner,
     refused: &[RefusedSeries],
     limits: &AppendLimits,
-    series: u64,
+    (BatchCheck { series, refusing_limits, .. }, admitted): (&BatchCheck, &AdmittedSeries),
     outcome: &mut AppendOutcome,
 ) {
-    fn metric(series: &RefusedSeries) -> Option<&str> {
-        match (&series.id, series.reason) {
-            (SeriesId::New(labels), RefusalReason::MetricSeriesLimit) => Some(labels.metric_name()),
-            _ => None,
-        }
-    }
-    for group in refused.chunk_by(|a, b| metric(a) == metric(b)) {
-        let detail = match metric(&group[0]) {
-            Some(name) => limits.per_metric.describe(name, limits.range_bits),
-            None => format!(
-                "series limit reached: the tenant has {series} series in this partition, and the \
+    let limit_of = |one: &RefusedSeries| refusing_limits.get(&(one.position as usize)).copied();
+    let is_same_limit = |a: &RefusedSeries, b: &RefusedSeries| {
+        let mut by = limit_of(a).into_iter().flat_map(|at| &limits.groups[at].by);
+        (a.reason, limit_of(a)) == (b.reason, limit_of(b))
+            && by.all(|name| a.labels.get(name) == b.labels.get(name))
+    };
+    for group in refused.chunk_by(is_same_limit) {
+        let (name, detail) = match limit_of(&group[0]) {
+            Some(at) => limits.groups[at].describe(&group[0].labels, limits.range_bits),
+            None if group[0].reason == RefusalReason::MemoryLimit => {
+                (String::new(), admitted.shortage.clone().unwrap_or_default())
+            }
+            None => (
+                String::new(),
+                format!(
+                    "series limit reached: the tenant has {series} series in this partition, and the \
                  partition's share of max_series is {}",
-                limits.max_series
+                    limits.max_series
+                ),
             ),
         };
         let reason = group[0].reason;
@@ -210,46 +209,92 @@ fn refuse(
             timestamp: None,
             count: one.count,
             detail: detail.clone(),
+            group: name.clone(),
         }));
         let count: u64 = group.iter().map(|one| u64::from(one.count)).sum();
         inner.shared.metrics.refused.with_label_values(&[reason.as_str()]).inc_by(count);
     }
 }
 
-fn check(
+/// Checks a batch against the head's state, after counting the groups that have no counts yet.
+async fn count_and_check(
     inner: &Inner,
     batch: &WriteBatch,
     limits: &AppendLimits,
     moved: &HashSet<Labels>,
-) -> BatchCheck {
-    let state = inner.shared.state.read();
-    let tenant = state.tenants.get(&batch.tenant);
-    let unknown = state.unknown(batch);
-    let mut reserved = inner.reserved.lock();
-    let in_flight = reserved.get(&batch.tenant).copied().unwrap_or(0);
+) -> Result<BatchCheck> {
     let range = batch.series.iter().find_map(|one| match &one.id {
         SeriesId::New(labels) => Some(HashRange::of(labels.hash64(), limits.range_bits)),
         SeriesId::Known(_) => None,
     });
-    let held = tenant.zip(range).map_or(0, |(tenant, range)| tenant.series_in(range));
+    loop {
+        let (by, range) = {
+            let state = inner.shared.state.read();
+            let uncounted = state.tenants.get(&batch.tenant).zip(range).and_then(|(t, range)| {
+                let mut groupings = limits.groups.iter().map(|limits| &limits.by);
+                Some((groupings.find(|by| t.active.grouping(by, range).is_none())?.clone(), range))
+            });
+            match uncounted {
+                Some(grouping) => grouping,
+                None => return Ok(check(inner, (&state, range), batch, limits, moved)),
+            }
+        };
+        let (shared, id) = (Arc::clone(&inner.shared), batch.tenant.clone());
+        let partition = shared.partition;
+        blocking(partition, move || group_counts::count(&shared.state, &id, &by, range)).await?;
+    }
+}
+
+/// Returns the positions of the series whose reference is unknown or belongs to an inactive series.
+fn inactive_references(tenant: Option<&Tenant>, batch: &WriteBatch) -> Vec<u32> {
+    let is_active = |reference| tenant.is_some_and(|tenant| tenant.series.is_active(reference));
+    (0u32..)
+        .zip(&batch.series)
+        .filter(|(_, one)| matches!(one.id, SeriesId::Known(reference) if !is_active(reference)))
+        .map(|(position, _)| position)
+        .collect()
+}
+
+/// Checks a batch. `range` is the partition's hash range, unless the batch has no labels.
+fn check(
+    inner: &Inner,
+    (state, range): (&State, Option<HashRange>),
+    batch: &WriteBatch,
+    limits: &AppendLimits,
+    moved: &HashSet<Labels>,
+) -> BatchCheck {
+    let tenant = state.tenants.get(&batch.tenant);
+    let unknown = match limits.limits_series() {
+        true => inactive_references(tenant, batch),
+        false => state.unknown(batch),
+    };
+    let mut reserved = inner.reserved.lock();
+    let in_flight = reserved.get(&batch.tenant).copied().unwrap_or(0);
+    let held = tenant.zip(range).map_or(0, |(tenant, range)| tenant.active.series_in(range));
     let mut series = held.saturating_add(in_flight);
     let before = series;
     let mut new: HashSet<&Labels> = HashSet::new();
     let mut skipped = SkippedSeries::default();
     let (proposed, range) = (&inner.proposed_series, range.unwrap_or_default());
-    let mut metrics = MetricCheck::new(&limits.per_metric, proposed, batch, tenant, range);
+    let mut refusing_limits = HashMap::new();
+    let mut groups = GroupCheck::new(limits, proposed, batch, tenant, range);
     if unknown.is_empty() {
         for (i, one) in batch.series.iter().enumerate() {
             let SeriesId::New(labels) = &one.id else { continue };
-            if tenant.is_some_and(|t| t.find(labels).is_some()) || new.contains(labels) {
+            let activity = tenant.map_or(Activity::Unknown, |tenant| tenant.activity(labels));
+            if activity == Activity::Active || new.contains(labels) {
                 continue;
             }
             let has_moved = moved.contains(labels);
-            let factor = if has_moved { MOVED_SERIES_LIMIT_FACTOR } else { 1 };
+            let is_new = activity == Activity::Unknown && !has_moved;
+            let factor = if is_new { 1 } else { RETURNING_SERIES_LIMIT_FACTOR };
+            // A group is often limited to far less than its size, and its growth often causes a split.
+            let group_factor = if has_moved { u64::MAX } else { factor };
             if limits.max_series > 0 && series >= limits.max_series.saturating_mul(factor) {
                 skipped.insert(i, SkipReason::Refused(RefusalReason::SeriesLimit));
-            } else if !metrics.admit(labels, has_moved) {
-                skipped.insert(i, SkipReason::Refused(RefusalReason::MetricSeriesLimit));
+            } else if let Err(at) = groups.admit(labels, group_factor) {
+                skipped.insert(i, SkipReason::Refused(limits.groups[at].reason()));
+                refusing_limits.insert(i, at);
             } else {
                 new.insert(labels);
                 series += 1;
@@ -266,6 +311,15 @@ fn check(
     let first = inner.config.first_reference;
     let first_reference = (state.next_reference == 1 && first > 1).then_some(first);
     let removals = state.removals;
-    let reservations = (reservation, metrics.reservation);
-    BatchCheck { unknown, out_of_order, first_reference, removals, skipped, series, reservations }
+    let reservations = (reservation, groups.reservation);
+    BatchCheck {
+        unknown,
+        out_of_order,
+        first_reference,
+        removals,
+        skipped,
+        refusing_limits,
+        series,
+        reservations,
+    }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use varve_block::chunk::FloatStream;
-use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, window_end};
+use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, is_stale, window_end};
 
 /// A float or histogram sample value.
 #[derive(Clone, Debug)]
@@ -36,6 +36,14 @@ impl Value {
                 Arc::ptr_eq(a, b) || normalize(Arc::clone(a)) == normalize(Arc::clone(b))
             }
             _ => false,
+        }
+    }
+
+    /// Returns whether the value is a stale marker.
+    pub(crate) fn is_stale(&self) -> bool {
+        match self {
+            Self::Float(value) => is_stale(*value),
+            Self::Histogram(histogram) => histogram.is_stale(),
         }
     }
 

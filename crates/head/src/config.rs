@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use crate::MetricLimits;
+use varve_runtime::memory::MemoryPool;
+
+use crate::GroupLimits;
 
 /// Settings for one partition's head.
 #[derive(Clone, Debug)]
@@ -31,6 +33,10 @@ pub struct HeadConfig {
     /// Whether to verify the checksums of all sealed samples on open. Chunks are always verified
     /// when they are read.
     pub verify_on_open: bool,
+    /// The pool to which the head charges its series and metadata.
+    pub series_memory: MemoryPool,
+    /// The pool to which the head charges the data that is not sealed yet.
+    pub open_samples: MemoryPool,
 }
 
 impl Default for HeadConfig {
@@ -43,6 +49,8 @@ impl Default for HeadConfig {
             late_cut_interval: Duration::from_secs(2 * 60 * 60),
             first_reference: 1,
             verify_on_open: true,
+            series_memory: MemoryPool::new(u64::MAX),
+            open_samples: MemoryPool::new(u64::MAX),
         }
     }
 }
@@ -50,10 +58,16 @@ impl Default for HeadConfig {
 /// The tenant's limits at the time of an append.
 #[derive(Clone, Debug)]
 pub struct AppendLimits {
-    /// Maximum number of the tenant's series in this partition's hash range. 0 means no limit.
+    /// Maximum number of the tenant's active series in this partition's hash range. 0 means no limit.
     pub max_series: u64,
-    /// Maximum numbers of series per metric name. The partition's share follows from `range_bits`.
-    pub per_metric: MetricLimits,
+    /// The limits per group, with a different setting or different labels in each item. The
+    /// partition's share follows from `range_bits`.
+    pub groups: Vec<GroupLimits>,
+    /// Whether the tenant has limits per group, even if `groups` omits them because the batch has no
+    /// labels.
+    pub has_group_limits: bool,
+    /// Whether the batch holds the results of rules.
+    pub is_rule_result: bool,
     /// Number of leading bits that define the partition's hash range, which contains all series of
     /// the batch. Series that a split has moved out of the range do not count toward `max_series`.
     pub range_bits: u32,
@@ -62,11 +76,20 @@ pub struct AppendLimits {
     pub out_of_order_window_ms: i64,
 }
 
+impl AppendLimits {
+    /// Returns whether the tenant has any series limit.
+    pub fn limits_series(&self) -> bool {
+        self.max_series > 0 || self.has_group_limits || !self.groups.is_empty()
+    }
+}
+
 impl Default for AppendLimits {
     fn default() -> Self {
         Self {
             max_series: 0,
-            per_metric: MetricLimits::default(),
+            groups: Vec::new(),
+            has_group_limits: false,
+            is_rule_result: false,
             range_bits: 0,
             out_of_order_window_ms: varve_model::WINDOW_MS,
         }

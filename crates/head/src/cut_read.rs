@@ -13,7 +13,7 @@ use varve_block::{BlockError, merge};
 use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, TenantId, TimeRange};
 
 use crate::chunk::Chunk;
-use crate::dictionary::Pairs;
+use crate::dictionary::{Dictionary, Pairs};
 use crate::kind::Kind;
 use crate::series::Series;
 use crate::series_map::PAGES_PER_LOCK;
@@ -45,7 +45,9 @@ pub struct CutRead {
     tenant: TenantId,
     /// References of the series not yet fetched, in block order.
     references: std::vec::IntoIter<u64>,
-    slice: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
+    slice: std::vec::IntoIter<(Pairs, Vec<Chunk>)>,
+    /// Resolves the pairs of `slice`. The labels of a whole slice could be very large.
+    dictionary: Dictionary,
 }
 
 /// The window and log index range that identify a cut's chunks.
@@ -76,7 +78,8 @@ impl CutBounds {
 impl CutRead {
     pub(crate) fn new(shared: Arc<Shared>, cut: Cut, tenant: TenantId) -> Result<Self> {
         let references = cut.references(&shared.state, &tenant)?.into_iter();
-        Ok(Self { shared, cut, tenant, references, slice: Vec::new().into_iter() })
+        let (slice, dictionary) = Default::default();
+        Ok(Self { shared, cut, tenant, references, slice, dictionary })
     }
 
     fn refill(&mut self) -> Result<()> {
@@ -89,10 +92,10 @@ impl CutRead {
         let of_cut = |c: &Chunk| bounds.contains(c.window(), c.last_index);
         let series = references.into_iter().filter_map(|r| tenant.series.get(r));
         let fetched = series.map(|s| {
-            let labels = tenant.index.dictionary().labels(&s.pairs);
             let chunks = s.closed(&state.files).chain(s.buffers_before(bounds.before));
-            (labels, chunks.filter(of_cut).collect())
+            (Arc::clone(&s.pairs), chunks.filter(of_cut).collect())
         });
+        self.dictionary = tenant.index.dictionary().clone();
         self.slice = fetched.collect::<Vec<_>>().into_iter();
         Ok(())
     }
@@ -111,8 +114,8 @@ impl Iterator for CutRead {
                 return Some(Err(error));
             }
         }
-        let (labels, chunks) = self.slice.next()?;
-        Some(merge_cut(labels, &chunks, self.cut.window_end))
+        let (pairs, chunks) = self.slice.next()?;
+        Some(merge_cut(self.dictionary.labels(&pairs), &chunks, self.cut.window_end))
     }
 }
 

@@ -36,7 +36,7 @@ impl DiskUse {
         let largest = state.windows.by_end.keys().map(|end| window(*end)).max().unwrap_or(0);
         let names = state.manifest_len + state.series_len;
         let sealed = names + state.files.all().map(|f| f.len).sum::<u64>();
-        let unsealed = state.memory().saturating_sub(state.memory_after_seal) as u64;
+        let unsealed = state.memory.unsealed;
         let series: u64 = state.tenants.values().map(|t| t.series.len() as u64).sum();
         let seal = if state.applied == state.sealed {
             0

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use varve_block::BlockError;
 use varve_model::format::UnsupportedFormat;
 use varve_model::{ErrorKind, Labels, TenantId};
+use varve_runtime::memory::PoolExhausted;
 use varve_wal::LogError;
 
 /// An error from a partition's head.
@@ -92,6 +93,16 @@ pub enum HeadError {
          retry the request"
     )]
     HaOriginalLost,
+    /// The exemplars that a read selects exceed its memory.
+    #[error("the request selects too many exemplars: {0}; select fewer series or a shorter range")]
+    TooManyExemplars(PoolExhausted),
+    /// New series need memory that in-flight appends or moved partitions still hold. The sender must
+    /// retry.
+    #[error(
+        "the memory for new series is held by in-flight appends or by moved partitions \
+         (ingester.max_series_memory); retry the request"
+    )]
+    MemoryInUse,
     /// The partition has moved to another replica group.
     #[error(
         "partition {0} has moved to another replica group; this head no longer accepts batches"
@@ -117,9 +128,13 @@ impl HeadError {
             Self::Io { source, .. } if varve_disk::is_exhausted(source) => ErrorKind::Unavailable,
             Self::Format { .. } | Self::Io { .. } => ErrorKind::Internal,
             Self::Samples { source, .. } => source.kind(),
+            Self::TooManyExemplars(cause) if cause.scope == "request" => ErrorKind::Execution,
+            Self::TooManyExemplars(_) => ErrorKind::Unavailable,
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,
-            Self::HaOriginalLost | Self::Ended(_) | Self::Stopped { .. } => ErrorKind::Unavailable,
+            Self::HaOriginalLost | Self::MemoryInUse | Self::Ended(_) | Self::Stopped { .. } => {
+                ErrorKind::Unavailable
+            }
         }
     }
 

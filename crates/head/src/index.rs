@@ -18,6 +18,7 @@ use varve_block::SORT_LABELS;
 use varve_model::{Labels, Matcher};
 
 use crate::dictionary::{Dictionary, Pair, PairId};
+use crate::footprint::{self, PAIR_SLOT_BYTES};
 use crate::hash_index::HashIndex;
 use crate::postings::Postings;
 
@@ -46,6 +47,8 @@ pub(crate) struct Index {
     texts: usize,
     /// Memory used by the references in `postings`, in bytes.
     lists: usize,
+    /// The footprint of the series and their distinct names and pairs, in bytes.
+    footprint: u64,
     /// The pairs whose postings lists may have references of removed series.
     unpurged: Vec<PairId>,
 }
@@ -54,6 +57,7 @@ impl Index {
     /// Adds a series. Its reference must be higher than all previous ones.
     pub(crate) fn add(&mut self, reference: u64, pairs: &[PairId]) {
         self.all.push(reference);
+        self.footprint += footprint::of_series(pairs.len());
         for id in pairs {
             if let Some(postings) = self.postings.get_mut(*id as usize) {
                 self.lists -= postings.memory() - size_of::<Postings>();
@@ -77,14 +81,15 @@ impl Index {
     /// has the pair.
     pub(crate) fn intern(&mut self, name: &str, value: &str) -> PairId {
         let hash = self.hasher.hash_one((name, value));
-        let is_pair = |pair: &Pair| *pair.value == *value && *pair.name == *name;
-        if let Some(id) = self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(is_pair)) {
+        if let Some(id) = self.find_hashed(hash, name, value) {
             return id;
         }
         if !self.names.contains_key(name) {
             self.names.insert(name.into(), BTreeMap::new());
             self.texts += text_memory(name);
+            self.footprint += footprint::of_name(name);
         }
+        self.footprint += footprint::of_pair(value);
         let value: Arc<str> = value.into();
         self.texts += text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
         let name = self.names.get_key_value(name).map_or_else(|| name.into(), |(n, _)| n.clone());
@@ -107,10 +112,31 @@ impl Index {
         id
     }
 
+    fn find_hashed(&self, hash: u64, name: &str, value: &str) -> Option<PairId> {
+        let is_pair = |pair: &Pair| *pair.value == *value && *pair.name == *name;
+        self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(is_pair))
+    }
+
+    /// Returns whether a series has the label pair.
+    pub(crate) fn contains(&self, name: &str, value: &str) -> bool {
+        self.find_hashed(self.hasher.hash_one((name, value)), name, value).is_some()
+    }
+
+    /// Returns whether a series has a label with this name.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names.contains_key(name)
+    }
+
+    /// Returns the [footprint] of all series, in bytes.
+    pub(crate) fn footprint(&self) -> u64 {
+        self.footprint + PAIR_SLOT_BYTES * self.dictionary.len() as u64
+    }
+
     /// Removes the series that has the given pairs, and frees the pairs that no other series has.
     /// The series' reference stays in the other postings lists until [`Index::purge`] drops it.
     pub(crate) fn remove(&mut self, pairs: &[PairId]) {
         self.all.count_removal();
+        self.footprint -= footprint::of_series(pairs.len());
         for id in pairs {
             let Some(postings) = self.postings.get_mut(*id as usize) else { continue };
             let is_first = postings.count_removal();
@@ -128,18 +154,24 @@ impl Index {
         self.dictionary.set(id, None);
         self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
         self.free.push(id);
+        self.footprint -= footprint::of_pair(&value);
         self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
         let Some(values) = self.names.get_mut(&name) else { return };
         values.remove(&value);
         if values.is_empty() {
             self.names.remove(&name);
             self.texts -= text_memory(&name);
+            self.footprint -= footprint::of_name(&name);
         }
     }
 
     /// Drops the references of removed series from a few postings lists. Returns whether lists
     /// remain.
     pub(crate) fn purge(&mut self, exists: impl Fn(u64) -> bool) -> bool {
+        if self.len() == 0 {
+            // Free the slots of all pairs.
+            *self = Self::default();
+        }
         let mut checked = self.all.purge(&exists);
         while checked < PURGE_REFERENCES {
             let Some(id) = self.unpurged.pop() else { return false };

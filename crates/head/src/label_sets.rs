@@ -12,16 +12,18 @@ use std::sync::Arc;
 use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
 
 use crate::HeadResult;
-use crate::dictionary::Dictionary;
+use crate::dictionary::{Dictionary, Pairs};
 use crate::read::overlaps;
 use crate::series::Series;
 use crate::task::Shared;
 
 /// Number of series whose labels are looked up per lock acquisition. Tests use a smaller value.
 const SLICE: usize = if cfg!(test) { 2 } else { 2048 };
+/// Size of the label sets at which an item ends before its slice does, in bytes.
+const MAX_ITEM_BYTES: usize = 1 << 20;
 
-/// An iterator over the label sets of matching series. Each item is a group of label sets (a
-/// slice), and there is always at least one item.
+/// An iterator over the label sets of matching series. Each item is a slice or a part of
+/// a slice, and there is always at least one item.
 pub struct LabelSets {
     shared: Arc<Shared>,
     tenant: TenantId,
@@ -29,6 +31,9 @@ pub struct LabelSets {
     references: Vec<u64>,
     /// Number of references already read. `None` before the first slice.
     done: Option<usize>,
+    /// The series of the last slice that no item has returned yet, and their dictionary.
+    unreturned: (std::vec::IntoIter<Pairs>, Dictionary),
+    released_at: u64,
 }
 
 impl LabelSets {
@@ -44,7 +49,8 @@ impl LabelSets {
             let tenant = state.tenants.get(tenant);
             tenant.map(|t| t.select(matchers, hashes)).unwrap_or_default()
         };
-        Self { shared, tenant: tenant.clone(), range, references, done: None }
+        let (tenant, unreturned) = (tenant.clone(), Default::default());
+        Self { shared, tenant, range, references, done: None, unreturned, released_at: 0 }
     }
 
     /// Calls `visit` with the next slice of series, omitting series that have no samples in the
@@ -72,10 +78,22 @@ impl Iterator for LabelSets {
     type Item = HeadResult<Labels>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut values = Vec::new();
-        let released_at = self.read(|dictionary, series| {
-            values.extend(series.iter().map(|one| dictionary.labels(&one.pairs)));
-        })?;
-        Some(HeadResult { released_at, values })
+        if self.unreturned.0.len() == 0 {
+            let mut slice = Default::default();
+            self.released_at = self.read(|dictionary, series| {
+                let pairs: Vec<_> = series.iter().map(|one| Arc::clone(&one.pairs)).collect();
+                slice = (pairs.into_iter(), dictionary.clone());
+            })?;
+            self.unreturned = slice;
+        }
+        let ((series, dictionary), mut values, mut bytes) = (&mut self.unreturned, Vec::new(), 0);
+        while bytes < MAX_ITEM_BYTES
+            && let Some(pairs) = series.next()
+        {
+            let labels = dictionary.labels(&pairs);
+            bytes += labels.memory();
+            values.push(labels);
+        }
+        Some(HeadResult { released_at: self.released_at, values })
     }
 }

@@ -11,6 +11,8 @@
 //! entry depends only on earlier entries, never on the clock or configuration. docs/formats/seal.md
 //! describes the files and log entries.
 
+mod active_counts;
+mod activity;
 mod append;
 mod buffer;
 mod cardinality;
@@ -27,7 +29,10 @@ mod entry;
 mod error;
 mod exemplars;
 mod file;
+mod footprint;
 mod group_commit;
+mod group_counts;
+mod group_limit;
 mod ha_dedup;
 mod hash_counts;
 mod hash_index;
@@ -35,10 +40,10 @@ mod index;
 mod kind;
 mod label_lookup;
 mod label_sets;
-mod metric_counts;
-mod metric_limit;
+mod memory_admission;
 mod metrics;
 mod outcome;
+mod page_activity;
 mod partition;
 mod pending_proposals;
 mod postings;
@@ -69,9 +74,10 @@ pub use cut_read::{CutRead, CutSeries};
 pub use digest::SealDigest;
 pub use disk_use::DiskUse;
 pub use error::{HeadError, Result};
+pub use group_limit::{GroupLimits, GroupSetting};
 pub use ha_dedup::{ShippedQuery, ShippedSamples};
 pub use label_sets::LabelSets;
-pub use metric_limit::MetricLimits;
+pub use memory_admission::{MemoryGrant, SeriesMemory, SeriesOrigin};
 pub use metrics::Metrics;
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};
 pub use partition::Partition;

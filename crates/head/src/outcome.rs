@@ -14,6 +14,10 @@ pub enum RefusalReason {
     SeriesLimit,
     /// The metric has reached its series limit.
     MetricSeriesLimit,
+    /// A group of series has reached its limit in `series_groups`.
+    GroupSeriesLimit,
+    /// A replica has too little memory for new series of the tenant.
+    MemoryLimit,
     /// The timestamp is outside the supported range.
     TooOld,
     /// The exemplar is too old to be stored.
@@ -22,11 +26,13 @@ pub enum RefusalReason {
 
 impl RefusalReason {
     /// All refusal reasons.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::OutOfOrder,
         Self::Duplicate,
         Self::SeriesLimit,
         Self::MetricSeriesLimit,
+        Self::GroupSeriesLimit,
+        Self::MemoryLimit,
         Self::TooOld,
         Self::ExemplarTooOld,
     ];
@@ -38,6 +44,8 @@ impl RefusalReason {
             Self::Duplicate => "duplicate",
             Self::SeriesLimit => "series_limit",
             Self::MetricSeriesLimit => "metric_series_limit",
+            Self::GroupSeriesLimit => "group_series_limit",
+            Self::MemoryLimit => "memory_limit",
             Self::TooOld => "too_old",
             Self::ExemplarTooOld => "exemplar_too_old",
         }
@@ -57,6 +65,8 @@ pub struct Refusal {
     pub count: u32,
     /// Human-readable description of the limit and the offending value.
     pub detail: String,
+    /// The metric or group that has reached its limit, formatted like a selector. Otherwise empty.
+    pub group: String,
 }
 
 /// The result of appending a batch.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,17 +16,22 @@ use tokio::task::JoinSet;
 use varve_disk::Disk;
 use varve_model::{HashRange, Labels, Matcher, PageBuilder, TenantId, TimeRange};
 use varve_runtime::Clock;
+use varve_runtime::memory::Lease;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
+use crate::activity;
 use crate::append::{self, AppendContext, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{ConfigEntry, CutEntry, ShippedEntry};
+use crate::footprint::HeadLeases;
 use crate::group_commit::GroupCommit;
+use crate::group_counts;
+use crate::group_limit::ProposedSeries;
 use crate::ha_dedup::HaDeduplicator;
 use crate::label_lookup;
-use crate::metric_limit::ProposedSeries;
+use crate::page_activity::{INACTIVE, age_at};
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
 use crate::seal::{self, LoadedSeal, Sealer};
@@ -54,6 +60,8 @@ pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reserved: SeriesReservations,
     pub(crate) proposed_series: Arc<ProposedSeries>,
+    /// The time to which the ages of the series refer, in milliseconds since the Unix epoch.
+    aged_at_ms: AtomicI64,
     pub(crate) ha_dedup: HaDeduplicator,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) log: Arc<dyn PartitionLog>,
@@ -86,12 +94,18 @@ impl Partition {
     ) -> Result<Arc<Self>> {
         let (partition, verify) = (config.partition, config.verify_on_open);
         let load = move || seal::load(disk, dir, partition, verify);
-        let LoadedSeal { state, sealer } = blocking(partition, load).await??;
+        let LoadedSeal { mut state, sealer } = blocking(partition, load).await??;
+        let now_ms = clock.now_ms();
+        for tenant in state.tenants.values_mut() {
+            tenant.estimate_ages(now_ms);
+            tenant.active.advance(age_at(now_ms, tenant.max_time));
+        }
         let from = state.applied;
         let (failure, _) = watch::channel(None);
         let (applied, _) = watch::channel(from);
         let shared = Arc::new(Shared {
             partition,
+            leases: HeadLeases::new(&config, &state),
             state: RwLock::new(state),
             applied,
             waiters: PendingProposals::default(),
@@ -105,6 +119,7 @@ impl Partition {
             shared,
             reserved: SeriesReservations::default(),
             proposed_series: Arc::default(),
+            aged_at_ms: AtomicI64::new(now_ms),
             ha_dedup: HaDeduplicator::default(),
             log,
             config,
@@ -126,8 +141,16 @@ impl Partition {
         let mut applier = JoinSet::new();
         applier.spawn(task::run(Arc::clone(&inner), events));
         let partition = Self { inner, applier: Mutex::new(applier) };
+        partition.estimate_activity();
         partition.stats();
         Ok(Arc::new(partition))
+    }
+
+    /// Derives from the newest timestamp of each active series when it becomes inactive. Call this
+    /// after applying entries that were written long ago, which otherwise count as current writes.
+    pub fn estimate_activity(&self) {
+        let now_ms = self.inner.clock.now_ms();
+        self.inner.shared.state.write().tenants.values_mut().for_each(|t| t.estimate_ages(now_ms));
     }
 
     /// Appends an encoded [`varve_wire::batch::WriteBatch`]. On return, all accepted samples are
@@ -135,8 +158,12 @@ impl Partition {
     ///
     /// If the batch is from a server of an HA pair, samples that another server of the tenant has
     /// already sent count as accepted but are not stored again. [`varve_block::ha`] defines which
-    /// samples are duplicates. The series limit is twice as high for series that have moved here
-    /// from an earlier head, so that new series do not displace them.
+    /// samples are duplicates.
+    ///
+    /// The series limits never refuse an active series. They are twice as high for a series that
+    /// returns after it was inactive or that has moved here from an earlier head, so that new series
+    /// do not displace it. If the tenant has a series limit, the reference of an inactive series is
+    /// reported as unknown, because the check needs its labels.
     ///
     /// # Errors
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
@@ -194,7 +221,7 @@ impl Partition {
     }
 
     /// Returns the error of the last seal, if it failed for a reason other than damage or a full
-    /// disk. Memory usage and the log keep growing until a seal succeeds.
+    /// disk. Only a successful seal frees memory and log space.
     pub fn seal_error(&self) -> Option<String> {
         match &*self.inner.shared.seal_failure.lock() {
             Some(SealFailure::Other(error)) => Some(error.clone()),
@@ -232,7 +259,75 @@ impl Partition {
 
     /// Returns the number of a tenant's series that count toward its series limit in `range`.
     pub fn series_count(&self, tenant: &TenantId, range: HashRange) -> u64 {
-        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.series_in(range))
+        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.active.series_in(range))
+    }
+
+    /// Returns the `limit` groups by the labels `by` that have the most active series in `range`, in
+    /// no particular order. Each item is a name such as `{cluster="eu-1"}` and the number of series.
+    /// Only the first call for `by` and `range` visits the series.
+    pub fn largest_groups(
+        &self,
+        tenant: &TenantId,
+        by: &[String],
+        range: HashRange,
+        limit: usize,
+    ) -> Vec<(String, u64)> {
+        group_counts::count(&self.inner.shared.state, tenant, by, range);
+        let state = self.inner.shared.state.read();
+        let largest = state.tenants.get(tenant).and_then(|tenant| {
+            Some(tenant.active.grouping(by, range)?.largest(limit, tenant.index.dictionary()))
+        });
+        largest.unwrap_or_default()
+    }
+
+    /// Stops counting the series that have not been written for 15 to 20 minutes toward the series
+    /// limits. Call this frequently on every replica. It has work to do once in five minutes.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn deactivate_idle_series(&self) -> Result<()> {
+        let (now_ms, shared) = (self.inner.clock.now_ms(), Arc::clone(&self.inner.shared));
+        let periods = age_at(now_ms, self.inner.aged_at_ms.swap(now_ms, Ordering::Relaxed));
+        if periods == 0 {
+            return Ok(());
+        }
+        blocking(shared.partition, move || {
+            let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
+            tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
+            shared.recount_memory();
+        })
+        .await
+    }
+
+    /// Stops counting deleted series toward the series limits of this replica, until they are written
+    /// again. These are the series that match any selector and whose newest sample is in `range`, or
+    /// all series of the tenant if there is no selector. The other active series of all tenants keep
+    /// their memory if they are released in the next five minutes.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn deactivate_deleted_series(
+        &self,
+        tenant: &TenantId,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<()> {
+        let (tenant, selectors) = (tenant.clone(), selectors.to_vec());
+        let (shared, has_ended) = (Arc::clone(&self.inner.shared), self.has_ended());
+        blocking(shared.partition, move || {
+            // No series returns to a head that has ended.
+            if !has_ended {
+                shared.state.write().tenants.values_mut().for_each(|t| t.active.start_deletion());
+            }
+            if selectors.is_empty() {
+                activity::advance(&shared.state, &tenant, INACTIVE);
+                shared.recount_memory();
+            }
+            for matchers in &selectors {
+                activity::deactivate(&shared.state, &tenant, matchers, range);
+            }
+        })
+        .await
     }
 
     /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if
@@ -284,14 +379,18 @@ impl Partition {
 
     /// Returns the exemplars in `range` of series that match any selector, sorted by labels. This
     /// method performs blocking I/O to read sealed files.
+    ///
+    /// # Errors
+    /// `TooManyExemplars` if `memory` cannot grow by the size of the result and of its response.
     pub fn exemplars(
         &self,
         tenant: &TenantId,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
+        memory: &Lease,
     ) -> Result<HeadResult<SeriesExemplars>> {
         let read = self.inner.shared.state.read().exemplars(tenant, selectors, range);
-        read.decode()
+        read.decode(memory)
     }
 
     /// Returns metric metadata sorted by family, optionally only for `metric`. Returns at most
@@ -412,8 +511,29 @@ impl Partition {
     /// Returns the growth in memory usage since the last seal, in bytes. This approximates the
     /// memory that the next seal frees and the data that a restart replays.
     pub fn unsealed_bytes(&self) -> u64 {
+        self.inner.shared.leases.unsealed.bytes()
+    }
+
+    /// Returns whether a tenant has at least as much unsealed data as the average tenant that has any.
+    pub fn has_much_unsealed(&self, tenant: &str) -> bool {
         let state = self.inner.shared.state.read();
-        state.memory().saturating_sub(state.memory_after_seal) as u64
+        let (mut own, mut writers) = (0, 0);
+        for (id, one) in state.tenants.iter().filter(|(_, one)| one.unsealed > 0) {
+            own += if id.as_str() == tenant { one.unsealed as u64 } else { 0 };
+            writers += 1;
+        }
+        own > 0 && own * writers >= state.memory.unsealed
+    }
+
+    /// Returns the memory that the head has charged to [`HeadConfig::series_memory`], in bytes. It
+    /// is the estimated peak memory of the series and metadata, which includes building their block.
+    pub fn series_memory(&self) -> u64 {
+        self.inner.shared.leases.series.bytes()
+    }
+
+    /// Returns one tenant's part of [`Partition::series_memory`].
+    pub fn series_memory_of(&self, tenant: &TenantId) -> u64 {
+        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.head_memory().series)
     }
 
     /// Returns the windows that are due to be cut at `now_ms`, oldest first.

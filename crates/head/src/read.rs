@@ -6,15 +6,20 @@ use std::sync::Arc;
 use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, TenantId, TimeRange, window_end,
 };
+use varve_runtime::memory::Lease;
 
-use crate::Result;
 use crate::buffer::Buffer;
 use crate::chunk::Chunk;
+use crate::dictionary::{Dictionary, Pairs};
 use crate::exemplars::{self, ExemplarBuffer};
 use crate::kind::Kind;
 use crate::series::Series;
 use crate::state::State;
 use crate::windows::CutVisibility;
+use crate::{HeadError, Result};
+
+/// Copies of a result that exist while it is sent: decoded, as a message, and encoded.
+const RESULT_COPIES: u64 = 3;
 
 /// The result of a head read: the requested values, and the catalog version needed to read any
 /// samples that the head has already dropped.
@@ -85,7 +90,8 @@ impl State {
     ) -> ExemplarRead {
         let released = self.windows.in_blocks(tenant, 0);
         let Some(tenant) = self.tenants.get(tenant) else {
-            return ExemplarRead { released_at: 0, released, range, series: Vec::new() };
+            let (series, dictionary) = Default::default();
+            return ExemplarRead { released_at: 0, released, range, series, dictionary };
         };
         let select = |matchers: &Vec<Matcher>| tenant.select(matchers, HashRange::ALL);
         let references: BTreeSet<u64> = selectors.iter().flat_map(select).collect();
@@ -98,11 +104,9 @@ impl State {
         let series = series
             .map(|s| (s, s.closed(&self.files).filter(is_selected).collect::<Vec<_>>()))
             .filter(|(s, chunks)| s.exemplars.is_some() || !chunks.is_empty())
-            .map(|(s, chunks)| {
-                (tenant.index.dictionary().labels(&s.pairs), chunks, s.exemplars.clone())
-            });
-        let series = series.collect();
-        ExemplarRead { released_at: tenant.released_at, released, range, series }
+            .map(|(s, chunks)| (Arc::clone(&s.pairs), chunks, s.exemplars.clone()));
+        let (series, dictionary) = (series.collect(), tenant.index.dictionary().clone());
+        ExemplarRead { released_at: tenant.released_at, released, range, series, dictionary }
     }
 
     pub(crate) fn metadata(
@@ -133,14 +137,16 @@ pub(crate) struct ExemplarRead {
     /// The released cuts. Buffers may still hold their exemplars.
     released: CutVisibility,
     range: TimeRange,
-    series: Vec<(Labels, Vec<Chunk>, Option<Arc<ExemplarBuffer>>)>,
+    series: Vec<(Pairs, Vec<Chunk>, Option<Arc<ExemplarBuffer>>)>,
+    dictionary: Dictionary,
 }
 
 impl ExemplarRead {
     /// Decodes the exemplars. Call this without holding the state lock.
-    pub(crate) fn decode(self) -> Result<HeadResult<SeriesExemplars>> {
+    pub(crate) fn decode(self, memory: &Lease) -> Result<HeadResult<SeriesExemplars>> {
         let mut values = Vec::new();
-        for (labels, chunks, buffer) in self.series {
+        for (pairs, chunks, buffer) in self.series {
+            let labels = self.dictionary.labels(&pairs);
             let mut exemplars: Vec<Exemplar> = Vec::new();
             if let Some(buffer) = buffer {
                 let is_kept =
@@ -153,6 +159,9 @@ impl ExemplarRead {
             exemplars.retain(|e| self.range.contains(e.timestamp));
             exemplars::sort(&mut exemplars);
             if !exemplars.is_empty() {
+                let sizes = exemplars.iter().map(|e| size_of::<Exemplar>() + e.labels.memory());
+                let bytes = RESULT_COPIES * (labels.memory() + sizes.sum::<usize>()) as u64;
+                memory.grow(bytes).map_err(HeadError::TooManyExemplars)?;
                 values.push(SeriesExemplars { labels, exemplars });
             }
         }

@@ -7,6 +7,7 @@
 
 use hashbrown::HashMap;
 
+use crate::page_activity::{INACTIVE, PageActivity, bit};
 use crate::series::Series;
 
 /// Number of pages that a scan of all series processes per lock acquisition. Tests use a smaller
@@ -25,6 +26,7 @@ pub(crate) struct SeriesMap {
 struct Page {
     /// Bitmap of the references that are present.
     present: u64,
+    activity: PageActivity,
     /// The series that are present, ordered by reference.
     series: Vec<Series>,
 }
@@ -32,7 +34,7 @@ struct Page {
 impl Page {
     /// Returns the position of `reference` in the page, or the position where it would be inserted.
     fn at(&self, reference: u64) -> Result<usize, usize> {
-        let bit = 1u64 << (reference % 64);
+        let bit = bit(reference);
         let at = (self.present & (bit - 1)).count_ones() as usize;
         if self.present & bit != 0 { Ok(at) } else { Err(at) }
     }
@@ -53,16 +55,53 @@ impl SeriesMap {
     }
 
     pub(crate) fn get_mut(&mut self, reference: u64) -> Option<&mut Series> {
+        self.get_with_activity(reference).map(|(series, _)| series)
+    }
+
+    /// Returns a series and the activity of its page.
+    pub(crate) fn get_with_activity(
+        &mut self,
+        reference: u64,
+    ) -> Option<(&mut Series, &mut PageActivity)> {
         let page = self.pages.get_mut(&(reference / 64))?;
         let at = page.at(reference).ok()?;
-        page.series.get_mut(at)
+        Some((page.series.get_mut(at)?, &mut page.activity))
+    }
+
+    /// Returns whether a series exists and is active.
+    pub(crate) fn is_active(&self, reference: u64) -> bool {
+        self.pages.get(&(reference / 64)).is_some_and(|page| page.activity.is_active(reference))
+    }
+
+    pub(crate) fn age(&self, reference: u64) -> usize {
+        self.pages.get(&(reference / 64)).map_or(INACTIVE, |page| page.activity.age(reference))
+    }
+
+    /// Adds `periods` to the ages of the series in `pages`. Calls `on_inactive` with each series
+    /// that has become inactive.
+    pub(crate) fn advance(
+        &mut self,
+        pages: &[u64],
+        periods: usize,
+        mut on_inactive: impl FnMut(&Series),
+    ) {
+        for number in pages {
+            let Some(page) = self.pages.get_mut(number) else { continue };
+            let idle = page.activity.advance(periods);
+            if idle != 0 {
+                page.series
+                    .iter()
+                    .filter(|s| idle & bit(s.reference) != 0)
+                    .for_each(&mut on_inactive);
+            }
+        }
     }
 
     /// Returns a series, which is created without labels or samples if it does not exist.
     pub(crate) fn get_or_insert(&mut self, reference: u64) -> &mut Series {
         let page = self.pages.entry(reference / 64).or_default();
         let at = page.at(reference).unwrap_or_else(|at| {
-            page.present |= 1 << (reference % 64);
+            page.present |= bit(reference);
             let len = page.series.len();
             if len == page.series.capacity() {
                 // A full page must have no spare capacity, because most pages are full.
@@ -75,11 +114,12 @@ impl SeriesMap {
         &mut page.series[at]
     }
 
+    /// Removes a series, which must be inactive.
     pub(crate) fn remove(&mut self, reference: u64) -> Option<Series> {
         let number = reference / 64;
         let page = self.pages.get_mut(&number)?;
         let series = page.series.remove(page.at(reference).ok()?);
-        page.present &= !(1 << (reference % 64));
+        page.present &= !bit(reference);
         self.len -= 1;
         if page.series.is_empty() {
             self.pages.remove(&number);

@@ -1,6 +1,7 @@
 //! Removes refused and duplicate series from a batch before it is written to the log. The positions
 //! in the append's outcome are then mapped back to the original batch.
 
+use varve_model::Labels;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::{AppendOutcome, RefusalReason};
@@ -51,7 +52,7 @@ pub(crate) struct PositionMap {
 pub(crate) struct RefusedSeries {
     /// Position in the original batch.
     pub(crate) position: u32,
-    pub(crate) id: SeriesId,
+    pub(crate) labels: Labels,
     pub(crate) reason: RefusalReason,
     /// Number of samples and exemplars.
     pub(crate) count: u32,
@@ -80,12 +81,10 @@ impl PositionMap {
                     let count =
                         series.floats.len() + series.histograms.len() + series.exemplars.len();
                     let count = u32::try_from(count).unwrap_or(u32::MAX);
-                    positions.refused.push(RefusedSeries {
-                        position,
-                        id: series.id,
-                        reason,
-                        count,
-                    });
+                    // The limits refuse only series whose labels the batch has.
+                    if let SeriesId::New(labels) = series.id {
+                        positions.refused.push(RefusedSeries { position, labels, reason, count });
+                    }
                 }
                 Some(SkipReason::Duplicate(_)) => {}
             }

@@ -16,6 +16,7 @@ use crate::chunk::Chunk;
 use crate::decoded_batches::DecodedBatch;
 use crate::digest::Digest;
 use crate::entry::{BatchesEntry, ConfigEntry, CutEntry, SealEntry, ShippedEntry};
+use crate::footprint::HeadMemory;
 use crate::ha_dedup::ServerId;
 use crate::seal::Placement;
 use crate::sealed::Files;
@@ -43,8 +44,8 @@ pub(crate) struct State {
     /// The ends of the windows whose released chunks the sweep is still dropping.
     pub(crate) releasing: Vec<i64>,
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
-    /// Memory used by all series after the last seal, in bytes.
-    pub(crate) memory_after_seal: usize,
+    /// The memory of all tenants.
+    pub(crate) memory: HeadMemory,
     /// Total number of series ever removed. Only a removal can invalidate a series reference, so
     /// references need no second check while this counter is unchanged.
     pub(crate) removals: u64,
@@ -126,7 +127,7 @@ impl Default for State {
             windows: Windows::default(),
             releasing: Vec::new(),
             tenants: BTreeMap::new(),
-            memory_after_seal: 0,
+            memory: HeadMemory::default(),
             removals: 0,
             digest: Digest::default(),
             files: Files::default(),
@@ -140,11 +141,6 @@ impl State {
     /// Returns the newest sample timestamp of any tenant.
     pub(crate) fn max_time(&self) -> Option<i64> {
         self.tenants.values().map(|t| t.max_time).filter(|t| *t > i64::MIN).max()
-    }
-
-    /// Returns the memory used by all series, in bytes.
-    pub(crate) fn memory(&self) -> usize {
-        self.tenants.values().map(|t| t.memory).sum()
     }
 
     /// Returns the sealed chunks that must be read to check `batch` for duplicate samples.
@@ -197,7 +193,8 @@ impl State {
                 let tenant = self.tenants.entry(entry.tenant).or_default();
                 tenant.out_of_order = entry.out_of_order_window.max(0);
                 if entry.removes_metadata {
-                    tenant.metadata.clear();
+                    tenant.set_metadata(BTreeMap::new());
+                    self.recount_memory();
                 }
                 self.next_reference = self.next_reference.max(entry.first_reference);
                 ApplyResult::Done
@@ -229,6 +226,7 @@ impl State {
             }
         }
         let tenant = self.tenants.entry(batch.tenant).or_default();
+        let (before, memory_before) = (tenant.head_memory(), tenant.memory);
         for (metric, metadata) in batch.metadata {
             tenant.add_metadata(&metric, metadata);
         }
@@ -260,6 +258,8 @@ impl State {
                 series_outcome.refused.iter().map(|r| refusal(position, r, tenant.out_of_order));
             outcome.refusals.extend(refusals);
         }
+        tenant.unsealed = (tenant.unsealed + tenant.memory).saturating_sub(memory_before);
+        self.memory.replace(before, tenant.head_memory());
         Ok(outcome)
     }
 
@@ -295,6 +295,7 @@ impl State {
         self.windows.last_seal = index;
         for tenant in self.tenants.values_mut() {
             tenant.unswept = Unswept::new(self.next_reference);
+            tenant.sealing = tenant.unsealed;
         }
     }
 
@@ -343,7 +344,10 @@ fn refusal(series: u32, refused: &RefusedSamples, out_of_order: i64) -> Refusal 
              tenant's newest timestamp, {max_time})"
         ),
         RefusalReason::Duplicate => format!("a different value already exists at timestamp {time}"),
-        RefusalReason::SeriesLimit | RefusalReason::MetricSeriesLimit => String::new(),
+        RefusalReason::SeriesLimit
+        | RefusalReason::MetricSeriesLimit
+        | RefusalReason::GroupSeriesLimit
+        | RefusalReason::MemoryLimit => String::new(),
         RefusalReason::TooOld => format!("timestamp {time} is outside the supported range"),
         RefusalReason::ExemplarTooOld => format!(
             "exemplar timestamp {time} is {} ms or more before the tenant's newest timestamp, \
@@ -351,5 +355,5 @@ fn refusal(series: u32, refused: &RefusedSamples, out_of_order: i64) -> Refusal 
             out_of_order.max(WINDOW_MS)
         ),
     };
-    Refusal { reason, series, timestamp: Some(time), count, detail }
+    Refusal { reason, series, timestamp: Some(time), count, detail, group: String::new() }
 }

@@ -32,6 +32,8 @@ pub struct TenantStats {
     pub max_time: Option<i64>,
     /// Approximate memory usage in bytes.
     pub memory: u64,
+    /// The tenant's part of [`crate::Partition::series_memory`], in bytes.
+    pub series_memory: u64,
     /// The highest catalog version that contains samples that the head has dropped. See
     /// [`crate::HeadRead::released_at`].
     pub released_at: u64,
@@ -43,6 +45,7 @@ impl State {
             series: tenant.series.len() as u64,
             max_time: Some(tenant.max_time).filter(|t| *t > i64::MIN),
             memory: (tenant.memory + tenant.index.memory()) as u64,
+            series_memory: tenant.head_memory().series,
             released_at: tenant.released_at,
         };
         let tenants: BTreeMap<TenantId, TenantStats> =

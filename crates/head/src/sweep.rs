@@ -38,6 +38,7 @@ struct SweptSeries {
     /// Whether the seal's chunks have the sample at `newest`.
     has_newest: bool,
     writer: Writer,
+    is_active: bool,
 }
 
 impl Unswept {
@@ -62,12 +63,19 @@ impl Job {
                     digest.series(reference, series.newest);
                     tenant.series += 1;
                     tenant.writers.push(reference, series.writer);
+                    if !series.is_active {
+                        tenant.activity.inactive.push(reference);
+                    }
                     if !series.has_newest {
                         tenant.newest.push((reference, series.newest));
                     }
                 }
             }
             while step(state, |state| state.finish_sweep(id)) {}
+            if let Some(Tenant { active, .. }) = state.read().tenants.get(id) {
+                tenant.activity.released_active = active.released(true);
+                tenant.activity.released_inactive = active.released(false);
+            }
         }
         let mut state = state.write();
         state.releasing.clear();
@@ -76,7 +84,7 @@ impl Job {
 }
 
 /// Runs `work` under the write lock, and then passes the lock to any waiting thread.
-fn step<T>(state: &RwLock<State>, work: impl FnOnce(&mut State) -> T) -> T {
+pub(crate) fn step<T>(state: &RwLock<State>, work: impl FnOnce(&mut State) -> T) -> T {
     let mut state = state.write();
     let result = work(&mut state);
     RwLockWriteGuard::unlock_fair(state);
@@ -151,6 +159,7 @@ impl Tenant {
         }
         let in_chunks = series.sample_spans(files).map(|(_, max)| max).max().unwrap_or(i64::MIN);
         let (newest, writer) = (series.newest, series.writer);
-        Some(SweptSeries { newest, has_newest: in_chunks == newest, writer })
+        let is_active = self.series.is_active(reference);
+        Some(SweptSeries { newest, has_newest: in_chunks == newest, writer, is_active })
     }
 }

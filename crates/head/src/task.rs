@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 
 use crate::decoded_batches::DecodedBatches;
+use crate::footprint::HeadLeases;
 use crate::partition::Inner;
 use crate::pending_proposals::PendingProposals;
 use crate::sealing::SealFailure;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) failure: watch::Sender<Option<String>>,
     /// The error of the last seal, if it failed.
     pub(crate) seal_failure: Mutex<Option<SealFailure>>,
+    pub(crate) leases: HeadLeases,
     pub(crate) metrics: Metrics,
 }
 
@@ -38,6 +40,13 @@ impl Shared {
         let reason = self.failure.borrow().clone();
         let reason = reason.unwrap_or_else(|| "the partition was closed".to_owned());
         HeadError::Stopped { partition: self.partition, reason }
+    }
+
+    /// Updates the leases after a seal or the aging of series has freed memory.
+    pub(crate) fn recount_memory(&self) {
+        let mut state = self.state.write();
+        state.recount_memory();
+        self.leases.follow(&state);
     }
 
     fn fail(&self, error: &dyn std::fmt::Display) {
@@ -133,6 +142,7 @@ pub(crate) fn apply_command(
     }
     let mut state = RwLockUpgradableReadGuard::upgrade(state);
     let applied = state.apply((term, index), command, &loaded)?;
+    shared.leases.follow(&state);
     drop(state);
     shared.applied.send_replace(index);
     if let ApplyResult::Batches(outcomes) = &applied {

@@ -10,21 +10,22 @@ use std::sync::{Arc, LazyLock};
 use hashbrown::DefaultHashBuilder;
 use smallvec::SmallVec;
 use varve_model::{
-    HashRange, Histogram, Labels, MAX_METADATA, METRIC_NAME, Matcher, Metadata, WINDOW_MS,
-    window_end,
+    HashRange, Histogram, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS, window_end,
 };
 use varve_wire::batch::{BatchSeries, Sample, Samples};
 
 use crate::RefusalReason;
 use crate::Result;
+use crate::active_counts::ActiveCounts;
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::PairId;
+use crate::footprint;
 use crate::ha_dedup::{ServerId, Writer};
 use crate::hash_counts::HashCounts;
 use crate::hash_index::HashIndex;
 use crate::index::Index;
-use crate::metric_counts::MetricCounts;
+use crate::page_activity::{INACTIVE, age_at};
 use crate::sealed::Files;
 use crate::series::Series;
 use crate::series_map::SeriesMap;
@@ -49,7 +50,7 @@ pub(crate) struct Tenant {
     by_labels: HashIndex<u64>,
     pub(crate) index: Index,
     hash_counts: HashCounts,
-    metric_counts: MetricCounts,
+    pub(crate) active: ActiveCounts,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
     pub(crate) max_time: i64,
@@ -65,6 +66,12 @@ pub(crate) struct Tenant {
     pub(crate) sealed_until: i64,
     /// Memory used by the series, in bytes.
     pub(crate) memory: usize,
+    /// The part of `memory` that appends have added since the entry of the last durable seal.
+    pub(crate) unsealed: usize,
+    /// The value of `unsealed` at the last `Seal` entry.
+    pub(crate) sealing: usize,
+    /// The [footprint] of `metadata`, in bytes.
+    pub(crate) metadata_footprint: u64,
 }
 
 /// The result of applying one series of a batch.
@@ -123,7 +130,7 @@ impl Default for Tenant {
             by_labels: HashIndex::default(),
             index: Index::default(),
             hash_counts: HashCounts::default(),
-            metric_counts: MetricCounts::default(),
+            active: ActiveCounts::default(),
             metadata: BTreeMap::new(),
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
@@ -132,6 +139,9 @@ impl Default for Tenant {
             unswept: Unswept::default(),
             sealed_until: i64::MIN,
             memory: 0,
+            unsealed: 0,
+            sealing: 0,
+            metadata_footprint: 0,
         }
     }
 }
@@ -144,10 +154,10 @@ impl Tenant {
         self.by_labels.find(hash, is)
     }
 
-    /// Returns whether a series with the given [`label_hash`] exists.
-    pub(crate) fn has_hash(&self, hash: u64) -> bool {
+    /// Returns the reference of a series with the given [`label_hash`].
+    pub(crate) fn find_hash(&self, hash: u64) -> Option<u64> {
         let is = |r| self.series.get(r).is_some_and(|s| s.hash == hash);
-        self.by_labels.find(hash, is).is_some()
+        self.by_labels.find(hash, is)
     }
 
     /// Records the release of a cut, given as its window end and number, that catalog `version` has.
@@ -174,29 +184,14 @@ impl Tenant {
     pub(crate) fn add_interned(&mut self, reference: u64, labels: &Labels, pairs: &[PairId]) {
         let series = self.series.get_or_insert(reference);
         (series.hash, series.pairs) = (label_hash(labels), pairs.into());
-        series.hash_prefix = (labels.hash64() >> (u64::BITS - u16::BITS)) as u16;
+        let stable_hash = labels.hash64();
+        series.hash_prefix = (stable_hash >> (u64::BITS - u16::BITS)) as u16;
         self.index.add(reference, pairs);
         self.by_labels.insert(series.hash, reference);
         self.hash_counts.add(series.first_hash());
-        self.metric_counts.update(series, 1);
         self.memory += series.memory();
-    }
-
-    /// Returns the number of series in `range`, in constant time. The result is an upper bound if
-    /// the range has less than 1/256 of all hashes.
-    pub(crate) fn series_in(&self, range: HashRange) -> u64 {
-        self.hash_counts.get(range)
-    }
-
-    /// Returns the number of series of metric `name` in `range`. Only the first call for a metric
-    /// and range visits its series.
-    pub(crate) fn metric_series_in(&self, name: &str, range: HashRange) -> u64 {
-        let Some(pair) = self.index.find(METRIC_NAME, name) else { return 0 };
-        self.metric_counts.get(pair, range, || {
-            let references = self.index.postings(pair).into_iter().flat_map(|list| list.iter());
-            let series = references.filter_map(|reference| self.series.get(reference));
-            series.filter(|series| range.contains(series.first_hash())).count() as u64
-        })
+        self.active.remove_released(labels, stable_hash);
+        self.set_age(reference, 0);
     }
 
     /// Returns a hash range that contains all series, or `None` if there are no series.
@@ -206,7 +201,7 @@ impl Tenant {
 
     /// Returns the sorted references of the series in `hashes` that match all matchers.
     pub(crate) fn select(&self, matchers: &[Matcher], hashes: HashRange) -> Vec<u64> {
-        if self.series_in(hashes) == 0 {
+        if self.hash_counts.get(hashes) == 0 {
             return Vec::new();
         }
         let mut references = self.index.select(matchers, |r| Some(&*self.series.get(r)?.pairs));
@@ -224,13 +219,22 @@ impl Tenant {
         series.map_or_else(Labels::empty, |s| self.index.dictionary().labels(&s.pairs))
     }
 
-    /// Removes a series. The caller must purge the index afterwards.
+    /// Removes a series. An active series keeps its place under the series limits, and a recent
+    /// series may return. The caller must purge the index afterwards.
     pub(crate) fn remove(&mut self, reference: u64) {
+        let age = self.series.age(reference);
+        let is_recent = |series: &Series| age_at(self.max_time, series.newest) < INACTIVE;
+        let may_return = age < INACTIVE || self.series.get(reference).is_some_and(is_recent);
+        let labels = may_return.then(|| self.labels(reference));
+        self.set_age(reference, INACTIVE);
         let Some(series) = self.series.remove(reference) else { return };
+        let footprint = self.index.footprint();
         self.index.remove(&series.pairs);
+        if let Some(labels) = labels {
+            self.active.add_released(&labels, age, footprint - self.index.footprint());
+        }
         self.by_labels.remove(series.hash, reference);
         self.hash_counts.remove(series.first_hash());
-        self.metric_counts.update(&series, -1);
         self.memory = self.memory.saturating_sub(series.memory());
     }
 
@@ -243,11 +247,23 @@ impl Tenant {
         if versions.last() == Some(&metadata) {
             return;
         }
-        versions.retain(|m| *m != metadata);
+        match versions.iter().position(|m| *m == metadata) {
+            Some(position) => drop(versions.remove(position)),
+            None => self.metadata_footprint += footprint::of_metadata(metric, &metadata),
+        }
         versions.push(metadata);
         if versions.len() > MAX_METADATA {
-            versions.remove(0);
+            self.metadata_footprint -= footprint::of_metadata(metric, &versions.remove(0));
         }
+    }
+
+    /// Replaces all metadata.
+    pub(crate) fn set_metadata(&mut self, metadata: BTreeMap<Arc<str>, Vec<Metadata>>) {
+        let entries =
+            metadata.iter().flat_map(|(metric, all)| all.iter().map(move |m| (metric, m)));
+        self.metadata_footprint =
+            entries.map(|(metric, m)| footprint::of_metadata(metric, m)).sum();
+        self.metadata = metadata;
     }
 
     /// Adds to `out` the sealed chunks that [`Tenant::apply`] needs to detect duplicate samples.
@@ -279,7 +295,10 @@ impl Tenant {
         (files, loaded): (&Files, &PreloadedChunks),
     ) -> Result<SeriesOutcome> {
         let mut outcome = SeriesOutcome::default();
-        let Some(series) = self.series.get_mut(reference) else { return Ok(outcome) };
+        let Some((series, activity)) = self.series.get_with_activity(reference) else {
+            return Ok(outcome);
+        };
+        let mut has_ended = false;
         // An append does not change existing chunks, so their size is not computed.
         let chunks = series.unsealed().len();
         let memory_before = series.memory_after(chunks);
@@ -287,6 +306,7 @@ impl Tenant {
         for Sample { time, value, start } in in_order(batch.floats, batch.histograms) {
             let is_float = matches!(value, Value::Float(_));
             let previous = series.newest;
+            has_ended = value.is_stale() && time >= previous;
             let admission = AdmissionContext {
                 series: &mut *series,
                 max_time: &mut self.max_time,
@@ -323,6 +343,9 @@ impl Tenant {
             }
         }
         self.memory = (self.memory + series.memory_after(chunks)).saturating_sub(memory_before);
+        if activity.set_age(reference, if has_ended { INACTIVE } else { 0 }) {
+            self.active.update(series, self.index.dictionary(), !has_ended);
+        }
         Ok(outcome)
     }
 }

@@ -18,6 +18,7 @@ mod labels;
 mod matcher;
 mod metadata;
 mod page;
+mod request_memory;
 pub mod rollup;
 mod sample;
 mod series_filter;
@@ -44,11 +45,12 @@ pub use labels::{
     is_metadata_label,
 };
 pub use matcher::{
-    MatchOp, Matcher, MatcherError, compile_regex, compile_search, expand, literal_pattern,
-    max_expanded_len,
+    MatchOp, Matcher, MatcherError, compile_regex, compile_regex_within, compile_search, expand,
+    literal_pattern, max_expanded_len,
 };
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use page::{Page, PageBuilder};
+pub use request_memory::RequestMemory;
 pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stale, stale_nan};
 pub use series_filter::SeriesFilter;
 pub use sum::Sum;

@@ -10,9 +10,15 @@ use crate::Options;
 use crate::message::messages::any_value::Value;
 use crate::message::messages::{AnyValue, KeyValue};
 use crate::names::label_name;
+use crate::output::LABEL_OVERHEAD;
 
 /// A map from label names to values.
 pub(crate) type LabelMap = BTreeMap<String, String>;
+
+/// Returns the number of bytes that count for a copy of `labels`.
+pub(crate) fn labels_size(labels: &LabelMap) -> usize {
+    labels.iter().map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD).sum()
+}
 
 /// Converts attributes to labels.
 ///

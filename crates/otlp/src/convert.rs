@@ -5,15 +5,17 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use varve_model::{
-    Exemplar, Histogram, Labels, METRIC_NAME, Metadata, MetricType, ResetHint, Series, stale_nan,
+    Error, Exemplar, Histogram, Labels, METRIC_NAME, Metadata, MetricType, RequestMemory,
+    ResetHint, Series, stale_nan,
 };
-use varve_wire::prompb::{RequestV2, v2};
+use varve_wire::prompb::v2;
 
-use crate::attributes::{LabelMap, labels, text};
+use crate::attributes::{LabelMap, labels, labels_size, text};
 use crate::histogram::{exponential, is_stale, with_custom_buckets};
 use crate::message::messages as m;
 use crate::message::messages::metric::Data;
 use crate::names::{Suffix, metric_name, unit_name};
+use crate::output::Output;
 use crate::resource::Target;
 use crate::scope::{colliding, scope_labels};
 use crate::{DeltaPolicy, Options, RejectedPoints};
@@ -39,24 +41,28 @@ pub struct ConvertedRequest {
     pub points: u64,
 }
 
-/// Converts the data points of a request to series.
+/// Converts the data points of a request to series, and charges the series to `memory`.
+///
+/// # Errors
+/// Fails if a charge fails, or if the labels of all series together exceed the limit of `memory`.
 pub fn convert(
     request: &m::ExportRequest,
     options: &Options,
     deltas: &DeltaPolicy,
-) -> ConvertedRequest {
-    let mut targets = RequestV2::new();
+    memory: &RequestMemory,
+) -> Result<ConvertedRequest, Error> {
+    let mut targets = Output::new(memory);
     let mut writer = Writer {
         options,
         deltas,
-        series: RequestV2::new(),
+        series: Output::new(memory),
         rejected: RejectedPoints::default(),
         points: 0,
         time_range: None,
     };
     for resource_metrics in &request.resource_metrics {
-        let resource = resource_metrics.resource.clone().unwrap_or_default();
-        let target = Target::new(&resource.attributes, options);
+        let resource = resource_metrics.resource.as_ref().map_or(&[][..], |r| &r.attributes);
+        let target = Target::new(resource, options);
         writer.time_range = None;
         let colliding = colliding(&resource_metrics.scope_metrics, options);
         for scope in &resource_metrics.scope_metrics {
@@ -64,22 +70,21 @@ pub fn convert(
             for metric in &scope.metrics {
                 let needs_scope_labels =
                     options.promote_scope_metadata || colliding.contains(&*metric.name);
-                writer.metric(metric, &target, if needs_scope_labels { &labels } else { &none });
+                writer.metric(metric, &target, if needs_scope_labels { &labels } else { &none })?;
             }
         }
         if let Some(time_range) = writer.time_range {
-            // Attributes with invalid names have already been dropped, so the error can be ignored.
-            let _ = target.info(&resource, time_range, options, &mut targets);
+            target.info(resource, time_range, options, &mut targets)?;
         }
     }
     let Writer { series, rejected, points, .. } = writer;
-    ConvertedRequest { series: series.finish(), targets: targets.finish(), rejected, points }
+    Ok(ConvertedRequest { series: series.finish(), targets: targets.finish(), rejected, points })
 }
 
 struct Writer<'a> {
     options: &'a Options,
     deltas: &'a DeltaPolicy,
-    series: RequestV2,
+    series: Output<'a>,
     rejected: RejectedPoints,
     points: u64,
     /// Earliest and latest timestamp of the current resource's data points, in milliseconds.
@@ -117,9 +122,14 @@ struct SampleContext {
 }
 
 impl Writer<'_> {
-    fn metric(&mut self, metric: &m::Metric, target: &Target, scope: &LabelMap) {
+    fn metric(
+        &mut self,
+        metric: &m::Metric,
+        target: &Target,
+        scope: &LabelMap,
+    ) -> Result<(), Error> {
         let Some(data) = &metric.data else {
-            return self.rejected.add(1, &metric.name, "the metric has no data");
+            return self.reject(1, metric, "the metric has no data");
         };
         let (points, temporality, kind, suffix) = match data {
             Data::Gauge(d) => (d.data_points.len(), None, MetricType::Gauge, Suffix::Gauge),
@@ -144,7 +154,7 @@ impl Writer<'_> {
         if let Err(reason) = self.deltas.check_temporality(temporality) {
             // As in Prometheus, `target_info` also covers the points of the rejected metric.
             times(data).into_iter().filter(|t| *t != 0).for_each(|t| self.cover(milliseconds(t)));
-            return self.rejected.add(points, &metric.name, reason);
+            return self.reject(points, metric, reason);
         }
         // Prometheus has no metric type for deltas.
         let is_delta = temporality == Some(m::AggregationTemporality::Delta);
@@ -152,23 +162,32 @@ impl Writer<'_> {
         let strategy = self.options.translation_strategy;
         let name = match metric_name(&metric.name, &metric.unit, suffix, strategy) {
             Ok(name) => name,
-            Err(reason) => return self.rejected.add(points, &metric.name, &reason),
+            Err(reason) => return self.reject(points, metric, &reason),
         };
         let help = metric.description.as_str().into();
         let metadata = Metadata { kind, help, unit: unit_name(&metric.unit).into() };
+        let shared_bytes = target.size() + labels_size(scope);
+        // Each data point copies the shared labels. Measuring them counts as one copy.
+        self.series.process(shared_bytes.saturating_mul(points.max(1)))?;
         let family = Family { metric, name, metadata, is_delta, target, scope };
         match data {
-            Data::Gauge(d) => d.data_points.iter().for_each(|p| self.number(&family, p)),
-            Data::Sum(d) => d.data_points.iter().for_each(|p| self.number(&family, p)),
-            Data::Histogram(d) => d.data_points.iter().for_each(|p| self.histogram(&family, p)),
+            Data::Gauge(d) => d.data_points.iter().try_for_each(|p| self.number(&family, p)),
+            Data::Sum(d) => d.data_points.iter().try_for_each(|p| self.number(&family, p)),
+            Data::Histogram(d) => d.data_points.iter().try_for_each(|p| self.histogram(&family, p)),
             Data::ExponentialHistogram(d) => {
-                d.data_points.iter().for_each(|p| self.exponential(&family, p));
+                d.data_points.iter().try_for_each(|p| self.exponential(&family, p))
             }
-            Data::Summary(d) => d.data_points.iter().for_each(|p| self.summary(&family, p)),
+            Data::Summary(d) => d.data_points.iter().try_for_each(|p| self.summary(&family, p)),
         }
     }
 
-    fn number(&mut self, family: &Family<'_>, p: &m::NumberDataPoint) {
+    /// Records that `points` data points of a metric are invalid.
+    fn reject(&mut self, points: usize, metric: &m::Metric, reason: &str) -> Result<(), Error> {
+        self.rejected.add(points, &metric.name, reason);
+        self.series.process(metric.name.len())
+    }
+
+    fn number(&mut self, family: &Family<'_>, p: &m::NumberDataPoint) -> Result<(), Error> {
         use m::number_data_point::Value;
         let value = match p.value {
             None => 0.0,
@@ -186,13 +205,11 @@ impl Writer<'_> {
             has_null: p.has_null,
             exemplars,
         };
-        if let Some(mut samples) = self.point(family, &point) {
-            let exemplars = std::mem::take(&mut samples.exemplars);
-            self.float(family, &samples, "", None, value, &exemplars);
-        }
+        let Some(samples) = self.point(family, &point)? else { return Ok(()) };
+        self.float(family, &samples, "", None, value, &samples.exemplars)
     }
 
-    fn histogram(&mut self, family: &Family<'_>, p: &m::HistogramDataPoint) {
+    fn histogram(&mut self, family: &Family<'_>, p: &m::HistogramDataPoint) -> Result<(), Error> {
         let point = Point {
             attributes: &p.attributes,
             time: p.time_unix_nano,
@@ -201,14 +218,10 @@ impl Writer<'_> {
             has_null: p.has_null,
             exemplars: &p.exemplars,
         };
-        let Some(mut samples) = self.point(family, &point) else { return };
+        let Some(mut samples) = self.point(family, &point)? else { return Ok(()) };
         if self.options.convert_histograms_to_nhcb {
             if p.bucket_counts.is_empty() && !samples.is_stale {
-                return self.rejected.add(
-                    1,
-                    &family.metric.name,
-                    "histogram data point has no buckets",
-                );
+                return self.reject(1, family.metric, "histogram data point has no buckets");
             }
             return self.native(family, &samples, with_custom_buckets(p));
         }
@@ -219,20 +232,30 @@ impl Writer<'_> {
             if *bound == f64::INFINITY {
                 continue;
             }
+            self.series.process(exemplars.len())?;
             let (in_bucket, above) = exemplars.into_iter().partition(|e| e.value <= *bound);
             exemplars = above;
             let le = bound.to_string();
-            self.float(family, &samples, "_bucket", Some(("le", &le)), observed as f64, &in_bucket);
+            self.float(
+                family,
+                &samples,
+                "_bucket",
+                Some(("le", &le)),
+                observed as f64,
+                &in_bucket,
+            )?;
         }
         let count = p.count as f64;
-        self.float(family, &samples, "_bucket", Some(("le", "+Inf")), count, &exemplars);
-        self.float(family, &samples, "_count", None, count, &[]);
-        if let Some(sum) = p.sum {
-            self.float(family, &samples, "_sum", None, sum, &[]);
-        }
+        self.float(family, &samples, "_bucket", Some(("le", "+Inf")), count, &exemplars)?;
+        self.float(family, &samples, "_count", None, count, &[])?;
+        p.sum.map_or(Ok(()), |sum| self.float(family, &samples, "_sum", None, sum, &[]))
     }
 
-    fn exponential(&mut self, family: &Family<'_>, p: &m::ExponentialHistogramDataPoint) {
+    fn exponential(
+        &mut self,
+        family: &Family<'_>,
+        p: &m::ExponentialHistogramDataPoint,
+    ) -> Result<(), Error> {
         let point = Point {
             attributes: &p.attributes,
             time: p.time_unix_nano,
@@ -241,14 +264,14 @@ impl Writer<'_> {
             has_null: p.has_null,
             exemplars: &p.exemplars,
         };
-        let Some(samples) = self.point(family, &point) else { return };
+        let Some(samples) = self.point(family, &point)? else { return Ok(()) };
         match exponential(p) {
             Ok(histogram) => self.native(family, &samples, histogram),
-            Err(reason) => self.rejected.add(1, &family.metric.name, &reason),
+            Err(reason) => self.reject(1, family.metric, &reason),
         }
     }
 
-    fn summary(&mut self, family: &Family<'_>, p: &m::SummaryDataPoint) {
+    fn summary(&mut self, family: &Family<'_>, p: &m::SummaryDataPoint) -> Result<(), Error> {
         let point = Point {
             attributes: &p.attributes,
             time: p.time_unix_nano,
@@ -257,55 +280,50 @@ impl Writer<'_> {
             has_null: p.has_null,
             exemplars: &[],
         };
-        let Some(samples) = self.point(family, &point) else { return };
+        let Some(samples) = self.point(family, &point)? else { return Ok(()) };
         for at in &p.quantile_values {
             let quantile = at.quantile.to_string();
-            self.float(family, &samples, "", Some(("quantile", &quantile)), at.value, &[]);
+            self.float(family, &samples, "", Some(("quantile", &quantile)), at.value, &[])?;
         }
-        self.float(family, &samples, "_count", None, p.count as f64, &[]);
-        self.float(family, &samples, "_sum", None, p.sum, &[]);
+        self.float(family, &samples, "_count", None, p.count as f64, &[])?;
+        self.float(family, &samples, "_sum", None, p.sum, &[])
     }
 
     /// Converts the common fields of a data point. If it is invalid, records the rejection and
     /// returns `None`.
-    fn point(&mut self, family: &Family<'_>, point: &Point<'_>) -> Option<SampleContext> {
-        let mut reject = |reason: &str| self.rejected.add(1, &family.metric.name, reason);
-        if point.time == 0 {
-            reject("data point has no timestamp");
-            return None;
-        }
-        if point.has_null && !is_stale(point.flags) {
-            reject(NULL_NUMBER);
-            return None;
-        }
-        let mut pairs = match labels(point.attributes, self.options) {
-            Ok(pairs) => pairs,
-            Err(reason) => {
-                reject(&reason);
-                return None;
-            }
-        };
-        pairs.remove(METRIC_NAME);
-        family.target.add_to(&mut pairs);
-        pairs.extend(family.scope.clone());
-        if family.is_delta
-            && let Err(reason) = self.deltas.check_labels(&pairs)
-        {
-            reject(&reason);
-            return None;
-        }
-        let labels = match Labels::from_pairs(&pairs) {
+    fn point(
+        &mut self,
+        family: &Family<'_>,
+        point: &Point<'_>,
+    ) -> Result<Option<SampleContext>, Error> {
+        let labels = match self.point_labels(family, point) {
             Ok(labels) => labels,
-            Err(error) => {
-                reject(&error.to_string());
-                return None;
-            }
+            Err(reason) => return self.reject(1, family.metric, &reason).map(|()| None),
         };
         let time = milliseconds(point.time);
         self.cover(time);
         let start = milliseconds(point.start);
         let exemplars = point.exemplars.iter().filter_map(exemplar).collect();
-        Some(SampleContext { labels, time, start, is_stale: is_stale(point.flags), exemplars })
+        Ok(Some(SampleContext { labels, time, start, is_stale: is_stale(point.flags), exemplars }))
+    }
+
+    /// Returns the labels of a data point without the metric name, or the reason why the data point
+    /// is invalid.
+    fn point_labels(&self, family: &Family<'_>, point: &Point<'_>) -> Result<Labels, String> {
+        if point.time == 0 {
+            return Err("data point has no timestamp".to_owned());
+        }
+        if point.has_null && !is_stale(point.flags) {
+            return Err(NULL_NUMBER.to_owned());
+        }
+        let mut pairs = labels(point.attributes, self.options)?;
+        pairs.remove(METRIC_NAME);
+        family.target.add_to(&mut pairs);
+        pairs.extend(family.scope.clone());
+        if family.is_delta {
+            self.deltas.check_labels(&pairs)?;
+        }
+        Labels::from_pairs(&pairs).map_err(|error| error.to_string())
     }
 
     /// Extends the time range of the current resource to include `time`.
@@ -322,7 +340,7 @@ impl Writer<'_> {
         label: Option<(&str, &str)>,
         value: f64,
         exemplars: &[Exemplar],
-    ) {
+    ) -> Result<(), Error> {
         let mut labels = samples.labels.builder();
         labels.set(METRIC_NAME, &format!("{}{suffix}", family.name));
         if let Some((name, value)) = label {
@@ -331,17 +349,22 @@ impl Writer<'_> {
         let mut series = Series { labels: labels.build(), ..Series::default() };
         let value = if samples.is_stale { stale_nan() } else { value };
         series.floats.push(samples.time, value, samples.start);
-        self.series.push(&series, exemplars, Some(&family.metadata));
+        self.series.push(&series, exemplars, &family.metadata)
     }
 
-    fn native(&mut self, family: &Family<'_>, samples: &SampleContext, mut histogram: Histogram) {
+    fn native(
+        &mut self,
+        family: &Family<'_>,
+        samples: &SampleContext,
+        mut histogram: Histogram,
+    ) -> Result<(), Error> {
         if family.is_delta {
             histogram.reset_hint = ResetHint::Gauge;
         }
         let labels = samples.labels.builder().set(METRIC_NAME, &family.name).build();
         let mut series = Series { labels, ..Series::default() };
         series.histograms.push(samples.time, Arc::new(histogram), samples.start);
-        self.series.push(&series, &samples.exemplars, Some(&family.metadata));
+        self.series.push(&series, &samples.exemplars, &family.metadata)
     }
 }
 

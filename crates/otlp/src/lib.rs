@@ -11,6 +11,7 @@ mod json_nulls;
 mod message;
 mod names;
 mod options;
+mod output;
 mod rejected;
 mod resource;
 mod scope;

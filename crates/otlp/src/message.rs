@@ -17,8 +17,15 @@ use crate::json_nulls::{mark_points, may_contain_null};
 
 /// Maximum message nesting depth that the size estimate descends into.
 const MAX_DEPTH: usize = 32;
-/// Approximate memory size of a decoded JSON object, in bytes.
-const JSON_OBJECT_BYTES: usize = 128;
+/// Approximate memory size of a decoded JSON object in an array, in bytes.
+const JSON_ELEMENT_BYTES: usize = 200;
+/// Memory size of a number in a JSON array, including the spare capacity of its vector.
+const JSON_NUMBER_BYTES: usize = 16;
+/// Minimum size of an allocation, in bytes.
+const ALLOCATION_BYTES: usize = 16;
+/// Memory per byte of an attribute value that is converted to JSON. An escape sequence has up to six
+/// bytes, and the conversion holds several copies.
+const ESCAPED_BYTES: usize = 16;
 
 /// The encoding of an OTLP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,14 +66,33 @@ pub fn decode(body: &[u8], encoding: Encoding) -> Result<m::ExportRequest, Decod
 pub fn decoded_size(body: &[u8], encoding: Encoding) -> Result<usize, DecodeError> {
     match encoding {
         Encoding::Protobuf => {
-            size(Kind::Request, body, MAX_DEPTH).map_err(|e| DecodeError(e.to_string()))
+            let decoded = size(Kind::Request, body, MAX_DEPTH, 1);
+            Ok(body.len() + decoded.map_err(|e| DecodeError(e.to_string()))?)
         }
         Encoding::Json => {
-            let objects = body.iter().filter(|byte| **byte == b'{').count();
             let marked_copy = if may_contain_null(body) { body.len() } else { 0 };
-            Ok(body.len() + marked_copy + objects * JSON_OBJECT_BYTES)
+            Ok(body.len() + marked_copy + json_overhead(body))
         }
     }
+}
+
+/// Estimates the decoded size of a JSON request in addition to its strings.
+fn json_overhead(body: &[u8]) -> usize {
+    let (mut total, mut previous) = (0, b':');
+    for byte in body.iter().copied().filter(|byte| !byte.is_ascii_whitespace()) {
+        total += match (previous, byte) {
+            // An object that is the value of a field is stored inline in its parent.
+            (b':', b'{') => 0,
+            // A vector has capacity for at least four elements.
+            (b'[', b'{') => 2 * JSON_ELEMENT_BYTES,
+            (_, b'{') => JSON_ELEMENT_BYTES,
+            (_, b',') => JSON_NUMBER_BYTES,
+            (_, b'<' | b'>' | b'&' | b'\\') => ESCAPED_BYTES,
+            _ => 0,
+        };
+        previous = byte;
+    }
+    total
 }
 
 /// The message types that the size estimate distinguishes.
@@ -90,7 +116,10 @@ enum Kind {
     Quantile,
     Exemplar,
     KeyValue,
+    /// The value of a `KeyValue`.
     AnyValue,
+    /// A value in an `Array`.
+    Element,
     Array,
     List,
 }
@@ -120,9 +149,10 @@ impl Kind {
             | (Self::Scope, 3)
             | (Self::Number | Self::Summary | Self::Exemplar, 7)
             | (Self::Histogram, 9) => Self::KeyValue,
-            (Self::KeyValue, 2) | (Self::Array, 1) => Self::AnyValue,
-            (Self::AnyValue, 5) => Self::Array,
-            (Self::AnyValue, 6) => Self::List,
+            (Self::KeyValue, 2) => Self::AnyValue,
+            (Self::Array, 1) => Self::Element,
+            (Self::AnyValue | Self::Element, 5) => Self::Array,
+            (Self::AnyValue | Self::Element, 6) => Self::List,
             _ => return None,
         })
     }
@@ -141,7 +171,7 @@ impl Kind {
             Self::Quantile => size_of::<m::summary_data_point::ValueAtQuantile>(),
             Self::Exemplar => size_of::<m::Exemplar>(),
             Self::KeyValue => size_of::<m::KeyValue>(),
-            Self::AnyValue => size_of::<m::AnyValue>(),
+            Self::Element => size_of::<m::AnyValue>(),
             // These message types are stored inline in their parent and need no additional memory.
             Self::Resource
             | Self::Scope
@@ -150,18 +180,29 @@ impl Kind {
             | Self::Exponentials
             | Self::Summaries
             | Self::Buckets
+            | Self::AnyValue
             | Self::Array
             | Self::List => 0,
         }
     }
 }
 
-/// Estimates the decoded size of a message, including its nested messages.
-fn size(kind: Kind, mut bytes: &[u8], depth: usize) -> Result<usize, prost::DecodeError> {
-    // Double the size, because a vector may allocate twice its length. Each encoded byte of a
-    // bucket list can be a whole 8-byte count.
-    let mut total = 2 * kind.own_size();
-    total += bytes.len() * if matches!(kind, Kind::Buckets) { 16 } else { 1 };
+/// Estimates the decoded size of a message and its nested messages, in addition to the encoded size.
+/// `weight` is the memory per byte of a string.
+fn size(
+    kind: Kind,
+    mut bytes: &[u8],
+    depth: usize,
+    weight: usize,
+) -> Result<usize, prost::DecodeError> {
+    let weight = match kind {
+        Kind::Array | Kind::List => ESCAPED_BYTES,
+        // Each encoded byte of a bucket list can be a whole 8-byte count, in a vector that may
+        // allocate twice its length.
+        Kind::Buckets => 2 * size_of::<u64>(),
+        _ => weight,
+    };
+    let (mut total, mut previous) = (0, None);
     while !bytes.is_empty() {
         let (number, wire) = decode_key(&mut bytes)?;
         match kind.of_field(number) {
@@ -169,10 +210,17 @@ fn size(kind: Kind, mut bytes: &[u8], depth: usize) -> Result<usize, prost::Deco
                 let length = usize::try_from(decode_varint(&mut bytes)?).unwrap_or(usize::MAX);
                 // A length beyond the end of the input is reported later by the decoder.
                 let (message, _) = bytes.split_at(length.min(bytes.len()));
-                total += size(inner, message, depth - 1)?;
+                // A vector allocates four elements at first, and then up to twice its length.
+                let capacity = if previous.replace(number) == Some(number) { 2 } else { 4 };
+                total += capacity * inner.own_size() + size(inner, message, depth - 1, weight)?;
                 bytes.advance(message.len());
             }
-            _ => skip_field(wire, number, &mut bytes, DecodeContext::default())?,
+            _ => {
+                let before = bytes.len();
+                skip_field(wire, number, &mut bytes, DecodeContext::default())?;
+                total += (before - bytes.len()) * (weight - 1);
+                total += if wire == WireType::LengthDelimited { ALLOCATION_BYTES } else { 0 };
+            }
         }
     }
     Ok(total)

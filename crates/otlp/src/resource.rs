@@ -1,12 +1,12 @@
 //! Conversion of OpenTelemetry resources. Identifying and promoted attributes become labels on
 //! every series, and `target_info` carries the other attributes.
 
-use varve_model::{Labels, LabelsError, METRIC_NAME, Metadata, MetricType, Series};
-use varve_wire::prompb::RequestV2;
+use varve_model::{Error, Labels, METRIC_NAME, Metadata, MetricType, Series};
 
 use crate::Options;
-use crate::attributes::{LabelMap, labels, text};
-use crate::message::messages::{KeyValue, Resource};
+use crate::attributes::{LabelMap, labels, labels_size, text};
+use crate::message::messages::KeyValue;
+use crate::output::{LABEL_OVERHEAD, Output};
 
 const NAMESPACE: &str = "service.namespace";
 const NAME: &str = "service.name";
@@ -49,6 +49,12 @@ impl Target {
         }
     }
 
+    /// Returns the number of bytes that [`Self::add_to`] copies.
+    pub(crate) fn size(&self) -> usize {
+        let identity = self.identity.iter().map(|(name, value)| name.len() + value.len());
+        labels_size(&self.promoted) + identity.map(|text| text + LABEL_OVERHEAD).sum::<usize>()
+    }
+
     /// Adds the resource's labels to the labels of a data point.
     pub(crate) fn add_to(&self, labels: &mut LabelMap) {
         for (name, value) in &self.promoted {
@@ -68,25 +74,27 @@ impl Target {
     /// series would have no other labels.
     pub(crate) fn info(
         &self,
-        resource: &Resource,
+        attributes: &[KeyValue],
         (first, last): (i64, i64),
         options: &Options,
-        out: &mut RequestV2,
-    ) -> Result<(), LabelsError> {
+        out: &mut Output<'_>,
+    ) -> Result<(), Error> {
         let identifies = |a: &&KeyValue| [NAMESPACE, NAME, INSTANCE].contains(&&*a.key);
         let keep = options.keep_identifying_resource_attributes;
-        let has_more = keep || resource.attributes.iter().any(|a| !identifies(&a));
+        let has_more = keep || attributes.iter().any(|a| !identifies(&a));
         if self.identity.is_empty() || !has_more {
             return Ok(());
         }
-        let included = resource.attributes.iter().filter(|a| keep || !identifies(a));
+        let included = attributes.iter().filter(|a| keep || !identifies(a));
         let valid = included.filter(|a| labels([*a], options).is_ok());
         let mut pairs = labels(valid, options).unwrap_or_default();
         for (name, value) in &self.identity {
             pairs.insert((*name).to_owned(), value.clone());
         }
         pairs.insert(METRIC_NAME.to_owned(), "target_info".to_owned());
-        let mut series = Series { labels: Labels::from_pairs(&pairs)?, ..Series::default() };
+        // The client did not send this series, so no data is lost if its labels are invalid.
+        let Ok(labels) = Labels::from_pairs(&pairs) else { return Ok(()) };
+        let mut series = Series { labels, ..Series::default() };
         let mut time =
             first.max(last.saturating_sub(MAX_TARGET_INFO_INTERVALS * TARGET_INFO_INTERVAL_MS));
         while time < last {
@@ -95,7 +103,6 @@ impl Target {
         }
         series.floats.push(last, 1.0, 0);
         let (kind, help) = (MetricType::Gauge, "Target metadata".into());
-        out.push(&series, &[], Some(&Metadata { kind, help, unit: "".into() }));
-        Ok(())
+        out.push(&series, &[], &Metadata { kind, help, unit: "".into() })
     }
 }

@@ -5,6 +5,7 @@
 //! colliding data points.
 
 use std::collections::{BTreeSet, HashMap};
+use std::hash::{BuildHasher, RandomState};
 
 use crate::Options;
 use crate::attributes::{LabelMap, labels};
@@ -30,10 +31,15 @@ pub(crate) fn scope_labels(metrics: &m::ScopeMetrics, options: &Options) -> Labe
 /// Returns the names of the metrics that have data points with equal attributes in more than one
 /// scope.
 pub(crate) fn colliding<'a>(scopes: &'a [m::ScopeMetrics], options: &Options) -> BTreeSet<&'a str> {
+    // Scopes with the same name and version have the same ID.
+    let mut ids = HashMap::new();
+    let id = |(position, of): (usize, &'a m::ScopeMetrics)| {
+        *ids.entry(of.scope.as_ref().map(|scope| (&scope.name, &scope.version))).or_insert(position)
+    };
+    let ids: Vec<usize> = scopes.iter().enumerate().map(id).collect();
     let all = || {
-        scopes.iter().flat_map(|of| {
-            let scope = of.scope.as_ref().map(|scope| (&scope.name, &scope.version));
-            of.metrics.iter().map(move |metric| (scope, metric.name.as_str(), metric))
+        scopes.iter().zip(&ids).flat_map(|(of, scope)| {
+            of.metrics.iter().map(move |metric| (*scope, metric.name.as_str(), metric))
         })
     };
     // Most metric names occur in only one scope, so their data points need not be compared.
@@ -41,13 +47,16 @@ pub(crate) fn colliding<'a>(scopes: &'a [m::ScopeMetrics], options: &Options) ->
     let shared = all().filter(|(scope, name, _)| owners.entry(*name).or_insert(*scope) != scope);
     let shared: BTreeSet<&str> = shared.map(|(_, name, _)| name).collect();
 
-    let (mut owners, mut collisions) = (HashMap::new(), BTreeSet::new());
+    // Series are identified by a hash, because copies of their labels would need much memory.
+    let (hasher, mut owners, mut collisions) =
+        (RandomState::new(), HashMap::new(), BTreeSet::new());
     for (scope, name, metric) in all().filter(|(_, name, _)| shared.contains(name)) {
+        let (name_hash, mut collides) = (hasher.hash_one(name), false);
         for pairs in attributes(metric).into_iter().filter_map(|of| labels(of, options).ok()) {
-            if *owners.entry((name, pairs)).or_insert(scope) != scope {
-                collisions.insert(name);
-            }
+            collides |=
+                *owners.entry(hasher.hash_one((name_hash, pairs))).or_insert(scope) != scope;
         }
+        collisions.extend(collides.then_some(name));
     }
     collisions
 }

@@ -21,7 +21,7 @@ pub struct PlanNode {
     pub operator: &'static str,
     /// Position of the node's expression in the query.
     pub span: Span,
-    /// Text of the node's expression.
+    /// Text of the node's expression. After 1 KiB, it is truncated and ends with `…`.
     pub text: String,
     /// Number of steps at which the node is evaluated.
     pub steps: usize,

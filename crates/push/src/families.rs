@@ -2,13 +2,17 @@
 
 use std::collections::HashMap;
 
-use varve_model::{LabelMap, LabelSet, Labels, METRIC_NAME};
+use varve_model::{LabelMap, LabelSet, Labels, METRIC_NAME, RequestMemory};
 
 /// Maximum memory for the series of one push. A histogram repeats its labels in every bucket, so
 /// the size of the body does not bound this memory.
 const MAX_SERIES_MEMORY: usize = 256 << 20;
 /// Memory of a series in addition to its labels, in bytes.
 const SERIES_OVERHEAD: usize = 64;
+/// Memory of a family in addition to its name and its series, in bytes.
+const FAMILY_OVERHEAD: usize = 256;
+/// Number of copies of the series that exist while a push is stored and written.
+const COPIES: usize = 3;
 
 /// A metric family: the series that share a metric name.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,10 +44,10 @@ pub(crate) enum Component {
 }
 
 /// The metric families of one push.
-#[derive(Default)]
 pub(crate) struct Families {
     by_name: HashMap<String, PartialFamily>,
     memory: usize,
+    request: RequestMemory,
 }
 
 #[derive(Default)]
@@ -55,14 +59,32 @@ struct PartialFamily {
 }
 
 impl Families {
+    /// Creates an empty collection that charges its families and series to `request`.
+    pub(crate) fn new(request: &RequestMemory) -> Self {
+        Self { by_name: HashMap::new(), memory: 0, request: request.clone() }
+    }
+
+    /// Runs `parse`, and charges `bytes` for its temporary data until it returns.
+    pub(crate) fn with_temporary(
+        &mut self,
+        bytes: usize,
+        parse: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.request.charge(bytes).map_err(|error| error.message)?;
+        let parsed = parse(self);
+        self.request.refund(bytes);
+        parsed
+    }
+
     /// Returns the shape of the family called `name`, if the family exists.
     pub(crate) fn shape(&self, name: &str) -> Option<Shape> {
         self.by_name.get(name).map(|family| family.shape)
     }
 
     /// Sets the shape of a family, and creates the family if necessary.
-    pub(crate) fn declare(&mut self, name: &str, shape: Shape) {
-        self.family(name).shape = shape;
+    pub(crate) fn declare(&mut self, name: &str, shape: Shape) -> Result<(), String> {
+        self.family(name)?.shape = shape;
+        Ok(())
     }
 
     /// Removes a family and its series.
@@ -73,7 +95,7 @@ impl Families {
     /// Adds the series of a counter, gauge or untyped metric. Fails if the series exists.
     pub(crate) fn add_single(&mut self, labels: Labels, value: f64) -> Result<(), String> {
         self.charge(&labels)?;
-        match self.family(labels.metric_name()).series.insert(labels.clone(), value) {
+        match self.family(labels.metric_name())?.series.insert(labels.clone(), value) {
             Some(_) => Err(format!("{labels} was collected before")),
             None => Ok(()),
         }
@@ -88,7 +110,7 @@ impl Families {
     ) -> Result<(), String> {
         let labels = component.labels(metric);
         self.charge(&labels)?;
-        let family = self.family(metric.metric_name());
+        let family = self.family(metric.metric_name())?;
         family.series.insert(labels, value);
         if family.distributions.insert(metric.clone()) {
             // `finish` adds up to three series, and the labels of the metric are kept until then.
@@ -120,12 +142,21 @@ impl Families {
         families
     }
 
-    fn family(&mut self, name: &str) -> &mut PartialFamily {
-        self.by_name.entry(name.to_owned()).or_default()
+    fn family(&mut self, name: &str) -> Result<&mut PartialFamily, String> {
+        if !self.by_name.contains_key(name) {
+            self.charge_bytes(FAMILY_OVERHEAD + name.len())?;
+        }
+        Ok(self.by_name.entry(name.to_owned()).or_default())
     }
 
-    fn charge(&mut self, labels: &Labels) -> Result<(), String> {
-        self.memory += labels.memory() + SERIES_OVERHEAD;
+    /// Charges the memory of a series with the given labels.
+    pub(crate) fn charge(&mut self, labels: &Labels) -> Result<(), String> {
+        self.charge_bytes(labels.memory() + SERIES_OVERHEAD)
+    }
+
+    fn charge_bytes(&mut self, bytes: usize) -> Result<(), String> {
+        self.request.charge(COPIES * bytes).map_err(|error| error.message)?;
+        self.memory += bytes;
         if self.memory > MAX_SERIES_MEMORY {
             return Err(format!(
                 "the pushed series need more than {MAX_SERIES_MEMORY} bytes of memory; split them \

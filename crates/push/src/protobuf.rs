@@ -1,39 +1,84 @@
 //! The length-delimited protobuf format (`io.prometheus.client.MetricFamily`), which the Go client
 //! pushes.
 
-use prost::Message;
-use varve_model::{Labels, METRIC_NAME};
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use prost::{DecodeError, Message, decode_length_delimiter};
+use varve_model::{Labels, METRIC_NAME, RequestMemory};
 use varve_wire::prompb::client::{self, Metric, MetricFamily, MetricType};
 
 use crate::families::{Component, Families, Family, Shape};
 
-/// Parses length-delimited metric families. Only the classic buckets of a histogram are used;
-/// native buckets are ignored. As in Pushgateway, a family replaces an earlier one of the same
-/// name.
+/// Number of the field `MetricFamily.metric`.
+const METRIC_FIELD: u32 = 4;
+/// Maximum ratio of the memory for decoding a metric to its encoded size. An empty label or bucket
+/// has two bytes.
+const MAX_EXPANSION: usize = 64;
+
+/// Parses length-delimited metric families, and charges them to `memory`. Only the classic buckets
+/// of a histogram are used; native buckets are ignored. As in Pushgateway, a family replaces an
+/// earlier one of the same name.
 ///
 /// # Errors
-/// Fails if the body is malformed, a name or label set is invalid, or a metric has a timestamp.
-pub fn parse_protobuf(mut body: &[u8]) -> Result<Vec<Family>, String> {
-    let mut families = Families::default();
+/// Fails if the body is malformed, a name or label set is invalid, a metric has a timestamp, or a
+/// charge fails.
+pub fn parse_protobuf(mut body: &[u8], memory: &RequestMemory) -> Result<Vec<Family>, String> {
+    let mut families = Families::new(memory);
     while !body.is_empty() {
-        let message =
-            MetricFamily::decode_length_delimited(&mut body).map_err(|e| e.to_string())?;
-        let name = message.name();
-        if name.is_empty() {
-            return Err("invalid metric name".to_owned());
-        }
-        let shape = match message.r#type() {
-            MetricType::Counter | MetricType::Gauge | MetricType::Untyped => Shape::Single,
-            MetricType::Histogram | MetricType::GaugeHistogram => Shape::Histogram,
-            MetricType::Summary => Shape::Summary,
-        };
-        families.remove(name);
-        families.declare(name, shape);
-        for metric in &message.metric {
-            add_metric(name, metric, &mut families)?;
-        }
+        let length = decode_length_delimiter(&mut body).map_err(|e| e.to_string())?;
+        let (message, rest) = body.split_at_checked(length).ok_or("truncated metric family")?;
+        add_family(message, &mut families)?;
+        body = rest;
     }
     Ok(families.finish())
+}
+
+/// Adds an encoded `MetricFamily`. Its metrics are decoded one at a time, because a decoded metric
+/// has several hundred bytes even if it is empty.
+fn add_family(message: &[u8], families: &mut Families) -> Result<(), String> {
+    let mut family = MetricFamily::default();
+    for_each_field(message, |number, field| match number {
+        METRIC_FIELD => Ok(()),
+        _ => family.merge(field).map_err(|e| e.to_string()),
+    })?;
+    let name = family.name();
+    if name.is_empty() {
+        return Err("invalid metric name".to_owned());
+    }
+    let shape = match family.r#type() {
+        MetricType::Counter | MetricType::Gauge | MetricType::Untyped => Shape::Single,
+        MetricType::Histogram | MetricType::GaugeHistogram => Shape::Histogram,
+        MetricType::Summary => Shape::Summary,
+    };
+    families.remove(name);
+    families.declare(name, shape)?;
+    for_each_field(message, |number, field| match number {
+        METRIC_FIELD => families.with_temporary(MAX_EXPANSION * field.len(), |families| {
+            let decoded = MetricFamily::decode(field).map_err(|e| e.to_string())?;
+            decoded.metric.iter().try_for_each(|metric| add_metric(name, metric, families))
+        }),
+        _ => Ok(()),
+    })
+}
+
+/// Calls `visit` with the number and the bytes of each field. These bytes include the key, so they
+/// are a valid message too.
+fn for_each_field(
+    mut message: &[u8],
+    mut visit: impl FnMut(u32, &[u8]) -> Result<(), String>,
+) -> Result<(), String> {
+    while !message.is_empty() {
+        let start = message;
+        let number = skip_next_field(&mut message).map_err(|e| e.to_string())?;
+        visit(number, &start[..start.len() - message.len()])?;
+    }
+    Ok(())
+}
+
+/// Advances `message` past its first field, and returns the number of that field.
+fn skip_next_field(message: &mut &[u8]) -> Result<u32, DecodeError> {
+    let (number, wire_type) = decode_key(message)?;
+    skip_field(wire_type, number, message, DecodeContext::default())?;
+    Ok(number)
 }
 
 fn add_metric(name: &str, metric: &Metric, families: &mut Families) -> Result<(), String> {
@@ -48,6 +93,10 @@ fn add_metric(name: &str, metric: &Metric, families: &mut Families) -> Result<()
         metric.counter.as_ref().map(client::Counter::value),
         metric.untyped.as_ref().map(client::Untyped::value),
     ];
+    if values.iter().all(Option::is_none) {
+        // Each metric copies the name of its family, even if it adds no series.
+        families.charge(&labels)?;
+    }
     for value in values.into_iter().flatten() {
         families.add_single(labels.clone(), value)?;
     }
@@ -76,6 +125,20 @@ mod tests {
     use varve_wire::prompb::client::{Bucket, Gauge, Histogram, LabelPair};
 
     use super::*;
+
+    fn parse_protobuf(body: &[u8]) -> Result<Vec<Family>, String> {
+        super::parse_protobuf(body, &RequestMemory::default())
+    }
+
+    #[test]
+    fn metrics_without_values_are_charged() {
+        let metric = vec![Metric::default(); 1000];
+        let family = MetricFamily { name: Some("a".into()), metric, ..MetricFamily::default() };
+        let memory = RequestMemory::with_limit(100 << 10, "the setting");
+        let body = family.encode_length_delimited_to_vec();
+        let error = super::parse_protobuf(&body, &memory).unwrap_err();
+        assert!(error.contains("the setting"), "{error}");
+    }
 
     #[test]
     fn gauges_and_histograms_are_parsed_and_malformed_bodies_rejected() {

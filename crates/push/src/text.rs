@@ -1,26 +1,28 @@
 //! The Prometheus text exposition format, version 0.0.4.
 
-use varve_model::{Labels, METRIC_NAME};
+use varve_model::{Labels, METRIC_NAME, RequestMemory};
 
 use crate::families::{Component, Families, Family, Shape};
 
 const BLANKS: [char; 2] = [' ', '\t'];
+/// Maximum ratio of the memory for parsing a line to its length. A label can have four bytes.
+const MAX_EXPANSION: usize = 32;
 
-/// Parses metric families in the text format. Help texts are ignored.
+/// Parses metric families in the text format, and charges them to `memory`. Help texts are ignored.
 ///
 /// # Errors
 /// Returns a message with the line number. Timestamps are rejected, because pushed samples get the
-/// time of the push.
-pub fn parse_text(body: &[u8]) -> Result<Vec<Family>, String> {
-    let mut families = Families::default();
+/// time of the push. Also fails if a charge fails.
+pub fn parse_text(body: &[u8], memory: &RequestMemory) -> Result<Vec<Family>, String> {
+    let mut families = Families::new(memory);
     for (number, line) in (1..).zip(body.split_inclusive(|byte| *byte == b'\n')) {
         let result = match line.trim_ascii() {
             [] => Ok(()),
             _ if !line.ends_with(b"\n") => Err("unexpected end of input stream".to_owned()),
             [b'#', comment @ ..] => read_comment(&String::from_utf8_lossy(comment), &mut families),
-            sample => str::from_utf8(sample)
-                .map_err(|_| "invalid UTF-8".to_owned())
-                .and_then(|sample| read_sample(sample, &mut families)),
+            sample => families.with_temporary(MAX_EXPANSION * sample.len(), |families| {
+                read_sample(str::from_utf8(sample).map_err(|_| "invalid UTF-8")?, families)
+            }),
         };
         result.map_err(|e| format!("text format parsing error in line {number}: {e}"))?;
     }
@@ -38,8 +40,7 @@ fn read_comment(comment: &str, families: &mut Families) -> Result<(), String> {
         "summary" => Shape::Summary,
         _ => return Err(format!("unknown metric type {:?}", kind.trim())),
     };
-    families.declare(&name, shape);
-    Ok(())
+    families.declare(&name, shape)
 }
 
 fn read_sample(line: &str, families: &mut Families) -> Result<(), String> {
@@ -159,6 +160,10 @@ fn read_quoted(text: &str) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
+    fn parse_text(body: &[u8]) -> Result<Vec<Family>, String> {
+        super::parse_text(body, &RequestMemory::default())
+    }
+
     fn lines(text: &str) -> Vec<String> {
         Family::lines(&parse_text(text.as_bytes()).unwrap_or_else(|e| panic!("{text:?}: {e}")))
     }
@@ -201,6 +206,14 @@ mod tests {
         let line = |i| format!("family_{i}_sum 1\nrows{{table=\"{i}\"}} 1\n");
         let families = parse_text((0..100_000).map(line).collect::<String>().as_bytes()).unwrap();
         assert_eq!((families.len(), families[100_000].series.len()), (100_001, 100_000));
+    }
+
+    #[test]
+    fn families_without_series_are_charged() {
+        let text = (0..1000).map(|i| format!("# TYPE family_{i} gauge")).collect::<Vec<_>>();
+        let memory = RequestMemory::with_limit(100 << 10, "the setting");
+        let error = super::parse_text((text.join("\n") + "\n").as_bytes(), &memory).unwrap_err();
+        assert!(error.contains("the setting"), "{error}");
     }
 
     #[test]

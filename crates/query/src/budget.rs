@@ -1,196 +1,149 @@
-//! Memory budgets for queries, at three levels: query, tenant and process. A reservation is charged
-//! to all three levels or to none.
+//! The engine's [`MemoryBudget`], implemented on the memory pool of the process. A reservation is
+//! charged to the query, its tenant and all queries, or to none of them.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use prometheus::IntGauge;
 use varve_model::TenantId;
 use varve_promql::source::{MemoryBudget, OverBudget};
+use varve_runtime::memory::{Lease, MemoryPool, MemoryUse, PoolExhausted};
 
 use crate::QueryConfig;
 
-/// The memory in use under one limit.
-#[derive(Debug)]
-struct Account {
-    scope: &'static str,
-    setting: &'static str,
-    limit: usize,
-    used: AtomicUsize,
-}
+const PER_QUERY_SETTING: &str = "querier.reads.max_memory_per_query";
 
-impl Account {
-    fn new(scope: &'static str, setting: &'static str, limit: u64) -> Arc<Self> {
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        Arc::new(Self { scope, setting, limit, used: AtomicUsize::new(0) })
-    }
-
-    fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        let more = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).map(drop).map_err(
-            |used| OverBudget {
-                scope: self.scope,
-                limit: self.limit,
-                used,
-                requested: bytes,
-                setting: self.setting,
-                largest: None,
-            },
-        )
-    }
-
-    fn release(&self, bytes: usize) {
-        self.used.fetch_sub(bytes, Ordering::Relaxed);
-    }
-}
-
-/// The query memory budgets of a process and its tenants.
+/// The query memory of a process.
 #[derive(Debug)]
 pub struct Budgets {
-    config: QueryConfig,
-    process: Arc<Account>,
-    tenants: Mutex<HashMap<TenantId, Weak<Account>>>,
+    pool: MemoryPool,
+    per_query: u64,
     gauge: IntGauge,
 }
 
 impl Budgets {
     /// Creates empty budgets. `gauge` tracks the number of bytes in use.
     pub fn new(config: &QueryConfig, gauge: IntGauge) -> Self {
-        let process = Account::new("process", "querier.reads.max_memory", config.max_memory.0);
-        Self { config: config.clone(), process, tenants: Mutex::default(), gauge }
+        let per_tenant = ("querier.reads.max_memory_per_tenant", config.max_memory_per_tenant.0);
+        let (process, limit) = (MemoryPool::process(), config.max_memory.0);
+        let pool = process.with_tenant_limit(MemoryUse::Queries, limit, per_tenant);
+        Self { pool, per_query: config.max_memory_per_query.0, gauge }
     }
 
-    /// Creates the budget for a new query. A tenant's account exists only while the tenant has
-    /// running queries.
-    pub fn query(&self, tenant: &TenantId) -> Arc<QueryBudget> {
-        let limit = self.config.max_memory_per_query.0;
-        Arc::new(QueryBudget {
-            query: Account::new("query", "querier.reads.max_memory_per_query", limit),
-            tenant: self.tenant(tenant),
-            process: Arc::clone(&self.process),
-            gauge: self.gauge.clone(),
-        })
+    /// Creates the budget for a new query. The rules of a tenant have their own share, so that the
+    /// tenant's dashboards cannot make them fail.
+    pub fn query(&self, tenant: &TenantId, is_rule: bool) -> Arc<QueryBudget> {
+        let share = match is_rule {
+            // No tenant ID contains a slash.
+            true => self.pool.tenant(&format!("{tenant}/rules")),
+            false => self.pool.tenant(tenant.as_str()),
+        };
+        let lease = share.child("query", PER_QUERY_SETTING, self.per_query).lease();
+        Arc::new(QueryBudget { lease, share, all: self.pool.clone(), gauge: self.gauge.clone() })
     }
 
     /// Returns the number of bytes that all queries currently hold.
     pub fn used(&self) -> usize {
-        self.process.used.load(Ordering::Relaxed)
-    }
-
-    fn tenant(&self, tenant: &TenantId) -> Arc<Account> {
-        let mut tenants = self.tenants.lock();
-        tenants.retain(|_, account| account.strong_count() > 0);
-        if let Some(account) = tenants.get(tenant).and_then(Weak::upgrade) {
-            return account;
-        }
-        let limit = self.config.max_memory_per_tenant.0;
-        let account = Account::new("tenant", "querier.reads.max_memory_per_tenant", limit);
-        tenants.insert(tenant.clone(), Arc::downgrade(&account));
-        account
+        self.pool.used() as usize
     }
 }
 
 /// The memory budget of one query.
 #[derive(Debug)]
 pub struct QueryBudget {
-    query: Arc<Account>,
-    tenant: Arc<Account>,
-    process: Arc<Account>,
+    lease: Lease,
+    share: MemoryPool,
+    all: MemoryPool,
     gauge: IntGauge,
 }
 
 impl QueryBudget {
     /// Returns the number of bytes that the query currently holds.
     pub fn used(&self) -> usize {
-        self.query.used.load(Ordering::Relaxed)
+        self.lease.bytes() as usize
     }
 }
 
 impl MemoryBudget for QueryBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        self.query.reserve(bytes)?;
-        self.tenant.reserve(bytes).inspect_err(|_| self.query.release(bytes))?;
-        self.process.reserve(bytes).inspect_err(|_| {
-            self.tenant.release(bytes);
-            self.query.release(bytes);
-        })?;
+        self.lease.grow(bytes as u64).map_err(over_budget)?;
         self.gauge.add(i64::try_from(bytes).unwrap_or(0));
         Ok(())
     }
 
     fn release(&self, bytes: usize) {
         self.gauge.sub(i64::try_from(bytes).unwrap_or(0));
-        self.process.release(bytes);
-        self.tenant.release(bytes);
-        self.query.release(bytes);
+        self.lease.shrink(bytes as u64);
     }
 
     fn is_scarce(&self) -> bool {
-        let is_scarce =
-            |account: &Account| account.used.load(Ordering::Relaxed) > account.limit / 2;
-        is_scarce(&self.tenant) || is_scarce(&self.process)
+        [&self.share, &self.all].iter().any(|pool| pool.used() > pool.free())
     }
 }
 
+fn over_budget(error: PoolExhausted) -> OverBudget {
+    let PoolExhausted { scope, setting, limit, used, requested } = error;
+    let [limit, used, requested] = [limit, used, requested].map(|bytes| bytes as usize);
+    OverBudget { scope, limit, used, requested, setting, largest: None }
+}
+
 /// A limit on the memory of optional reads, such as prefetches.
-pub(crate) struct Cap(Arc<Account>);
+pub(crate) struct Cap(MemoryPool);
 
 impl Cap {
     pub(crate) fn new(limit: u64) -> Self {
-        Self(Account::new("query", "querier.reads.max_memory_per_query", limit))
+        // The reads are charged to the process through the budget given to `apply`.
+        Self(MemoryPool::new(u64::MAX).child("query", PER_QUERY_SETTING, limit))
     }
 
     /// Returns a budget that reserves from `whole`. All such budgets share the limit.
     pub(crate) fn apply(&self, whole: Arc<dyn MemoryBudget>) -> Arc<dyn MemoryBudget> {
-        Arc::new(CappedBudget { whole, part: Arc::clone(&self.0) })
+        Arc::new(CappedBudget { whole, part: self.0.lease() })
     }
 }
 
 struct CappedBudget {
     whole: Arc<dyn MemoryBudget>,
-    part: Arc<Account>,
+    part: Lease,
 }
 
 impl MemoryBudget for CappedBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        self.part.reserve(bytes)?;
-        self.whole.reserve(bytes).inspect_err(|_| self.part.release(bytes))
+        self.part.grow(bytes as u64).map_err(over_budget)?;
+        self.whole.reserve(bytes).inspect_err(|_| self.part.shrink(bytes as u64))
     }
 
     fn release(&self, bytes: usize) {
-        self.part.release(bytes);
+        self.part.shrink(bytes as u64);
         self.whole.release(bytes);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use varve_runtime::config::ByteSize;
 
+    use super::*;
+
     #[test]
-    fn rejected_reservation_leaves_all_accounts_unchanged() {
+    fn dashboards_leave_memory_for_rules_and_other_tenants() {
         let config = QueryConfig {
-            max_memory: ByteSize(150),
-            max_memory_per_tenant: ByteSize(120),
-            max_memory_per_query: ByteSize(100),
+            max_memory: ByteSize(800),
+            max_memory_per_tenant: ByteSize(800),
+            max_memory_per_query: ByteSize(400),
             ..QueryConfig::default()
         };
         let gauge = IntGauge::new("shown", "bytes").expect("valid");
         let budgets = Budgets::new(&config, gauge.clone());
-        let tenant = |id| TenantId::new(id).expect("valid");
-        let (a, b, c) =
-            (budgets.query(&tenant("a")), budgets.query(&tenant("a")), budgets.query(&tenant("c")));
+        let query = |id, is_rule| budgets.query(&TenantId::new(id).expect("valid"), is_rule);
+        let (first, second) = (query("a", false), query("a", false));
         let scope = |r: Result<(), OverBudget>| r.map_err(|e| e.scope);
-        assert_eq!(scope(a.reserve(101)), Err("query"));
-        assert_eq!(scope(a.reserve(100)), Ok(()));
-        assert_eq!(scope(b.reserve(21)), Err("tenant"));
-        assert_eq!(scope(c.reserve(51)), Err("process"));
-        assert_eq!((b.used(), c.used(), budgets.used()), (0, 0, 100));
-        a.release(100);
-        assert_eq!(scope(c.reserve(51)), Ok(()));
-        assert_eq!((budgets.used(), gauge.get()), (51, 51));
+        assert_eq!(scope(first.reserve(401)), Err("query"));
+        assert_eq!(scope(first.reserve(400)), Ok(()));
+        assert_eq!(scope(second.reserve(301)), Err("tenant"));
+        assert_eq!(scope(second.reserve(300)), Ok(()));
+        let (rule, other) = (query("a", true), query("b", false));
+        assert_eq!((scope(rule.reserve(40)), scope(other.reserve(40))), (Ok(()), Ok(())));
+        first.release(400);
+        assert_eq!((budgets.used(), gauge.get()), (380, 380));
     }
 }

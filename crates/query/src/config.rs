@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::MemoryUse;
 
 /// Limits and timeouts of reads from ingesters and store-gateways.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -9,9 +10,11 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 #[serde(deny_unknown_fields, default)]
 pub struct QueryConfig {
     /// Maximum total memory of all queries in this process. A query that would exceed the limit
-    /// fails, and the process keeps running.
+    /// fails, and the process keeps running. Half of this memory is guaranteed. The other half is
+    /// available unless series and other requests use it.
     pub max_memory: ByteSize,
-    /// Maximum total memory of one tenant's queries. A query that would exceed the limit fails.
+    /// Maximum total memory of one tenant's queries. A query that would exceed the limit fails. A
+    /// tenant also holds at most seven times the query memory that is still free.
     pub max_memory_per_tenant: ByteSize,
     /// Maximum memory of a single query. A query that would exceed the limit fails.
     pub max_memory_per_query: ByteSize,
@@ -31,10 +34,11 @@ pub struct QueryConfig {
 
 impl Default for QueryConfig {
     fn default() -> Self {
+        let max_memory = MemoryUse::Queries.default_size();
         Self {
-            max_memory: ByteSize::memory_share(32),
-            max_memory_per_tenant: ByteSize::memory_share(28),
-            max_memory_per_query: ByteSize::memory_share(16),
+            max_memory,
+            max_memory_per_tenant: ByteSize(max_memory.0 / 8 * 7),
+            max_memory_per_query: ByteSize(max_memory.0 / 2),
             call_timeout: HumanDuration::from_secs(60),
             refresh_ahead: HumanDuration::from_secs(90),
             batch_samples: 1 << 16,

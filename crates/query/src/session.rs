@@ -35,6 +35,7 @@ pub struct Reader {
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
+    is_for_rules: bool,
 }
 
 impl Reader {
@@ -63,6 +64,7 @@ impl Reader {
             last_known,
             ahead,
             budgets,
+            is_for_rules: false,
         }
     }
 
@@ -92,6 +94,12 @@ impl Reader {
         Self { meter, ..self }
     }
 
+    /// Makes the sessions of this reader use the memory share of each tenant's rules.
+    #[must_use]
+    pub fn for_rules(self) -> Self {
+        Self { is_for_rules: true, ..self }
+    }
+
     /// Returns the meter to which this reader's sessions report their costs.
     pub fn meter(&self) -> &Meter {
         &self.meter
@@ -109,7 +117,7 @@ impl Reader {
     }
 
     fn new_session(&self, tenant: TenantId, is_heads_only: bool) -> Arc<Session> {
-        let budget = self.budgets.query(&tenant);
+        let budget = self.budgets.query(&tenant, self.is_for_rules);
         Arc::new(Session {
             topology: self.topology(),
             reader: self.clone(),

@@ -1,11 +1,19 @@
 //! Helpers for blocking work, such as file I/O and CPU-intensive encoding.
 
 use std::cell::Cell;
+use std::sync::{Arc, LazyLock};
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use crate::FairSemaphore;
+use crate::cpu::CpuShare;
 use crate::trace::Span;
+
+/// Permits for [`run_cpu_intensive`], one per CPU core.
+static CORES: LazyLock<Arc<FairSemaphore>> = LazyLock::new(|| {
+    FairSemaphore::new(std::thread::available_parallelism().map_or(1, usize::from), usize::MAX)
+});
 
 thread_local! {
     /// Whether this thread is running a future spawned by [`spawn_on_own_thread`].
@@ -26,6 +34,29 @@ pub fn spawn_blocking<T: Send + 'static>(
         return scheduler.spawn_blocking(work);
     }
     tokio::task::spawn_blocking(work)
+}
+
+/// Runs `work` for a request of `tenant` without delaying the other tasks of the runtime.
+///
+/// At most one such call per CPU core runs at a time, and tenants take turns. Unlike
+/// [`spawn_blocking`], this lets `work` borrow from the caller, but it blocks the caller's task. A
+/// runtime with a single thread runs `work` directly.
+pub async fn run_cpu_intensive<T>(tenant: &str, work: impl FnOnce() -> T) -> T {
+    let share = CpuShare::of(tenant);
+    share.turn().await;
+    let _permit = if needs_handover() { Some(CORES.acquire(tenant).await) } else { None };
+    block_in_place(|| share.run(work))
+}
+
+/// Runs `work` like [`run_cpu_intensive`], but immediately. The caller must limit the number of
+/// concurrent calls.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if needs_handover() { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// Returns whether another thread must and can take over the tasks of this thread before it blocks.
+fn needs_handover() -> bool {
+    !may_block() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
 }
 
 /// Runs a future on a dedicated thread. [`may_block`] returns `true` inside that future.
@@ -57,6 +88,19 @@ pub fn may_block() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_cpu_intensive_work() {
+        let (send, receive) = std::sync::mpsc::channel();
+        let wait_for_other_task = move || {
+            tokio::spawn(async move { send.send(()) });
+            receive.recv_timeout(std::time::Duration::from_secs(30))
+        };
+        assert_eq!(
+            tokio::spawn(run_cpu_intensive("a", wait_for_other_task)).await.unwrap(),
+            Ok(())
+        );
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn only_a_future_on_its_own_thread_may_block() {

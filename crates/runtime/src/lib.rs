@@ -4,6 +4,8 @@
 //! Only this crate reads the wall clock and environment variables.
 
 pub mod config;
+pub mod cpu;
+pub mod memory;
 pub mod os;
 pub mod trace;
 
@@ -14,8 +16,6 @@ mod connections;
 mod failpoint;
 mod fair_semaphore;
 mod files;
-mod memory_budget;
-mod memory_limit;
 mod random;
 mod shutdown;
 #[cfg(feature = "failpoints")]
@@ -24,16 +24,14 @@ mod telemetry;
 mod watchdog;
 
 pub use backoff::Backoff;
-pub use blocking::{may_block, spawn_blocking, spawn_on_own_thread};
+pub use blocking::{
+    block_in_place, may_block, run_cpu_intensive, spawn_blocking, spawn_on_own_thread,
+};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use connections::Connections;
 pub use failpoint::{configure_failpoints_from_env, fail};
 pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
 pub use files::{Files, watch_files};
-pub use memory_budget::{MemoryBudget, OverBudget, Reservation};
-pub use memory_limit::memory_limit;
-#[cfg(feature = "schema")]
-pub use memory_limit::with_assumed_memory;
 pub use random::{random_bytes, random_fraction};
 pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]

@@ -150,10 +150,10 @@ pub struct MemoryComponent {
     pub name: &'static str,
     /// Current usage.
     pub bytes: u64,
-    /// Maximum usage, if the component has a limit.
-    pub limit_bytes: Option<u64>,
+    /// Maximum usage.
+    pub limit_bytes: u64,
     /// Key of the setting that defines the limit.
-    pub setting: Option<&'static str>,
+    pub setting: &'static str,
 }
 
 /// The progress of a series deletion. Times are in milliseconds since the epoch.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Serialize, Serializer};
-use varve_model::{Labels, TimeRange};
+use varve_model::{
+    Labels, {RequestMemory, TimeRange},
+};
 
 /// A request to evaluate rules over a past time range.
 #[derive(Clone, Debug)]
@@ -18,6 +20,8 @@ pub struct BackfillRequest {
     pub for_each: Option<String>,
     /// Whether the stored results of the rules in `range` are deleted first.
     pub replace: bool,
+    /// The account to which the groups in `rules` are charged.
+    pub memory: RequestMemory,
 }
 
 /// The work that a backfill has done so far. Sample counts exclude staleness markers.

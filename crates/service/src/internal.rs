@@ -59,9 +59,16 @@ pub fn internal_query(
     Ok(InstantQuery { query, time: time_ms })
 }
 
+/// Decoded size at which the samples of [`write_samples`] are divided, in bytes. A distributor admits
+/// only one very large request at a time, and neither rules nor pushes retry.
+const REQUEST_BYTES: usize = 512 << 10;
+/// Approximate memory of a decoded series without its labels, in bytes.
+const SERIES_BYTES: usize = 256;
+
 /// Writes samples with the timestamp `time_ms`, without attributing them to a sender.
 ///
-/// Returns the refused samples. All other samples are durable and visible to the next query.
+/// Returns the number of refused samples and describes the first of them. All other samples are
+/// durable and visible to the next query.
 ///
 /// # Errors
 /// Fails if the write fails. Some samples may have been written.
@@ -72,25 +79,46 @@ pub async fn write_samples(
     samples: impl IntoIterator<Item = OutputSample>,
     time_ms: i64,
 ) -> Result<RefusalSummary, Error> {
-    let mut request = RequestV2::new();
-    let mut is_empty = true;
-    for OutputSample { labels, value, metadata } in samples {
-        let mut series = Series { labels, ..Series::default() };
-        match value {
-            None => series.floats.push(time_ms, stale_nan(), 0),
-            Some(Value::Float(value)) => series.floats.push(time_ms, value, 0),
-            Some(Value::Histogram(histogram)) => series.histograms.push(time_ms, histogram, 0),
+    let mut refused = RefusalSummary::default();
+    for message in encode(samples, time_ms) {
+        let admission = writer.admit(tenant);
+        admission.memory.charge(message.len())?;
+        let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed)
+            .with_memory(admission.memory);
+        let result = writer.write_results(tenant.clone(), request, producer).await;
+        if let Some(failure) = result.failure {
+            return Err(failure.error);
         }
-        request.push(&series, &[], metadata.as_ref());
-        is_empty = false;
+        refused.samples += result.refused.samples;
+        refused.duplicates += result.refused.duplicates;
+        if refused.message.is_empty() {
+            refused.message = result.refused.message;
+        }
     }
-    if is_empty {
-        return Ok(RefusalSummary::default());
+    Ok(refused)
+}
+
+/// Encodes samples as remote write 2.0 messages that decode to about [`REQUEST_BYTES`] each.
+fn encode(samples: impl IntoIterator<Item = OutputSample>, time_ms: i64) -> Vec<Vec<u8>> {
+    let (mut samples, mut messages) = (samples.into_iter().peekable(), Vec::new());
+    while samples.peek().is_some() {
+        let (mut request, mut bytes) = (RequestV2::new(), 0);
+        while bytes < REQUEST_BYTES
+            && let Some(OutputSample { labels, value, metadata }) = samples.next()
+        {
+            bytes += SERIES_BYTES + labels.memory();
+            let mut series = Series { labels, ..Series::default() };
+            match value {
+                None => series.floats.push(time_ms, stale_nan(), 0),
+                Some(Value::Float(value)) => series.floats.push(time_ms, value, 0),
+                Some(Value::Histogram(histogram)) => {
+                    bytes += histogram.memory();
+                    series.histograms.push(time_ms, histogram, 0);
+                }
+            }
+            request.push(&series, &[], metadata.as_ref());
+        }
+        messages.push(request.finish().encode_to_vec());
     }
-    let message = request.finish().encode_to_vec();
-    let mut admission = writer.admit(tenant);
-    admission.memory.grow(2 * message.len() as u64).map_err(|failure| failure.error)?;
-    let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed);
-    let result = writer.write_results(tenant.clone(), request, producer).await;
-    result.failure.map_or(Ok(result.refused), |failure| Err(failure.error))
+    messages
 }

@@ -21,6 +21,7 @@ mod internal;
 mod label_origin;
 mod pushes;
 mod querier;
+mod request_pool;
 mod rules;
 mod senders;
 mod tenants;
@@ -44,17 +45,16 @@ pub use querier::{
     QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
 };
+pub use request_pool::{RequestPool, decode_message, parse_request, resize_lease};
 pub use rules::Rules;
 pub use senders::{InactiveClusters, Progress, Senders, TenantProgress};
 pub use tenants::{
-    DeletedTenants, DeletionState, OTHER_TENANTS, TenantDeletion, TenantList, TenantRegistry,
-    TenantStatus, Tenants, UsageMeter,
+    DeletedTenants, DeletionState, KnownTenants, OTHER_TENANTS, TenantCreator, TenantDeletion,
+    TenantList, TenantRegistry, TenantStatus, Tenants, UsageMeter,
 };
 pub use varve_wire::v1::Cardinality;
 pub use write_limits::{NamedLimit, WriteLimits};
-pub use writer::{
-    Admission, Producer, RefusalSummary, RequestMemory, WriteFailure, WriteResult, Writer,
-};
+pub use writer::{Admission, Producer, RefusalSummary, WriteFailure, WriteResult, Writer};
 
 /// A shared slot that is empty until its service has started.
 ///

@@ -1,7 +1,7 @@
 //! The [`Rules`] trait: the interface behind the rules and alerts API.
 
 use async_trait::async_trait;
-use varve_model::{Error, TenantId};
+use varve_model::{Error, RequestMemory, TenantId};
 use varve_wire::v1::RuleGroup;
 
 use crate::{BackfillProgress, BackfillReport, BackfillRequest};
@@ -53,7 +53,13 @@ pub trait Rules: Send + Sync {
     ///
     /// # Errors
     /// Returns `Invalid`, naming the offending rule, if `yaml` is not a valid rule group.
-    async fn upload(&self, tenant: TenantId, namespace: String, yaml: &str) -> Result<(), Error>;
+    async fn upload(
+        &self,
+        tenant: TenantId,
+        namespace: String,
+        yaml: &str,
+        memory: &RequestMemory,
+    ) -> Result<(), Error>;
 
     /// Deletes one uploaded group, or all groups of the namespace if `group` is `None`.
     ///

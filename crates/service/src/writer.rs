@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use varve_model::{Error, TenantId};
+use varve_model::{Error, RequestMemory, TenantId};
 use varve_wire::remote_write::RawRequest;
 
 /// The outcome of a write request.
@@ -68,17 +68,29 @@ pub struct Admission {
     pub max_body: u64,
     /// Maximum size of the decompressed body, in bytes (the `max_decompressed_bytes` limit).
     pub max_decompressed: usize,
-    /// Memory reserved for the request. Released on drop.
-    pub memory: Box<dyn RequestMemory>,
+    /// The account for the body and everything that is decoded from it.
+    pub memory: RequestMemory,
+    /// Suggested delay before a retry if the process has too little memory.
+    pub retry_after: Duration,
 }
 
-/// A memory reservation that covers one write request while it is received and processed.
-pub trait RequestMemory: Send {
-    /// Reserves `bytes` additional bytes.
-    ///
-    /// # Errors
-    /// Returns `Unavailable` if not enough memory is available at the moment.
-    fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure>;
+impl Admission {
+    /// Converts an error to a failure, with a retry delay if the error is retryable.
+    pub fn failure(&self, error: Error) -> WriteFailure {
+        WriteFailure { retry_after: error.kind.is_retryable().then_some(self.retry_after), error }
+    }
+}
+
+impl Default for Admission {
+    /// Returns an admission without limits.
+    fn default() -> Self {
+        Self {
+            max_body: u64::MAX,
+            max_decompressed: usize::MAX,
+            memory: RequestMemory::default(),
+            retry_after: Duration::from_secs(1),
+        }
+    }
 }
 
 /// The part of Varve that has produced the series of a write.

@@ -2,7 +2,8 @@
 //!
 //! - [`FakeGcs`] is an in-memory Google Cloud Storage server, and [`FaultyStore`] injects faults
 //!   into any object store. [`BucketProxy`] injects faults into the HTTP requests to a server.
-//! - [`Proxy`] delays or interrupts TCP connections, and [`Container`] limits a process' memory.
+//! - [`Proxy`] delays or interrupts TCP connections.
+//! - [`Container`] limits the memory and CPU time of a process.
 //! - [`ProcessStats`] reports the memory and CPU time of a process.
 //! - [`servers`] starts the S3 and Azure emulators.
 //! - [`blocks`] and [`conformance`] provide test data produced by Prometheus and Thanos.

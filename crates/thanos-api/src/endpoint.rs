@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 use varve_federation::{Config, ConfigError, SourceLabel};
-use varve_model::{Error, Matcher, TenantId, TimeRange};
-use varve_service::{Querier, Rules, TenantRegistry};
+use varve_model::{Error, Matcher, RequestMemory, TenantId, TimeRange};
+use varve_service::{Querier, RequestPool, Rules, TenantRegistry, parse_request};
 use varve_wire::status::status;
 use varve_wire::thanos::exemplars_server::ExemplarsServer;
 use varve_wire::thanos::info::info_server::InfoServer;
@@ -18,6 +18,14 @@ use varve_wire::thanos::{CLUSTER_LABEL, LabelMatcher, TENANT_HEADER};
 
 /// The tenant name that Thanos uses when none is specified.
 const DEFAULT_TENANT: &str = "default-tenant";
+/// Maximum size of a request message in bytes, which is the default of gRPC.
+const MAX_MESSAGE: usize = 4 << 20;
+/// Maximum ratio of a decoded message to its encoded size. An empty matcher has two bytes.
+const MAX_EXPANSION: usize = 32;
+/// Memory charged for each matcher and replica label in addition to its text, in bytes.
+const ITEM_BYTES: usize = 1 << 10;
+/// Number of copies of a matcher's text that a read holds.
+const TEXT_COPIES: usize = 4;
 
 /// The gRPC endpoint that Thanos Query connects to.
 #[derive(Clone)]
@@ -29,6 +37,7 @@ pub struct Endpoint {
     /// Varve tenants by Thanos tenant name.
     pub(crate) tenants: Arc<BTreeMap<String, TenantId>>,
     registry: Arc<TenantRegistry>,
+    pub(crate) requests: RequestPool,
 }
 
 impl Endpoint {
@@ -40,20 +49,26 @@ impl Endpoint {
         querier: Arc<dyn Querier>,
         rules: Arc<dyn Rules>,
         registry: Arc<TenantRegistry>,
+        requests: RequestPool,
         config: &Config,
     ) -> Result<Self, ConfigError> {
         let querier = querier.local_querier().unwrap_or(querier);
         let label = SourceLabel::replacing(&config.label, &config.label_value);
         let tenants = config.store_api.tenant_table()?;
-        Ok(Self { querier, rules, label, tenants: Arc::new(tenants), registry })
+        Ok(Self { querier, rules, label, tenants: Arc::new(tenants), registry, requests })
     }
 
     /// Returns the routes of the gRPC services.
     pub fn routes(self) -> Routes {
+        let limit = (self.requests.request_limit() / MAX_EXPANSION).min(MAX_MESSAGE);
         let mut routes = Routes::builder();
         routes.add_service(InfoServer::new(self.clone()));
-        routes.add_service(StoreServer::new(self.clone()).max_encoding_message_size(usize::MAX));
-        routes.add_service(ExemplarsServer::new(self.clone()));
+        routes.add_service(
+            StoreServer::new(self.clone())
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(usize::MAX),
+        );
+        routes.add_service(ExemplarsServer::new(self.clone()).max_decoding_message_size(limit));
         routes.add_service(RulesServer::new(self.clone()));
         routes.add_service(MetadataServer::new(self));
         routes.routes()
@@ -77,13 +92,24 @@ impl Endpoint {
         Ok(tenant)
     }
 
-    /// Converts Thanos matchers to matchers for local series, or `None` if no series can match.
-    pub(crate) fn convert_matchers(
+    /// Converts Thanos matchers to matchers for local series, or `None` if no series can match. Also
+    /// returns the memory that covers them and the `replica_labels` of the request.
+    pub(crate) async fn convert_matchers(
         &self,
+        tenant: &TenantId,
         matchers: &[LabelMatcher],
-    ) -> Result<Option<Vec<Matcher>>, Status> {
-        let matchers = matchers.iter().map(Matcher::try_from).collect::<Result<Vec<_>, _>>();
-        Ok(self.local_matchers(matchers.map_err(to_status)?))
+        replica_labels: &[String],
+    ) -> Result<(Option<Vec<Matcher>>, RequestMemory), Status> {
+        let texts = matchers.iter().map(|matcher| matcher.name.len() + matcher.value.len());
+        let texts = texts.chain(replica_labels.iter().map(String::len));
+        let bytes = texts.map(|length| ITEM_BYTES + TEXT_COPIES * length).sum();
+        let compile = |memory: &RequestMemory| {
+            memory.charge(bytes)?;
+            matchers.iter().map(|matcher| matcher.compile(memory)).collect::<Result<Vec<_>, _>>()
+        };
+        let memory = self.requests.admit(tenant.as_str());
+        let compiled = parse_request(tenant.as_str(), &memory, compile).await;
+        Ok((self.local_matchers(compiled.flatten().map_err(to_status)?), memory))
     }
 
     /// Removes the matchers on this cluster's external labels. Returns `None` if those matchers

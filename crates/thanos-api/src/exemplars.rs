@@ -3,8 +3,8 @@
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 use varve_model::{Exemplar, Labels};
-use varve_promql::parse::parse_expr;
-use varve_service::SeriesExemplars;
+use varve_promql::parse::parse_expr_within;
+use varve_service::{SeriesExemplars, parse_request};
 use varve_wire::thanos::exemplars_response::Result as Frame;
 use varve_wire::thanos::exemplars_server::Exemplars;
 use varve_wire::thanos::{
@@ -26,7 +26,10 @@ impl Exemplars for Endpoint {
     ) -> Result<Response<Frames>, Status> {
         let tenant = self.tenant(&request)?;
         let ExemplarsRequest { query, start, end, .. } = request.into_inner();
-        let expr = parse_expr(&query, &self.querier.parse_options());
+        let (options, memory) =
+            (self.querier.parse_options(), self.requests.admit(tenant.as_str()));
+        let parse = |memory: &_| parse_expr_within(&query, &options, memory);
+        let expr = parse_request(tenant.as_str(), &memory, parse).await.map_err(to_status)?;
         let expr = expr.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let selectors = expr.selectors().into_iter();
         let selectors: Vec<_> =

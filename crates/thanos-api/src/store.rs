@@ -27,7 +27,10 @@ impl Store for Endpoint {
     async fn series(&self, request: Request<SeriesRequest>) -> Result<Response<Frames>, Status> {
         let tenant = self.tenant(&request)?;
         let request = request.into_inner();
-        let Some(matchers) = self.convert_matchers(&request.matchers)? else {
+        let (matchers, _memory) = self
+            .convert_matchers(&tenant, &request.matchers, &request.without_replica_labels)
+            .await?;
+        let Some(matchers) = matchers else {
             return Ok(Response::new(stream::empty().boxed()));
         };
         let limit = limit_or_max(request.limit);
@@ -44,7 +47,10 @@ impl Store for Endpoint {
     ) -> Result<Response<LabelNamesResponse>, Status> {
         let tenant = self.tenant(&request)?;
         let request = request.into_inner();
-        let Some(matchers) = self.convert_matchers(&request.matchers)? else {
+        let (matchers, _memory) = self
+            .convert_matchers(&tenant, &request.matchers, &request.without_replica_labels)
+            .await?;
+        let Some(matchers) = matchers else {
             return Ok(Response::new(Default::default()));
         };
         let query = self.series_query(&tenant, matchers, (request.start, request.end)).await?;
@@ -68,7 +74,9 @@ impl Store for Endpoint {
         if request.label.is_empty() {
             return Err(Status::invalid_argument("label name parameter cannot be empty"));
         }
-        let matchers = self.convert_matchers(&request.matchers)?;
+        let (matchers, _memory) = self
+            .convert_matchers(&tenant, &request.matchers, &request.without_replica_labels)
+            .await?;
         let Some(matchers) =
             matchers.filter(|_| !request.without_replica_labels.contains(&request.label))
         else {

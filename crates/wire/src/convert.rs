@@ -8,7 +8,8 @@ use tonic::Status;
 use varve_model::rollup::RollupNeeds;
 use varve_model::{
     Deletion, Error, ErrorKind, Exemplar, HashRange, Labels, LabelsError, MatchOp, Matcher,
-    MatcherError, Metadata, MetricType, TenantError, TenantId, TimeRange, TimeRanges,
+    MatcherError, Metadata, MetricType, RequestMemory, TenantError, TenantId, TimeRange,
+    TimeRanges,
 };
 
 use crate::{status, v1};
@@ -143,6 +144,17 @@ pub fn matchers(ms: &[Matcher]) -> Vec<v1::Matcher> {
 /// # Errors
 /// Fails if the operator is unknown or the pattern does not compile.
 pub fn read_matcher(m: &v1::Matcher) -> Result<Matcher, ConvertError> {
+    read_matcher_within(m, &RequestMemory::default())
+}
+
+/// Validates and compiles a matcher, and charges the compiled pattern to `memory`.
+///
+/// # Errors
+/// Fails like [`read_matcher`], or if a charge fails.
+pub fn read_matcher_within(
+    m: &v1::Matcher,
+    memory: &RequestMemory,
+) -> Result<Matcher, ConvertError> {
     let op = match v1::matcher::Op::try_from(m.op) {
         Ok(v1::matcher::Op::Equal) => MatchOp::Equal,
         Ok(v1::matcher::Op::NotEqual) => MatchOp::NotEqual,
@@ -150,7 +162,7 @@ pub fn read_matcher(m: &v1::Matcher) -> Result<Matcher, ConvertError> {
         Ok(v1::matcher::Op::NotRegex) => MatchOp::NotRegex,
         Err(_) => return Err(ConvertError::Operator(m.name.clone(), m.op)),
     };
-    Ok(Matcher::new(op, &m.name, &m.value)?)
+    Ok(Matcher::within(op, &m.name, &m.value, memory)?)
 }
 
 /// Validates and compiles a list of matchers.

@@ -116,6 +116,7 @@ fn deltas(counts: &[u64]) -> Vec<i64> {
 pub struct RequestV2 {
     symbols: HashMap<String, u32>,
     request: v2::Request,
+    memory: usize,
 }
 
 impl RequestV2 {
@@ -153,13 +154,21 @@ impl RequestV2 {
             help_ref: self.symbol(&m.help),
             unit_ref: self.symbol(&m.unit),
         });
-        self.request.timeseries.push(v2::TimeSeries {
-            labels_refs,
-            samples,
-            histograms,
-            exemplars,
-            metadata,
-        });
+        let message = v2::TimeSeries { labels_refs, samples, histograms, exemplars, metadata };
+        let histograms: usize = series.histograms.values.iter().map(|h| h.memory()).sum();
+        let exemplars = message.exemplars.iter();
+        self.memory += size_of::<v2::TimeSeries>()
+            + message.labels_refs.capacity() * size_of::<u32>()
+            + size_of_val(&message.samples[..])
+            + size_of_val(&message.histograms[..])
+            + histograms
+            + exemplars.map(|e| size_of_val(e) + size_of_val(&e.labels_refs[..])).sum::<usize>();
+        self.request.timeseries.push(message);
+    }
+
+    /// Returns the approximate memory of the builder in bytes.
+    pub fn memory(&self) -> usize {
+        self.memory
     }
 
     /// Returns the finished request.
@@ -176,6 +185,7 @@ impl RequestV2 {
             return existing;
         }
         let reference = self.request.symbols.len() as u32;
+        self.memory += 2 * (size_of::<(String, u32)>() + s.len());
         self.request.symbols.push(s.to_owned());
         self.symbols.insert(s.to_owned(), reference);
         reference

@@ -5,7 +5,7 @@
 //! `SAMPLES` responses, and [`put_frame`] frames each message of a `STREAMED_XOR_CHUNKS` response.
 
 use prost::Message;
-use varve_model::{MatchOp, Matcher, MatcherError, ResetHint, Series, TimeRange};
+use varve_model::{MatchOp, Matcher, MatcherError, RequestMemory, ResetHint, Series, TimeRange};
 
 use crate::prompb;
 use crate::prompb::v1::read_request::ResponseType;
@@ -67,12 +67,12 @@ pub enum RequestError {
 }
 
 impl ReadRequest {
-    /// Decodes a decompressed request body.
+    /// Decodes a decompressed request body, and charges the compiled matchers to `memory`.
     ///
     /// # Errors
     /// Fails if the body is malformed, exceeds [`MAX_QUERIES`] or [`MAX_MATCHERS`], has an invalid
-    /// matcher, or accepts no supported response type.
-    pub fn decode(body: &[u8]) -> Result<Self, RequestError> {
+    /// matcher, or accepts no supported response type. Also fails if a charge fails.
+    pub fn decode(body: &[u8], memory: &RequestMemory) -> Result<Self, RequestError> {
         let (mut queries, mut matchers) = (Vec::new(), 0);
         let (mut response, mut offered) = (None, Vec::new());
         let mut fields = Fields::new(body, 0, "read request");
@@ -80,7 +80,7 @@ impl ReadRequest {
             match field.number {
                 1 => {
                     let (bytes, base) = field.bytes()?;
-                    queries.push(read_query(bytes, base, &mut matchers)?);
+                    queries.push(read_query(bytes, base, &mut matchers, memory)?);
                     if queries.len() > MAX_QUERIES {
                         return Err(RequestError::TooMany { item: "queries", limit: MAX_QUERIES });
                     }
@@ -105,7 +105,12 @@ impl ReadRequest {
     }
 }
 
-fn read_query(bytes: &[u8], base: usize, matchers: &mut usize) -> Result<ReadQuery, RequestError> {
+fn read_query(
+    bytes: &[u8],
+    base: usize,
+    matchers: &mut usize,
+    memory: &RequestMemory,
+) -> Result<ReadQuery, RequestError> {
     let (mut start, mut end, mut decoded) = (0_i64, 0, Vec::new());
     let mut fields = Fields::new(bytes, base, "read query");
     while let Some(field) = fields.next()? {
@@ -118,7 +123,7 @@ fn read_query(bytes: &[u8], base: usize, matchers: &mut usize) -> Result<ReadQue
                     return Err(RequestError::TooMany { item: "matchers", limit: MAX_MATCHERS });
                 }
                 let (bytes, base) = field.bytes()?;
-                decoded.push(read_matcher(bytes, base)?);
+                decoded.push(read_matcher(bytes, base, memory)?);
             }
             _ => {}
         }
@@ -127,7 +132,11 @@ fn read_query(bytes: &[u8], base: usize, matchers: &mut usize) -> Result<ReadQue
     Ok(ReadQuery { range: TimeRange::new(start.saturating_sub(1), end), matchers: decoded })
 }
 
-fn read_matcher(bytes: &[u8], base: usize) -> Result<Matcher, RequestError> {
+fn read_matcher(
+    bytes: &[u8],
+    base: usize,
+    memory: &RequestMemory,
+) -> Result<Matcher, RequestError> {
     let (mut op, mut name, mut value) = (0, "", "");
     let text = |bytes, item| std::str::from_utf8(bytes).map_err(|_| RequestError::NotUtf8(item));
     let mut fields = Fields::new(bytes, base, "label matcher");
@@ -146,7 +155,7 @@ fn read_matcher(bytes: &[u8], base: usize) -> Result<Matcher, RequestError> {
         3 => MatchOp::NotRegex,
         other => return Err(RequestError::Operator(name.to_owned(), other)),
     };
-    Matcher::new(op, name, value).map_err(|e| RequestError::Matcher(name.to_owned(), e))
+    Matcher::within(op, name, value, memory).map_err(|e| RequestError::Matcher(name.to_owned(), e))
 }
 
 /// One series of a `QueryResult` in a `SAMPLES` response.
@@ -238,11 +247,13 @@ mod tests {
     #[test]
     fn decode_reads_queries_and_selects_the_response_type() {
         let matchers = vec![matcher(0, "a", "b"), matcher(3, "c", "d.*")];
-        let read = ReadRequest::decode(&request(&[7, 1, 0], matchers)).expect("valid");
+        let read = ReadRequest::decode(&request(&[7, 1, 0], matchers), &RequestMemory::default())
+            .expect("valid");
         assert_eq!(read.response, ResponseType::StreamedXorChunks);
         assert_eq!(read.queries[0].range, TimeRange::new(-6, 9));
         assert_eq!(format!("{:?}", read.queries[0].matchers), "[a=\"b\", c!~\"d.*\"]");
-        let read = ReadRequest::decode(&request(&[], Vec::new())).expect("valid");
+        let read = ReadRequest::decode(&request(&[], Vec::new()), &RequestMemory::default())
+            .expect("valid");
         assert_eq!(read.response, ResponseType::Samples);
     }
 
@@ -260,7 +271,8 @@ mod tests {
             (vec![0x0a, 0x05], "malformed read request at byte"),
         ];
         for (body, want) in cases {
-            let got = ReadRequest::decode(&body).expect_err(want).to_string();
+            let got =
+                ReadRequest::decode(&body, &RequestMemory::default()).expect_err(want).to_string();
             assert!(got.contains(want), "{got}");
         }
     }
@@ -268,7 +280,7 @@ mod tests {
     proptest! {
         #[test]
         fn decode_agrees_with_the_generated_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            if let Ok(ours) = ReadRequest::decode(&bytes)
+            if let Ok(ours) = ReadRequest::decode(&bytes, &RequestMemory::default())
                 && let Ok(theirs) = v1::ReadRequest::decode(&*bytes)
             {
                 let range = |q: &v1::Query| {

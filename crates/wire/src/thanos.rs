@@ -1,6 +1,6 @@
 //! The Thanos gRPC services and messages (`proto/thanos`), with conversions from the data model.
 
-use varve_model::{Error, Labels, LabelsError, MatchOp, Matcher};
+use varve_model::{Error, Labels, LabelsError, MatchOp, Matcher, RequestMemory};
 
 pub use self::generated::*;
 use self::label_matcher::Type;
@@ -43,15 +43,13 @@ impl From<&Matcher> for LabelMatcher {
     }
 }
 
-impl TryFrom<&LabelMatcher> for Matcher {
-    type Error = Error;
-
-    /// Converts and compiles a Thanos matcher.
+impl LabelMatcher {
+    /// Converts and compiles the matcher, and charges the compiled pattern to `memory`.
     ///
     /// # Errors
-    /// Fails if the operator is unknown or the pattern does not compile.
-    fn try_from(matcher: &LabelMatcher) -> Result<Self, Error> {
-        let LabelMatcher { r#type, name, value } = matcher;
+    /// Fails if the operator is unknown, the pattern does not compile or a charge fails.
+    pub fn compile(&self, memory: &RequestMemory) -> Result<Matcher, Error> {
+        let Self { r#type, name, value } = self;
         let op = match Type::try_from(*r#type) {
             Ok(Type::Eq) => MatchOp::Equal,
             Ok(Type::Neq) => MatchOp::NotEqual,
@@ -62,7 +60,7 @@ impl TryFrom<&LabelMatcher> for Matcher {
                 return Err(Error::invalid(text));
             }
         };
-        Self::new(op, name, value)
+        Matcher::within(op, name, value, memory)
             .map_err(|e| Error::invalid(format!("invalid matcher for label {name:?}: {e}")))
     }
 }

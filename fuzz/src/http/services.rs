@@ -15,8 +15,8 @@ use varve_service::{
     Admin, Admission, Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions,
     CompactionReport, DeletionReceipt, InstantQuery, LabelNamesCardinality, LabelValuesCardinality,
     MemoryUsage, MetadataQuery, Querier, QueryLimits, QueryResponse, RangeQuery, ReadLimits,
-    RequestMemory, SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, Settings,
-    StorageUsage, UsageQuery, WriteFailure, WriteResult, Writer,
+    SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, Settings, StorageUsage, UsageQuery,
+    WriteFailure, WriteResult, Writer,
 };
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
@@ -39,6 +39,7 @@ pub(super) fn services() -> Services {
         build: Default::default(),
         process: Default::default(),
         max_write_body: MAX_BODY,
+        requests: Default::default(),
         stall_timeout: Duration::from_secs(60),
         tenant_header: Default::default(),
         tenant_from_basic_auth: true,
@@ -159,16 +160,10 @@ stub! {
 #[async_trait]
 impl Writer for Stub {
     fn admit(&self, _: &TenantId) -> Admission {
-        Admission { max_body: MAX_BODY as u64, max_decompressed: MAX_BODY, memory: Box::new(Stub) }
+        Admission { max_body: MAX_BODY as u64, max_decompressed: MAX_BODY, ..Admission::default() }
     }
 
     async fn write(&self, _: TenantId, _: RawRequest) -> WriteResult {
         WriteFailure::from(unavailable()).into()
-    }
-}
-
-impl RequestMemory for Stub {
-    fn grow(&mut self, _: u64) -> Result<(), WriteFailure> {
-        Ok(())
     }
 }

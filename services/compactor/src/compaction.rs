@@ -5,6 +5,7 @@
 //! directory, or when the process next starts. Garbage collection deletes blocks that were uploaded
 //! but never committed.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -20,17 +21,12 @@ use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
 use varve_bucket::{Change, paths};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
-use varve_runtime::config::ByteSize;
 use varve_runtime::{failpoint, random_bytes};
 
 use crate::Compactor;
 use crate::erase::DeletionImpact;
 use crate::plan::{Job, Pass};
 use crate::tenant_run::TenantRun;
-
-/// The share of the memory limit that the read buffers of all compactions may use: about an eighth.
-/// See [`ByteSize::memory_share`].
-const BUFFER_MEMORY_PARTS: u64 = 16;
 
 /// The outcome of a compaction.
 pub(crate) enum Outcome {
@@ -44,6 +40,8 @@ pub(crate) enum Outcome {
     /// deleted samples. Compacting that rollup now would drop every window with a deleted sample,
     /// although the output would be recorded as covering all raw samples of those windows.
     Postponed,
+    /// The sources stay unmerged, because their labels do not fit in memory.
+    Skipped,
 }
 
 /// The requested output of a compaction.
@@ -60,6 +58,15 @@ impl<'a> OutputSpec<'a> {
     pub(crate) fn new(targets: Vec<CompactTarget>, filter: &'a SeriesFilter) -> Self {
         Self { targets, filter, impact: DeletionImpact::default() }
     }
+
+    /// Returns whether `job` only reduces the number of blocks. Rollups, deletions and retention
+    /// do not depend on such a job.
+    pub(crate) fn is_merge(&self, job: &Job) -> bool {
+        let keeps_resolution = |target: &CompactTarget| {
+            job.blocks.iter().all(|block| block.resolution == target.resolution.ms())
+        };
+        job.blocks.len() > 1 && self.targets.iter().all(keeps_resolution)
+    }
 }
 
 /// Returns a target with the same resolution and `source_version` as `block`.
@@ -69,7 +76,7 @@ pub(crate) fn target_like(block: &BlockEntry) -> CompactTarget {
 }
 
 /// Finished blocks and their directory, which is removed on drop.
-type LocalBlocks = (Vec<FinishedBlock>, TempDir);
+pub(crate) type LocalBlocks = (Vec<FinishedBlock>, TempDir);
 
 impl Compactor {
     /// Runs a compaction and commits its result.
@@ -109,12 +116,16 @@ impl Compactor {
         job: &Job,
         output: OutputSpec<'_>,
     ) -> Result<Result<Vec<BlockEntry>, Outcome>, Error> {
+        let ids: Vec<Ulid> = job.blocks.iter().map(|block| block.id).collect();
+        if output.is_merge(job) && self.oversized_merges.lock().contains(&ids) {
+            return Ok(Err(Outcome::Skipped));
+        }
         let permit = self.compactions.acquire().await;
         let _permit = permit.map_err(|e| Error::new(ErrorKind::Canceled, e.to_string()))?;
         let (started, sources, bytes) = (Instant::now(), job.blocks.len(), job.size());
         let resolutions = output.targets.iter().map(|target| target.resolution.to_string());
         let resolutions = resolutions.collect::<Vec<_>>().join(", ");
-        let (passes, day) = (self.passes(job, &output)?, job.day());
+        let (mut passes, day) = (VecDeque::from(self.passes(job, &output)?), job.day());
         let hashes = format!("{:016x}-{:016x}", job.hashes.start(), job.hashes.end());
         tracing::info!(%tenant, day, %hashes, %resolutions, sources, bytes, passes = passes.len(), "compacting");
         // Refresh the catalog. The new blocks record this catalog version, so that later deletions
@@ -133,9 +144,16 @@ impl Compactor {
         // count as outdated, so that they are rebuilt.
         let data_version = newest_affecting.unwrap_or_default();
         let (mut uploaded, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
-        for pass in &passes {
-            let (blocks, _dir) = match self.write(tenant, job, pass, &output, deletions).await? {
+        while let Some(pass) = passes.pop_front() {
+            let part = self.write_part(tenant, job, pass, &mut passes, &output, deletions).await?;
+            let (blocks, _dir) = match part {
                 Ok(written) => written,
+                Err(error @ CompactError::LabelMemory { .. }) if output.is_merge(job) => {
+                    tracing::warn!(%tenant, day, %hashes, sources, %error, "leaving blocks unmerged");
+                    self.metrics.compactions.with_label_values(&["skipped"]).inc();
+                    self.oversized_merges.lock().insert(ids);
+                    return Ok(Err(Outcome::Skipped));
+                }
                 Err(CompactError::Source { block, error })
                     if is_permanent(error.kind())
                         && let Some(block) =
@@ -229,6 +247,7 @@ impl Compactor {
                 run.is_postponed = true;
                 return false;
             }
+            Outcome::Skipped => return false,
         }
         true
     }
@@ -251,6 +270,9 @@ impl Compactor {
         let mut targets = output.targets.clone();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
         raw.for_each(|target| target.source_version = clean_version);
+        let share = self.buffers.limit() / self.config.compaction_concurrency as u64;
+        let buffers = self.buffers.lease();
+        buffers.force(self.buffers.free().clamp(share / 2, share));
         let spec = CompactSpec {
             tenant: tenant.clone(),
             targets,
@@ -260,8 +282,8 @@ impl Compactor {
             created_ms: now_ms,
             layout: Layout::default(),
             filter: output.filter.clone(),
-            buffer_bytes: ByteSize::memory_share(BUFFER_MEMORY_PARTS).0
-                / self.config.compaction_concurrency as u64,
+            buffer_bytes: buffers.bytes(),
+            label_limits: self.label_limits(),
         };
         let new_id = move || {
             let random = u128::from_le_bytes(random_bytes());
@@ -270,6 +292,7 @@ impl Compactor {
         let (scratch, runtime) = (self.scratch.clone(), Handle::current());
         let (_cancel_on_drop, canceled) = oneshot::channel::<()>();
         let work = varve_runtime::spawn_blocking(move || {
+            let _buffers = buffers;
             let dir = TempDir::new_in(&scratch).map_err(|e| {
                 let text = format!("failed to create a directory in {}: {e}", scratch.display());
                 Error::new(ErrorKind::Unavailable, text)

@@ -1,6 +1,6 @@
 //! The compactor's main loop, which processes all tenants periodically or on request.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -15,6 +15,7 @@ use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
 use varve_bucket::paths::ObjectPath;
 use varve_model::{Error, TenantId};
+use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
 use crate::agreement::{PUBLISH_CHECK_INTERVAL, PUBLISH_INTERVAL, Settings};
@@ -37,6 +38,12 @@ pub struct Compactor {
     pub(crate) tenant_locks: TenantLocks,
     /// Limits the number of concurrent compactions.
     pub(crate) compactions: Semaphore,
+    /// The memory for the read buffers and the labels of compactions.
+    pub(crate) buffers: MemoryPool,
+    /// Held during a scan of large labels outside a compaction.
+    pub(crate) large_scan: tokio::sync::Mutex<()>,
+    /// The sources of each merge whose labels do not fit in memory.
+    pub(crate) oversized_merges: Mutex<HashSet<Vec<Ulid>>>,
     pub(crate) node: String,
     pub(crate) ownership: Ownership,
     /// The retention settings of the other compactors and their paths, as of the last run.
@@ -118,7 +125,10 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         findings: Mutex::default(),
         failed_once: Mutex::default(),
         rechecks: Mutex::default(),
+        large_scan: tokio::sync::Mutex::new(()),
+        oversized_merges: Mutex::default(),
         postponed_evictions: AtomicU32::new(0),
+        buffers: MemoryPool::of_process(MemoryUse::Compactions, config.max_buffer_memory.0),
         config,
         catalog,
         clock,

@@ -2,6 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::{MemoryUse, default_memory};
+
+/// The label memory that an ordinary day of a small tenant needs, in bytes. The default is at least
+/// this large, unless that is more than half of the usable memory.
+const ORDINARY_LABEL_MEMORY: u64 = 64 << 20;
 
 /// Settings for compaction, retention and garbage collection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -14,8 +19,15 @@ pub struct Config {
     /// Maximum number of tenants processed concurrently.
     pub tenant_concurrency: usize,
     /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, and an
-    /// equal share of the read buffers and the disk space for compaction.
+    /// equal share of the memory and the disk space for compaction.
     pub compaction_concurrency: usize,
+    /// Maximum memory for the read buffers of all compactions. Smaller buffers need more requests to
+    /// the bucket. Half of this memory is guaranteed, and the other half is used if it is free.
+    pub max_buffer_memory: ByteSize,
+    /// Maximum memory for the labels of all compactions, in addition to the labels of one block that
+    /// each is reading. A job that needs more is divided by series hash, and writes more blocks.
+    /// Blocks stay unmerged if a divided merge would not reduce their number.
+    pub max_label_memory: ByteSize,
     /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
     /// ship them first. Blocks that arrive after this delay are merged by a later compaction.
     pub compaction_delay: HumanDuration,
@@ -39,10 +51,14 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
+        let buffers = MemoryUse::Compactions.default_size();
+        let min_label_memory = ORDINARY_LABEL_MEMORY.min(default_memory().0 / 2);
         Self {
             interval: HumanDuration::from_secs(15 * 60),
             tenant_concurrency: 4,
             compaction_concurrency: 1,
+            max_buffer_memory: buffers,
+            max_label_memory: ByteSize(buffers.0.max(min_label_memory)),
             compaction_delay: HumanDuration::from_secs(60 * 60),
             merge_weeks_after: HumanDuration::from_secs(24 * 60 * 60),
             erase_delay: HumanDuration::from_secs(6 * 60 * 60),
@@ -60,6 +76,9 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         if self.compaction_concurrency == 0 {
             return Err("compactor.compaction_concurrency must be at least 1".to_owned());
+        }
+        if self.max_label_memory.0 == 0 {
+            return Err("compactor.max_label_memory must be greater than 0".to_owned());
         }
         if self.max_block_size.0 == 0 {
             return Err("compactor.max_block_size must be greater than 0".to_owned());

@@ -96,11 +96,15 @@ impl Compactor {
         let initial: HashSet<Ulid> = blocks.iter().map(|block| block.id).collect();
         // The sources of the jobs that have failed or were postponed in this run.
         let (mut skipped, mut first_error) = (HashSet::new(), None);
+        // The sources of the merges that do not fit in memory. Retention still applies to them.
+        let mut unmerged: HashSet<Ulid> = HashSet::new();
         loop {
             blocks.retain(|b| (b.level > 0 || initial.contains(&b.id)) && !skipped.contains(&b.id));
             let planner = MergePlanner { limits: self.limits()?, force: run.is_forced() };
             let mut jobs =
-                planner.jobs(blocks.iter().filter(|b| b.resolution == 0 && !b.is_raw_week()));
+                planner.jobs(blocks.iter().filter(|b| {
+                    b.resolution == 0 && !b.is_raw_week() && !unmerged.contains(&b.id)
+                }));
             // A request runs the jobs of other compactors last, because they may be running
             // already.
             let membership = self.ownership.membership();
@@ -122,7 +126,9 @@ impl Compactor {
             let target = job.blocks.first().map(target_like).unwrap_or_default();
             let output = OutputSpec::new(vec![target], filter);
             let result = self.compact_blocks(tenant, &job, output, run).await;
-            if !matches!(result, Ok(true)) {
+            if has_merges && matches!(result, Ok(false)) {
+                unmerged.extend(job.blocks.iter().map(|block| block.id));
+            } else if !matches!(result, Ok(true)) {
                 skipped.extend(job.blocks.iter().map(|block| block.id));
             }
             if let Err(error) = result {
@@ -152,6 +158,7 @@ impl Compactor {
                 continue;
             }
             let reader = self.reader(tenant, block);
+            let _scan = self.admit_scan(&reader).await?;
             for matchers in filter.dropped() {
                 let mut series = reader.series(matchers.to_vec(), 0);
                 while let Some(batch) = series.next().await {

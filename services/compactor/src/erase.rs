@@ -266,6 +266,7 @@ impl Compactor {
                 if newest_affecting >= Some(deletion.version) {
                     break;
                 }
+                let _scan = self.admit_scan(&reader).await?;
                 match is_affected(&reader, deletion).await {
                     Ok(false) => {}
                     Ok(true) => newest_affecting = Some(deletion.version),

@@ -25,6 +25,7 @@ mod days;
 mod erase;
 mod expire;
 mod health;
+mod label_memory;
 mod metrics;
 mod ownership;
 mod plan;

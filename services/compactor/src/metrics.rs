@@ -59,8 +59,9 @@ impl Metrics {
             )?,
             compactions: counter_vec(
                 "varve_compactor_compactions_total",
-                "Total number of compactions, by outcome: ok, failed, or conflict if another \
-                 compactor committed first.",
+                "Total number of compactions, by outcome: ok, failed, conflict if another \
+                 compactor committed first, or skipped if a merge exceeds \
+                 compactor.max_label_memory.",
                 &["outcome"],
             )?,
             compaction_seconds,

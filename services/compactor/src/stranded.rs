@@ -1,6 +1,8 @@
 //! Applies retention and deletions to *stranded* blocks: shipped blocks that the catalog does not
 //! list, and that garbage collection keeps because they may be the only copy of their samples.
 
+use std::collections::VecDeque;
+
 use varve_block::BlockEntry;
 use varve_model::{Error, TenantId};
 
@@ -46,7 +48,9 @@ impl Compactor {
         let deletions = self.catalog.unfinished_deletions(tenant).await?;
         let mut needs_rewrite = retention.expires_some_series(age);
         for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
-            needs_rewrite |= is_affected(&self.reader(tenant, block), &listed.deletion).await?;
+            let reader = self.reader(tenant, block);
+            let _scan = self.admit_scan(&reader).await?;
+            needs_rewrite |= is_affected(&reader, &listed.deletion).await?;
         }
         let job = Job::rewrite(block.clone());
         if !needs_rewrite || !self.claims(tenant, &job, run) {
@@ -55,9 +59,11 @@ impl Compactor {
         }
         let (filter, mut uploaded) = (retention.filter(age), Vec::new());
         let output = OutputSpec::new(vec![target_like(block)], &filter);
-        for pass in &self.passes(&job, &output)? {
-            let (blocks, _dir) =
-                self.write(tenant, &job, pass, &output, (version, &deletions)).await??;
+        let mut passes = VecDeque::from(self.passes(&job, &output)?);
+        while let Some(pass) = passes.pop_front() {
+            let (blocks, _dir) = self
+                .write_part(tenant, &job, pass, &mut passes, &output, (version, &deletions))
+                .await??;
             uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
         let entries = self.upload_metadata(tenant, &uploaded).await?;

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::MemoryUse;
 
 /// The distributor validates write requests and forwards them to ingesters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,11 +29,14 @@ pub struct Config {
     /// time to finish. A request stops counting toward the limit after two seconds, for example
     /// while it waits for an unavailable ingester.
     pub max_concurrent: usize,
-    /// Maximum memory for in-flight write requests. Each request is charged the size of its
-    /// received body plus twice its decompressed size. Requests over the limit fail with 503. One
-    /// tenant may use at most three quarters of the limit, and competing tenants share it evenly. A
-    /// request that exceeds the limit by itself is accepted if no other request is in flight.
+    /// Maximum memory for in-flight write requests. Each request is charged for its body, its
+    /// decoded series and its outgoing batches. Requests over the limit fail with 503. Tenants share
+    /// the limit fairly. In addition, one request at a time may use more than half of this value, up
+    /// to `max_request_memory`.
     pub max_inflight_bytes: ByteSize,
+    /// Maximum memory for one write request. A request that needs more fails with 413. The default
+    /// is four times the default of `max_inflight_bytes`, but at least 48MiB.
+    pub max_request_memory: ByteSize,
 }
 
 impl Default for Config {
@@ -41,9 +45,10 @@ impl Default for Config {
             request_timeout: HumanDuration::from_secs(10),
             min_backoff: HumanDuration::from_millis(50),
             retry_after: HumanDuration::from_secs(5),
-            reference_cache_size: ByteSize::memory_share(12),
+            reference_cache_size: MemoryUse::ReferenceCache.default_size(),
             max_concurrent: 64,
-            max_inflight_bytes: ByteSize::memory_share(8),
+            max_inflight_bytes: MemoryUse::Writes.default_size(),
+            max_request_memory: ByteSize((4 * MemoryUse::Writes.default_size().0).max(48 << 20)),
         }
     }
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus::{PullingGauge, Registry};
 use tokio::sync::watch;
-use varve_runtime::{Clock, FairSemaphore, MemoryBudget, RateLimitedLog};
+use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::TenantRegistry;
 use varve_wire::remote_write::Fingerprints;
 
 use crate::cache::ReferenceCache;
 use crate::health::CacheHealth;
+use crate::inflight::InflightMemory;
 use crate::rate::RateLimiter;
 use crate::sender_directory::SenderDirectory;
 use crate::series_limits::ReachedLimits;
@@ -45,14 +46,14 @@ pub struct Distributor {
     pub(crate) fingerprints: Fingerprints,
     pub(crate) references: ReferenceCache,
     pub(crate) cache_health: Mutex<CacheHealth>,
-    pub(crate) reached_limits: Mutex<ReachedLimits>,
+    pub(crate) reached_limits: ReachedLimits,
     pub(crate) senders: SenderDirectory,
     /// The IDs under which the series of rules and pushes are cached. They are not monitored.
     pub(crate) internal_senders: SenderDirectory,
     pub(crate) rates: RateLimiter,
     /// The rate limits of rule results, which senders must not be able to use up.
     pub(crate) rule_rates: RateLimiter,
-    pub(crate) inflight: Arc<MemoryBudget>,
+    pub(crate) inflight: InflightMemory,
     pub(crate) concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) refusals_log: RateLimitedLog,
@@ -76,7 +77,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Arc<Distributor>, prometheus:
     gauge(
         "varve_distributor_inflight_bytes",
         "Memory reserved by in-flight write requests, in bytes.",
-        |distributor| distributor.inflight.held(),
+        |distributor| distributor.inflight.used(),
     )?;
     gauge(
         "varve_distributor_reference_cache_bytes",
@@ -96,10 +97,10 @@ impl Distributor {
                 metrics.cache.clone(),
             ),
             cache_health: Mutex::new(CacheHealth::new(deps.clock.monotonic())),
-            reached_limits: Mutex::default(),
+            reached_limits: ReachedLimits::new(Arc::clone(&deps.clock), metrics.limited.clone()),
             senders: SenderDirectory::default(),
             internal_senders: SenderDirectory::internal(),
-            inflight: MemoryBudget::new(config.max_inflight_bytes.0),
+            inflight: InflightMemory::new(&config),
             // `max_inflight_bytes` already bounds the number of waiting requests.
             concurrency: FairSemaphore::new(config.max_concurrent, usize::MAX),
             config,

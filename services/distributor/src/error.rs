@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use varve_model::ErrorKind;
-use varve_runtime::OverBudget;
 use varve_wire::remote_write::DecodeError;
 
 /// The reason why a request was not written, or was written only in part.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum WriteError {
-    /// The request is malformed or too large when decoded.
+    /// The request is malformed, or there is too little memory to decode it.
     #[error("{0}{hint}", hint = if .0.is_too_large() { " (max_decompressed_bytes)" } else { "" })]
     Decode(#[from] DecodeError),
+    /// The request's tenant does not exist and may not be created.
+    #[error("{}", .0.message)]
+    Tenant(varve_model::Error),
     /// The tenant exceeded its ingestion rate.
     #[error(
         "ingestion rate limit exceeded: the request has {samples} samples, the tenant's limit is \
@@ -29,13 +31,6 @@ pub enum WriteError {
         /// Whether to respond with 429, which makes senders drop the samples, instead of 503.
         drops: bool,
     },
-    /// In-flight requests already use too much memory.
-    #[error(
-        "too many in-flight requests: they use {} bytes, {} of them for this tenant, and the \
-         limit is {} (distributor.max_inflight_bytes)",
-        .0.held, .0.by_owner, .0.limit
-    )]
-    Overloaded(OverBudget),
     /// The request timed out in the queue. Contains the concurrency limit.
     #[error(
         "timed out waiting in the request queue: {0} requests are being processed \
@@ -67,12 +62,12 @@ impl WriteError {
     /// Returns the error kind, which determines the HTTP status and whether senders retry.
     pub fn kind(&self) -> ErrorKind {
         match self {
+            Self::Decode(DecodeError::Memory(e)) => e.kind,
             Self::Decode(e) if e.is_too_large() => ErrorKind::TooLarge,
             Self::Decode(_) => ErrorKind::Invalid,
+            Self::Tenant(error) => error.kind,
             Self::Rate { drops: true, .. } => ErrorKind::Limited,
-            Self::Rate { .. } | Self::Overloaded(_) | Self::Busy(_) | Self::Unavailable { .. } => {
-                ErrorKind::Unavailable
-            }
+            Self::Rate { .. } | Self::Busy(_) | Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::Failed { kind, .. } => *kind,
         }
     }

@@ -20,12 +20,13 @@ use varve_relabel::relabel;
 use varve_runtime::Backoff;
 use varve_wire::batch::SeriesId;
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
-use varve_wire::v1::{AppendRequest, AppendResponse, Refusal};
+use varve_wire::v1::{AppendRequest, AppendResponse, Refusal, SeriesGroupLimits};
 
 use crate::cache::{Entry, NO_METADATA, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
 use crate::senders::Identity;
+use crate::series_limits::ReachedLimits;
 use crate::shard::Shards;
 use crate::{AppendFuture, Limits, Metrics, Partitions, WriteError};
 
@@ -51,6 +52,8 @@ pub(crate) struct Forwarder<'a> {
     pub(crate) shards: &'a Shards,
     /// The tenant's series limit for this request, or 0.
     pub(crate) max_series: u64,
+    pub(crate) is_rule_result: bool,
+    pub(crate) reached_limits: &'a ReachedLimits,
     pub(crate) out_of_order_window_ms: i64,
     pub(crate) deadline: Instant,
     pub(crate) min_backoff: Duration,
@@ -141,10 +144,14 @@ impl Forwarder<'_> {
         let request = AppendRequest {
             partition,
             batch: pending.batch.encode(),
+            decoded_bytes: pending.bytes as u64,
             max_series,
             range_bits,
             max_series_per_metric: self.limits.max_series_per_metric,
             max_series_per_metric_overrides: self.metric_overrides(pending),
+            series_groups: self.group_limits(pending),
+            has_group_limits: self.limits.has_group_limits(),
+            is_rule_result: self.is_rule_result,
             out_of_order_window_ms: self.out_of_order_window_ms,
             tenant: pending.batch.tenant.to_string(),
             ha_server: server,
@@ -160,15 +167,21 @@ impl Forwarder<'_> {
         if all.is_empty() {
             return needed;
         }
-        for series in &pending.batch.series {
-            if let SeriesId::New(labels) = &series.id
-                && let Some((name, limit)) = all.get_key_value(labels.metric_name())
+        for labels in pending.new_series() {
+            if let Some((name, limit)) = all.get_key_value(labels.metric_name())
                 && !needed.contains_key(name)
             {
                 needed.insert(name.clone(), *limit);
             }
         }
         needed
+    }
+
+    /// Returns the limits of `series_groups` for the batch's new series.
+    fn group_limits(&self, pending: &Pending) -> Vec<SeriesGroupLimits> {
+        let limited = self.limits.series_groups.iter().filter(|grouping| grouping.has_limit());
+        let needed = limited.filter(|_| pending.new_series().next().is_some());
+        needed.map(|grouping| grouping.limits_for(pending.new_series())).collect()
     }
 
     /// Waits for the response to an append, and retries transient errors until the request's
@@ -262,6 +275,7 @@ impl Forwarder<'_> {
                 self.references.insert(origin.fingerprint, entry);
             }
         }
+        self.reached_limits.record(self.tenant, &r.refusals);
         for refusal in &r.refusals {
             let origin = pending.origins.get(refusal.series as usize);
             self.refuse(refusal, origin, out);
@@ -270,7 +284,13 @@ impl Forwarder<'_> {
 
     fn refuse(&self, refusal: &Refusal, origin: Option<&Origin>, out: &mut Outcome) {
         let reason = Reason::from_proto(refusal.reason);
-        let is_whole_series = matches!(reason, Reason::SeriesLimit | Reason::MetricSeriesLimit);
+        let is_whole_series = matches!(
+            reason,
+            Reason::SeriesLimit
+                | Reason::MetricSeriesLimit
+                | Reason::GroupSeriesLimit
+                | Reason::MemoryLimit
+        );
         let time = Some(refusal.timestamp).filter(|_| !is_whole_series);
         if reason == Reason::ExemplarTooOld {
             out.refusals.exemplars += u64::from(refusal.count);

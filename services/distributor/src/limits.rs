@@ -11,7 +11,7 @@ use varve_model::{TenantError, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_service::BlockedQuery;
 
-use crate::RetentionRule;
+use crate::{RetentionRule, SeriesGrouping, series_groups};
 
 /// The HTTP status code of a write request that exceeds the tenant's ingestion rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +92,8 @@ limits! {
     /// Maximum number of samples in a burst. 0 means ten times `ingestion_rate`.
     ingestion_burst: u64 = 0;
     /// Maximum number of active series across all of the tenant's partitions. Samples of additional
-    /// series are refused.
+    /// series are refused. A series is active until its stale marker, or for 15 to 20 minutes after
+    /// its last write.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     max_series: u64 = 0;
     /// Maximum number of active series with the same metric name. Samples of additional series of
@@ -101,9 +102,12 @@ limits! {
     /// Values that replace `max_series_per_metric` for individual metrics, by metric name. 0 exempts
     /// a metric. A tenant's map replaces the default map.
     max_series_per_metric_overrides: BTreeMap<String, u64> = BTreeMap::new();
-    /// Maximum number of senders that a distributor tracks, up to 65,535. Samples of further senders
-    /// are stored, but these senders are not monitored, and their writes need more CPU time. A sender
-    /// that has been silent for an hour stops counting. 0 tracks no senders.
+    /// Series limits and usage metrics by label, such as per cluster or namespace. The list has at
+    /// most eight entries, and all of them apply. A tenant's list replaces the default list.
+    series_groups: Vec<SeriesGrouping> = Vec::new();
+    /// Maximum number of senders that a distributor or the sender monitor tracks, up to 65,535.
+    /// Samples of further senders are stored, but these senders are not monitored, and their writes
+    /// need more CPU time. 0 tracks no senders.
     max_senders: u16 = 5000;
     /// Maximum number of labels per series.
     max_label_names_per_series: u32 = 0;
@@ -179,13 +183,21 @@ limits! {
     /// Timeout for the tenant's read requests, which overrides `querier.timeout`.
     query_max_duration: HumanDuration = HumanDuration::from_secs(0);
     /// Maximum number of uploaded rule groups. Uploads of further groups fail with 400. 0 means no
-    /// limit. Groups from files and Kubernetes do not count, and the next two limits do not apply to
-    /// them.
+    /// limit.
     max_rule_groups: u32 = 2000;
-    /// Maximum number of rules in an uploaded group. 0 means no limit.
+    /// Maximum number of rules in an uploaded group, or in a group of a `PrometheusRule` object. 0
+    /// means no limit.
     max_rules_per_group: u32 = 1000;
-    /// Minimum `interval` that an uploaded group may specify.
+    /// Minimum `interval` that an uploaded group or a `PrometheusRule` object may specify.
     min_rule_interval: HumanDuration = HumanDuration::from_secs(1);
+    /// Maximum number of rules from uploads, `PrometheusRule` objects and `for_each`. A group counts
+    /// as at least five rules, and large rules count several times. Further groups are not loaded,
+    /// and their upload fails with 400. 0 means no limit.
+    max_rules: u32 = 30_000;
+    /// Maximum number of pending and firing alerts on one ruler. A rule that would exceed it fails and
+    /// creates no alerts, but its existing alerts continue. The last eighth is reserved for rules with
+    /// at most ten alerts. 0 means no limit.
+    max_alerts: u32 = 20_000;
     /// Alertmanagers that receive the tenant's alerts instead of `ruler.alerting.alertmanagers`. An
     /// entry inherits no credentials or TLS settings, and its secrets must be in files. An empty list
     /// selects `ruler.alerting.alertmanagers`.
@@ -207,6 +219,13 @@ impl Limits {
         let all = || self.retention_rules.iter().map(|rule| rule.keep).chain([self.retention]);
         let forever = HumanDuration::default();
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
+    }
+
+    /// Returns whether any metric or group has a series limit.
+    pub(crate) fn has_group_limits(&self) -> bool {
+        self.max_series_per_metric > 0
+            || !self.max_series_per_metric_overrides.is_empty()
+            || self.series_groups.iter().any(SeriesGrouping::has_limit)
     }
 
     /// Returns the limits on series, samples and query cost, by their keys.
@@ -297,6 +316,9 @@ pub enum LimitsError {
     /// A key of `max_series_per_metric_overrides` is a pattern.
     #[error("invalid limits: max_series_per_metric_overrides takes exact metric names, got {0:?}")]
     MetricPattern(String),
+    /// An entry of `series_groups` is invalid.
+    #[error("invalid limits: series_groups: {0}")]
+    SeriesGroups(String),
     /// An entry of `alertmanagers` is invalid.
     #[error("invalid limits: alertmanagers of {owner}: {error}")]
     Alertmanager {
@@ -359,6 +381,8 @@ fn check(limits: &Limits) -> Result<(), LimitsError> {
     if let Some(pattern) = limits.max_series_per_metric_overrides.keys().find(is_pattern) {
         return Err(LimitsError::MetricPattern(pattern.clone()));
     }
+    series_groups::check(&limits.series_groups, &limits.ha_replica_labels)
+        .map_err(LimitsError::SeriesGroups)?;
     let sizes = [
         ("max_request_bytes", limits.max_request_bytes),
         ("max_decompressed_bytes", limits.max_decompressed_bytes),

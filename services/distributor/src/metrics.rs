@@ -17,6 +17,7 @@ pub struct Metrics {
     received: IntCounter,
     written: IntCounterVec,
     refused: IntCounterVec,
+    pub(crate) limited: IntCounterVec,
     references: IntCounterVec,
     unknown: IntCounter,
     pub(crate) cache: CacheMetrics,
@@ -81,6 +82,12 @@ impl Metrics {
                  reason.",
                 &["reason"],
             )?,
+            limited: vec(
+                "varve_distributor_series_limit_refused_total",
+                "Samples and exemplars that a series limit has refused, by tenant and by metric or \
+                 group. A counter is removed five minutes after its last refusal.",
+                &["tenant", "reason", "group"],
+            )?,
             references: vec(
                 "varve_distributor_reference_lookups_total",
                 "Lookups in the reference cache. The result is hit or miss.",
@@ -88,8 +95,8 @@ impl Metrics {
             )?,
             unknown: counter(
                 "varve_distributor_unknown_references_total",
-                "Cached references that an ingester no longer knew, so that the labels had to be \
-                 resent.",
+                "Cached references whose labels had to be resent, because an ingester no longer knew \
+                 the series or checked it against a series limit again.",
             )?,
             cache: CacheMetrics {
                 entries: cached,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use varve_model::{Labels, Metadata, MetricType, TenantId};
 use varve_relabel::relabel;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
-use varve_wire::remote_write::{DecodeError, RawRequest, RawSeries, TenantFingerprints};
+use varve_wire::remote_write::{Budget, DecodeError, RawRequest, RawSeries, TenantFingerprints};
 
 use crate::Limits;
 use crate::cache::{Entry, MetadataTag, NO_METADATA, ReferenceCache, metadata_tag};
@@ -19,9 +19,13 @@ use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
 use crate::shard::Shards;
 use crate::validate::{self, TimeBounds};
 
-/// Approximate uncompressed size at which a batch is closed, so that gRPC messages stay bounded
-/// regardless of the request size.
+/// Approximate decoded size at which a batch is closed, so that gRPC messages and the memory of an
+/// append stay bounded regardless of the request size.
 const BATCH_BYTES: usize = 4 << 20;
+/// Memory of a series in a batch without its labels and samples, including spare capacity.
+const SERIES_BYTES: usize = (size_of::<BatchSeries>() + size_of::<Origin>()) * 3 / 2;
+/// Memory of the metadata of a metric family in a batch, without its text.
+const METADATA_BYTES: usize = 2 * size_of::<(String, Metadata)>();
 
 /// The context for planning one request.
 pub(crate) struct Planner<'a> {
@@ -75,7 +79,8 @@ pub(crate) struct Pending {
     pub(crate) batch: WriteBatch,
     /// One entry per series of the batch.
     pub(crate) origins: Vec<Origin>,
-    bytes: usize,
+    /// Approximate memory of the decoded batch.
+    pub(crate) bytes: usize,
 }
 
 /// The link from a series in a batch back to the series in the write request.
@@ -183,8 +188,7 @@ impl Planner<'_> {
                 plan.sender_stats.progress.extend(observed.map(|observed| (sender, observed)));
             }
             let rank = progress_id.map(progress::rank).or(cached.map(|entry| entry.rank));
-            self.series(&mut plan, (ordinal, rank.unwrap_or(0)), raw, (id, route), cached);
-            Ok(())
+            self.series(&mut plan, (ordinal, rank.unwrap_or(0)), raw, (id, route), cached, budget)
         })?;
         for (family, metadata) in families {
             let hash = Labels::from_pairs([("__name__", &family)]).map_or(0, |l| l.hash64());
@@ -202,13 +206,18 @@ impl Planner<'_> {
         raw: &mut RawSeries<'_>,
         (id, route): (SeriesId, Route),
         cached: Option<Entry>,
-    ) {
+        budget: &mut Budget,
+    ) -> Result<(), DecodeError> {
         let cached_metadata = cached.map_or(NO_METADATA, |k| k.metadata);
         let mut metadata = NO_METADATA;
         if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != cached_metadata) {
             metadata = metadata_tag(m.fingerprint);
+            // The labels of a cached series are not reserved, but its name is copied here.
+            budget.reserve(raw.metric_name().len())?;
             let family = family(&String::from_utf8_lossy(raw.metric_name()), m.kind).to_owned();
             if plan.sent_metadata.insert((route.partition, family.clone(), m.fingerprint)) {
+                // Many families can refer to the same long symbol.
+                budget.charge(METADATA_BYTES + family.len() + m.help.len() + m.unit.len())?;
                 self.metadata(plan, route, &family, m.to_metadata());
             }
         }
@@ -221,17 +230,20 @@ impl Planner<'_> {
         let exemplars = validate::exemplars(&mut raw.exemplars, &self.times, ordinal, refusals);
         let series = BatchSeries { id, floats, histograms, exemplars };
         if series.is_empty() {
-            return;
+            return Ok(());
         }
+        budget.charge(SERIES_BYTES)?;
         let origin = Origin { ordinal, fingerprint: raw.fingerprint, metadata, rank };
         plan.pending(self.tenant, route).push(series, origin);
+        Ok(())
     }
 
     fn metadata(&self, plan: &mut Plan, route: Route, family: &str, metadata: Metadata) {
         match validate::metadata(family, metadata, self.limits) {
             Ok(metadata) => {
                 let pending = plan.pending(self.tenant, route);
-                pending.bytes += family.len() + metadata.help.len() + metadata.unit.len() + 4;
+                pending.bytes +=
+                    METADATA_BYTES + family.len() + metadata.help.len() + metadata.unit.len();
                 pending.batch.metadata.push((family.to_owned(), metadata));
             }
             Err(detail) => {
@@ -262,16 +274,24 @@ impl Plan {
 }
 
 impl Pending {
+    /// Returns the labels of the series that are sent without a reference.
+    pub(crate) fn new_series(&self) -> impl Iterator<Item = &Labels> {
+        self.batch.series.iter().filter_map(|series| match &series.id {
+            SeriesId::New(labels) => Some(labels),
+            SeriesId::Known(_) => None,
+        })
+    }
+
     fn push(&mut self, series: BatchSeries, origin: Origin) {
         let labels = match &series.id {
             SeriesId::New(labels) => labels.as_bytes().len(),
-            SeriesId::Known(_) => 4,
+            SeriesId::Known(_) => 0,
         };
         let exemplars: usize =
-            series.exemplars.iter().map(|e| e.labels.as_bytes().len() + 16).sum();
+            series.exemplars.iter().map(|e| e.labels.as_bytes().len() + size_of_val(e)).sum();
         let histograms: usize = series.histograms.iter().map(|s| s.value.memory() + 24).sum();
-        let samples = 20 * series.floats.len() + histograms;
-        self.bytes += 4 + labels + samples + exemplars;
+        let samples = size_of_val(&series.floats[..]) + histograms;
+        self.bytes += size_of::<BatchSeries>() + labels + samples + exemplars;
         self.batch.series.push(series);
         self.origins.push(origin);
     }

@@ -55,6 +55,11 @@ impl RateLimiter {
         Ok(())
     }
 
+    /// Removes the bucket of a tenant.
+    pub(crate) fn remove(&self, tenant: &TenantId) {
+        self.buckets.lock().remove(tenant);
+    }
+
     /// Puts `n` tokens back into the tenant's bucket after a failed request, so that the retried
     /// samples are not counted twice.
     pub(crate) fn refund(&self, tenant: &TenantId, n: u64) {

@@ -46,13 +46,17 @@ pub enum Reason {
     SeriesLimit,
     /// The metric has reached its series limit.
     MetricSeriesLimit,
+    /// A group of series has reached its limit in `series_groups`.
+    GroupSeriesLimit,
+    /// A replica has too little memory for new series of the tenant.
+    MemoryLimit,
     /// A reason that this version does not recognize, sent by a newer ingester.
     Other,
 }
 
 impl Reason {
     /// All reasons.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 21] = [
         Self::InvalidLabels,
         Self::MissingMetricName,
         Self::DuplicateLabel,
@@ -71,6 +75,8 @@ impl Reason {
         Self::Duplicate,
         Self::SeriesLimit,
         Self::MetricSeriesLimit,
+        Self::GroupSeriesLimit,
+        Self::MemoryLimit,
         Self::Other,
     ];
 
@@ -95,6 +101,8 @@ impl Reason {
             Self::Duplicate => "duplicate_timestamp",
             Self::SeriesLimit => "series_limit",
             Self::MetricSeriesLimit => "metric_series_limit",
+            Self::GroupSeriesLimit => "group_series_limit",
+            Self::MemoryLimit => "memory_limit",
             Self::Other => "other",
         }
     }
@@ -123,6 +131,8 @@ impl Reason {
             Ok(v1::refusal::Reason::Duplicate) => Self::Duplicate,
             Ok(v1::refusal::Reason::SeriesLimit) => Self::SeriesLimit,
             Ok(v1::refusal::Reason::MetricSeriesLimit) => Self::MetricSeriesLimit,
+            Ok(v1::refusal::Reason::GroupSeriesLimit) => Self::GroupSeriesLimit,
+            Ok(v1::refusal::Reason::MemoryLimit) => Self::MemoryLimit,
             Ok(v1::refusal::Reason::TooOld) => Self::TooOld,
             Ok(v1::refusal::Reason::ExemplarTooOld) => Self::ExemplarTooOld,
             Ok(v1::refusal::Reason::Unspecified) | Err(_) => Self::Other,

@@ -29,7 +29,8 @@ const MAX_DETAIL_BYTES: usize = 200;
 pub(crate) fn failure(e: &WriteError, retry_after: Duration) -> WriteFailure {
     let (kind, retry_after) = match (e, e.kind()) {
         (WriteError::Rate { retry_after, .. }, kind) => (kind, Some(*retry_after)),
-        (_, kind @ (ErrorKind::TooLarge | ErrorKind::Invalid)) => (kind, None),
+        (WriteError::Tenant(_), kind @ ErrorKind::Forbidden)
+        | (_, kind @ (ErrorKind::TooLarge | ErrorKind::Invalid)) => (kind, None),
         (_, kind @ (ErrorKind::Unavailable | ErrorKind::Timeout)) => (kind, Some(retry_after)),
         _ => (ErrorKind::Internal, None),
     };

@@ -58,6 +58,11 @@ impl SenderDirectory {
         Arc::clone(by_id.entry(tenant.clone()).or_insert_with(|| Arc::new(Senders::new(*epoch))))
     }
 
+    /// Removes the registry of a tenant.
+    pub(crate) fn remove(&self, tenant: &TenantId) {
+        self.tenants.write().by_id.remove(tenant);
+    }
+
     /// Returns the statistics of every registered sender. Handles the `Senders` RPC.
     pub(crate) fn report(&self, with_progress: bool, clock: &dyn Clock) -> SendersResponse {
         let (now, now_ms) = (clock.monotonic(), clock.now_ms());

@@ -14,9 +14,8 @@ use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
 use varve_model::TenantId;
 use varve_otlp::DeltaPolicy;
-use varve_runtime::Reservation;
 use varve_runtime::trace::Span;
-use varve_service::{Admission, Producer, RequestMemory, WriteFailure, WriteResult, Writer};
+use varve_service::{Admission, Producer, WriteFailure, WriteResult, Writer, decode_message};
 use varve_wire::remote_write::RawRequest;
 
 use crate::forward::{Forwarder, Outcome};
@@ -24,7 +23,7 @@ use crate::plan::Planner;
 use crate::rate::RateLimiter;
 use crate::shard::Shards;
 use crate::validate::TimeBounds;
-use crate::{Distributor, Limits, Metrics, RateLimitStatus, WriteError, reply};
+use crate::{Distributor, Limits, RateLimitStatus, WriteError, reply};
 
 /// Time after which a request releases its concurrency permit. A request that takes this long is
 /// waiting for an ingester, not using CPU.
@@ -33,34 +32,17 @@ const MAX_PERMIT_HOLD: Duration = Duration::from_secs(2);
 /// Rule results may exceed `max_series` by this share of the limit.
 const RULE_SERIES_RESERVE_PERCENT: u64 = 20;
 
-/// The memory reservation of one in-flight request.
-struct InflightMemory {
-    share: Reservation,
-    metrics: Arc<Metrics>,
-    retry_after: Duration,
-}
-
-impl RequestMemory for InflightMemory {
-    fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure> {
-        self.share.grow(bytes).map_err(|e| {
-            self.metrics.overloaded();
-            reply::failure(&WriteError::Overloaded(e), self.retry_after)
-        })
-    }
-}
-
 #[async_trait]
 impl Writer for Distributor {
     fn admit(&self, tenant: &TenantId) -> Admission {
         let limits = self.limits.borrow();
         let limits = limits.tenant(tenant);
-        let share = self.inflight.reservation(tenant.as_str());
-        let (metrics, retry_after) = (Arc::clone(&self.metrics), self.config.retry_after.0);
         let max_decompressed = limits.max_decompressed_bytes.0;
         Admission {
             max_body: limits.max_request_bytes.0,
             max_decompressed: usize::try_from(max_decompressed).unwrap_or(usize::MAX),
-            memory: Box::new(InflightMemory { share, metrics, retry_after }),
+            memory: self.inflight.admit(tenant, Arc::clone(&self.metrics)),
+            retry_after: self.config.retry_after.0,
         }
     }
 
@@ -112,9 +94,23 @@ impl Distributor {
                 self.log_error(&tenant, &e);
                 reply::failure(&e, self.config.retry_after.0).into()
             });
+        if !self.tenants.exists(&tenant) {
+            self.remove_state(&tenant);
+        }
         let elapsed = self.clock.monotonic().saturating_duration_since(started);
         self.metrics.request(request.protocol(), &written, elapsed.as_secs_f64());
         written
+    }
+
+    /// Removes the state that a refused request has created for a tenant that does not exist.
+    fn remove_state(&self, tenant: &TenantId) {
+        self.tenants.usage.remove(tenant);
+        for (senders, rates) in
+            [(&self.senders, &self.rates), (&self.internal_senders, &self.rule_rates)]
+        {
+            senders.remove(tenant);
+            rates.remove(tenant);
+        }
     }
 
     /// Processes a request once it has a concurrency permit. If the wait times out, the request
@@ -160,7 +156,7 @@ impl Distributor {
         let senders = if is_internal { &self.internal_senders } else { &self.senders }.of(tenant);
         // Cached entries hold sender IDs, which are valid for one epoch.
         let generation = limits.generation(count, shards.len()).wrapping_add(senders.epoch);
-        let plan = Planner {
+        let planner = Planner {
             tenant,
             limits: &limits,
             generation,
@@ -172,8 +168,16 @@ impl Distributor {
             now_ms: self.clock.now_ms(),
             fingerprints: &fingerprints,
             times: TimeBounds::new(self.clock.now_ms(), &limits),
+        };
+        let plan =
+            decode_message(tenant.as_str(), request.size(), move || planner.plan(request)).await?;
+
+        match producer {
+            _ if plan.batches.is_empty() => {}
+            // Rules and pushed groups were admitted when they were stored.
+            Some(_) => self.tenants.add_existing(tenant),
+            None => self.tenants.admit(tenant).await.map_err(WriteError::Tenant)?,
         }
-        .plan(request)?;
 
         let received = plan.received;
         Span::current().set_number("varve.samples", received);
@@ -208,6 +212,8 @@ impl Distributor {
             generation,
             shards: &shards,
             max_series: limits.max_series.saturating_add(series_reserve),
+            is_rule_result: matches!(producer, Some(Producer::Ruler)),
+            reached_limits: &self.reached_limits,
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
             deadline,
             min_backoff: self.config.min_backoff.0,
@@ -235,7 +241,6 @@ impl Distributor {
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
-        self.note_series_limits(tenant, &outcome.refusals);
         if producer.is_none() {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
             let (stats, now_ms) = (&plan.sender_stats, self.clock.now_ms());

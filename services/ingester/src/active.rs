@@ -1,5 +1,5 @@
 //! Reports active series to the controller, which uses the counts to split the partitions of large
-//! tenants and to balance the ingesters. Also counts the series of each tenant for its usage.
+//! tenants and to balance the ingesters.
 //!
 //! Finding the inactive series takes a scan, which runs once per seal interval. All other series
 //! count as active, so a new series is included in the next report.
@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_cluster::{ReplicaReport, ReplicaState, TenantRanges, Topology};
+use varve_cluster::{ReplicaReport, TenantRanges, Topology};
 use varve_model::TenantId;
 
-use crate::Ingester;
 use crate::hosted::HostedReplica;
 use crate::scope::blocking;
 
@@ -22,38 +21,6 @@ const ACTIVE_MS: i64 = 10 * 60_000;
 
 /// The number of inactive series of each large tenant in one partition.
 pub(crate) type InactiveSeries = BTreeMap<TenantId, u64>;
-
-impl Ingester {
-    /// Returns the series that count toward each tenant's `max_series`, in the partitions that this
-    /// ingester leads. `partitions_limit` returns a tenant's `partitions` limit.
-    ///
-    /// Followers, moved partitions and series that a split has moved away are not counted, so the
-    /// sum over all ingesters counts each series once.
-    pub fn series_by_tenant(
-        &self,
-        partitions_limit: impl Fn(&TenantId) -> u32,
-    ) -> BTreeMap<TenantId, u64> {
-        let (topology, mut counts) = (Arc::clone(&self.topology.borrow()), BTreeMap::new());
-        for hosted in self.hosted() {
-            if topology.replica_state(hosted.replica) != ReplicaState::Current || !hosted.leads() {
-                continue;
-            }
-            for (tenant, _) in hosted.partition.stats().tenants {
-                let used = match partitions_limit(&tenant) {
-                    0 => topology.spread(tenant.as_str()),
-                    limit => limit,
-                };
-                let ranges = TenantRanges::new(tenant.as_str(), topology.partitions(), used);
-                let range = ranges.range_of(hosted.id);
-                let series = range.map_or(0, |range| hosted.partition.series_count(&tenant, range));
-                if series > 0 {
-                    *counts.entry(tenant).or_default() += series;
-                }
-            }
-        }
-        counts
-    }
-}
 
 impl HostedReplica {
     /// Updates the counts of inactive series.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use varve_runtime::{MemoryBudget, Reservation};
+use varve_runtime::memory::{Lease, MemoryPool, MemoryUse};
 
 use crate::config::Config;
 use crate::error::{IngesterError, Result};
@@ -23,7 +23,7 @@ const MAX_TRACKED_TENANTS: usize = 10_000;
 
 /// The admission controller for appends.
 pub(crate) struct Admission {
-    budget: Arc<MemoryBudget>,
+    budget: MemoryPool,
     /// Maximum bytes per tenant in the WAL queue.
     tenant_limit: u32,
     semaphores: Mutex<HashMap<Box<str>, Arc<Semaphore>>>,
@@ -31,7 +31,7 @@ pub(crate) struct Admission {
 
 /// A permit for one append. Dropping it releases the append's capacity.
 pub(crate) struct AppendPermit {
-    _share: Reservation,
+    _share: Lease,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -41,18 +41,27 @@ impl Admission {
         let tenant_limit = u32::try_from((config.wal_queue_size.0 / TENANT_SHARE_DIVISOR).max(1))
             .unwrap_or(u32::MAX);
         Self {
-            budget: MemoryBudget::new(config.max_inflight_append_bytes.0),
+            budget: MemoryPool::of_process(MemoryUse::Appends, config.max_inflight_append_bytes.0),
             tenant_limit,
             semaphores: Mutex::default(),
         }
     }
 
-    /// Reserves memory for an append and waits until the tenant has WAL queue capacity.
+    /// Reserves memory for an append and waits until the tenant has WAL queue capacity. The
+    /// batch has `bytes` bytes, and `decoded` bytes after decoding.
     ///
     /// # Errors
     /// Fails immediately with `Overloaded` if the memory budget is exhausted.
-    pub(crate) async fn admit(&self, tenant: &str, bytes: usize) -> Result<AppendPermit> {
-        let share = self.budget.reserve(tenant, bytes as u64 + APPEND_OVERHEAD);
+    pub(crate) async fn admit(
+        &self,
+        tenant: &str,
+        bytes: usize,
+        decoded: u64,
+    ) -> Result<AppendPermit> {
+        let share = self
+            .budget
+            .tenant(tenant)
+            .reserve(decoded.saturating_add(bytes as u64 + APPEND_OVERHEAD));
         let share = share.map_err(IngesterError::Overloaded)?;
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX).clamp(1, self.tenant_limit);
         let permit = self.semaphore(tenant).acquire_many_owned(permits).await;
@@ -62,7 +71,7 @@ impl Admission {
 
     /// Returns the bytes reserved by in-flight appends.
     pub(crate) fn held(&self) -> u64 {
-        self.budget.held()
+        self.budget.used()
     }
 
     fn semaphore(&self, tenant: &str) -> Arc<Semaphore> {
@@ -94,7 +103,7 @@ mod tests {
             ..Config::default()
         };
         let admission = Admission::new(&config);
-        let admit = |tenant: &'static str, bytes| admission.admit(tenant, bytes);
+        let admit = |tenant: &'static str, bytes| admission.admit(tenant, bytes, 0);
         let first = admit("a", 8).now_or_never().expect("is ready").expect("is admitted");
         let mut second = Box::pin(admit("a", 3));
         assert!((&mut second).now_or_never().is_none(), "only 2 of 10 bytes are free");
@@ -106,7 +115,7 @@ mod tests {
             .expect("is admitted");
         // An append larger than the tenant's limit takes the whole limit.
         let long = admit("c", 1000).now_or_never().expect("is ready").expect("is admitted");
-        let refused = admit("a", 30_000).now_or_never().expect("is ready");
+        let refused = admit("a", 31_000).now_or_never().expect("is ready");
         assert!(matches!(refused, Err(IngesterError::Overloaded(_))));
         drop((second, long));
         assert_eq!(admission.held(), 0);

@@ -6,9 +6,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 use varve_cluster::ReplicaState;
 use varve_head::{
-    AppendContext, AppendLimits, AppendOutcome, HeadError, MetricLimits, RefusalReason,
+    AppendContext, AppendLimits, AppendOutcome, GroupLimits, GroupSetting, HeadError, RefusalReason,
 };
+use varve_model::METRIC_NAME;
 use varve_raft::Group;
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace::{self, Span};
 use varve_wal::LogError;
 use varve_wire::v1;
@@ -16,6 +18,7 @@ use varve_wire::v1;
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::replicas::catch_up_with_earlier_terms;
+use crate::series_memory::ReplicaMemory;
 use crate::shipped_reads::EarlierSamples;
 
 /// How long an append waits for its partition to elect a first leader.
@@ -52,37 +55,37 @@ impl Ingester {
                 return Ok(self.not_leader(Some(group)));
             }
         }
-        // HA deduplication and the series limits compare the batch with the head, which must have
-        // all earlier batches.
-        let is_compared = request.ha_server != 0
-            || request.max_series != 0
-            || request.max_series_per_metric != 0
-            || !request.max_series_per_metric_overrides.is_empty();
-        if is_compared && !catch_up_with_earlier_terms(&hosted).await {
+        let limits = AppendLimits {
+            max_series: request.max_series,
+            groups: group_limits(&request),
+            has_group_limits: request.has_group_limits,
+            is_rule_result: request.is_rule_result,
+            range_bits: request.range_bits,
+            out_of_order_window_ms: request.out_of_order_window_ms,
+        };
+        // HA deduplication and the limits compare the batch with the head, which must have all
+        // earlier batches.
+        if !catch_up_with_earlier_terms(&hosted).await {
             return Ok(self.not_leader(hosted.group.as_ref()));
         }
         self.take_over(&hosted, &topology).await?;
         let earlier_heads_until = self.admit_tenant(&hosted, &request.tenant, &topology).await?;
         self.check_disk(request.batch.len())?;
-        let admitted = self.admission.admit(&request.tenant, request.batch.len()).await;
+        self.check_unsealed(&hosted, &request.tenant)?;
+        let admitted =
+            self.admission.admit(&request.tenant, request.batch.len(), request.decoded_bytes).await;
         let admitted = admitted.inspect_err(|_| self.metrics.refused_inflight.inc())?;
-        let limits = AppendLimits {
-            max_series: request.max_series,
-            per_metric: MetricLimits {
-                default: request.max_series_per_metric,
-                overrides: request.max_series_per_metric_overrides,
-            },
-            range_bits: request.range_bits,
-            out_of_order_window_ms: request.out_of_order_window_ms,
-        };
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
         let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until);
+        let memory = ReplicaMemory { ingester: self.clone(), replica };
+        let cpu = CpuShare::of(&request.tenant);
         let task = tokio::spawn(trace::inherit(async move {
             let ha_server = Some(request.ha_server).filter(|server| *server != 0);
-            let context = AppendContext { ha_server, shipped: &shipped };
-            let outcome = partition.append(request.batch, limits, context).await;
+            let context = AppendContext { ha_server, shipped: &shipped, memory: Some(&memory) };
+            cpu.turn().await;
+            let outcome = cpu.measure(partition.append(request.batch, limits, context)).await;
             drop(admitted);
             outcome
         }));
@@ -111,6 +114,25 @@ impl Ingester {
     }
 }
 
+/// Returns the limits per metric and per group that apply to any series of a request.
+fn group_limits(request: &v1::AppendRequest) -> Vec<GroupLimits> {
+    let (default, overrides) =
+        (request.max_series_per_metric, &request.max_series_per_metric_overrides);
+    let per_metric = (default > 0 || !overrides.is_empty()).then(|| GroupLimits {
+        setting: GroupSetting::PerMetric,
+        by: vec![METRIC_NAME.to_owned()],
+        default,
+        overrides: overrides.iter().map(|(name, limit)| (vec![name.clone()], *limit)).collect(),
+    });
+    let by_labels = request.series_groups.iter().map(|limits| GroupLimits {
+        setting: GroupSetting::SeriesGroups,
+        by: limits.by.clone(),
+        default: limits.max_series,
+        overrides: limits.overrides.iter().map(|o| (o.values.clone(), o.max_series)).collect(),
+    });
+    per_metric.into_iter().chain(by_labels).collect()
+}
+
 fn to_response(outcome: AppendOutcome) -> v1::AppendResponse {
     let refusals = outcome.refusals.into_iter().map(|refusal| v1::Refusal {
         reason: reason(refusal.reason).into(),
@@ -118,6 +140,7 @@ fn to_response(outcome: AppendOutcome) -> v1::AppendResponse {
         timestamp: refusal.timestamp.unwrap_or_default(),
         count: refusal.count,
         detail: refusal.detail,
+        group: refusal.group,
     });
     v1::AppendResponse {
         unknown: outcome.unknown,
@@ -136,6 +159,8 @@ fn reason(reason: RefusalReason) -> v1::refusal::Reason {
         RefusalReason::Duplicate => v1::refusal::Reason::Duplicate,
         RefusalReason::SeriesLimit => v1::refusal::Reason::SeriesLimit,
         RefusalReason::MetricSeriesLimit => v1::refusal::Reason::MetricSeriesLimit,
+        RefusalReason::GroupSeriesLimit => v1::refusal::Reason::GroupSeriesLimit,
+        RefusalReason::MemoryLimit => v1::refusal::Reason::MemoryLimit,
         RefusalReason::TooOld => v1::refusal::Reason::TooOld,
         RefusalReason::ExemplarTooOld => v1::refusal::Reason::ExemplarTooOld,
     }

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::MemoryUse;
 
 /// Ingester settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -15,7 +16,12 @@ pub struct Config {
     pub seal_interval: HumanDuration,
     /// Amount of unsealed data in memory, across all partitions, that triggers an early seal. It
     /// bounds the memory used by a burst of samples or series, and the data replayed at a restart.
+    /// At twice this amount, the tenants that write most get 503 until a seal has completed.
     pub seal_memory_threshold: ByteSize,
+    /// Maximum memory for the series of all replicas on this node. From two thirds of it, new series
+    /// of the tenants that have grown are refused with 400. 0 means all memory that is not
+    /// guaranteed to another use.
+    pub max_series_memory: ByteSize,
     /// Interval between checks for two-hour windows whose samples are ready to be shipped to the
     /// bucket.
     pub ship_check_interval: HumanDuration,
@@ -63,7 +69,7 @@ pub struct Config {
     #[serde(skip)]
     pub wal_stepped: bool,
     /// Maximum total size of in-flight appends, including those waiting for the WAL queue. Further
-    /// appends are refused with 503, which senders retry. One tenant can use at most three quarters
+    /// appends are refused with 503, which senders retry. One tenant can use at most seven eighths
     /// of it.
     pub max_inflight_append_bytes: ByteSize,
     /// How long followers wait without contact from a partition's leader before they elect a new
@@ -79,7 +85,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             seal_interval: HumanDuration::from_secs(10 * 60),
-            seal_memory_threshold: ByteSize::memory_share(8),
+            seal_memory_threshold: MemoryUse::OpenSamples.default_size(),
+            max_series_memory: ByteSize(0),
             ship_check_interval: HumanDuration::from_secs(10),
             cut_delay: HumanDuration::from_secs(10 * 60),
             cut_spread: HumanDuration::from_secs(20 * 60),
@@ -88,14 +95,14 @@ impl Default for Config {
             build_concurrency: 2,
             upload_concurrency: 8,
             select_concurrency: 128,
-            max_inflight_read_bytes: ByteSize::memory_share(8),
+            max_inflight_read_bytes: MemoryUse::HeadReads.default_size(),
             ship_max_backoff: HumanDuration::from_secs(60),
             ship_on_shutdown: false,
             disk_high_watermark: 0.95,
             wal_segment_size: ByteSize(64 << 20),
-            wal_queue_size: ByteSize::memory_share(1),
+            wal_queue_size: MemoryUse::WalQueue.default_size(),
             wal_stepped: false,
-            max_inflight_append_bytes: ByteSize::memory_share(4),
+            max_inflight_append_bytes: MemoryUse::Appends.default_size(),
             election_timeout: HumanDuration(std::time::Duration::from_millis(500)),
             wal_retention_size: ByteSize(512 << 20),
         }

@@ -31,6 +31,7 @@ impl Consensus for Ingester {
         let watch = self.opener.raft.watch_peer();
         let receive = |frame: RaftBeacons| {
             watch.record_message();
+            frame.series_memory.into_iter().for_each(|report| self.series_memory.receive(report));
             frame.beacons.into_iter().for_each(|beacon| self.receive_beacon(beacon));
         };
         self.read_stream(request.into_inner(), receive).await

@@ -70,6 +70,12 @@ impl Ingester {
         request: v1::ReleaseRequest,
     ) -> Result<v1::ReleaseResponse> {
         let samples = SelectedSamples::read(&request.samples.unwrap_or_default())?;
+        // The release also removes series that were not deleted. Only they keep their places under
+        // the series limits.
+        let SelectedSamples { tenant, selectors, range } = &samples;
+        for hosted in self.hosted() {
+            hosted.partition.deactivate_deleted_series(tenant, selectors, *range).await?;
+        }
         for hosted in samples.leaders(self.hosted()).await? {
             if samples.selectors.is_empty() {
                 hosted.partition.remove_metadata(&samples.tenant).await?;

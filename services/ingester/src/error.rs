@@ -8,7 +8,7 @@ use varve_bucket::{BucketError, CatalogError};
 use varve_head::HeadError;
 use varve_model::ErrorKind;
 use varve_model::format::UnsupportedFormat;
-use varve_runtime::OverBudget;
+use varve_runtime::memory::PoolExhausted;
 use varve_wal::LogError;
 use varve_wire::{convert::ConvertError, status};
 
@@ -71,19 +71,22 @@ pub enum IngesterError {
         limit: f64,
     },
     /// In-flight appends have exhausted their memory budget.
+    #[error("too many in-flight appends: {0}")]
+    Overloaded(PoolExhausted),
+    /// Samples arrive faster than they are sealed.
     #[error(
-        "in-flight appends use {} bytes ({} by this tenant), and the limit is {} \
-         (ingester.max_inflight_append_bytes)",
-        .0.held, .0.by_owner, .0.limit
+        "samples arrive faster than they are sealed: {used} bytes are unsealed, and the limit is \
+         {limit} (twice ingester.seal_memory_threshold)"
     )]
-    Overloaded(OverBudget),
+    SealsBehind {
+        /// Unsealed bytes of all replicas.
+        used: u64,
+        /// The limit in bytes.
+        limit: u64,
+    },
     /// The snapshots of in-flight reads have exhausted their memory budget.
-    #[error(
-        "in-flight reads use {} bytes ({} by this tenant), and the series that this query selects \
-         would exceed the limit of {} (ingester.max_inflight_read_bytes); retry the query",
-        .0.held, .0.by_owner, .0.limit
-    )]
-    ReadsOverloaded(OverBudget),
+    #[error("in-flight reads select too many series: {0}; retry the query")]
+    ReadsOverloaded(PoolExhausted),
     /// A select matches more series than its request allows.
     #[error("more than {0} series match")]
     TooManySeries(u64),
@@ -145,6 +148,7 @@ impl IngesterError {
             | Self::OutOfReach { .. }
             | Self::DiskFull { .. }
             | Self::Overloaded(_)
+            | Self::SealsBehind { .. }
             | Self::ReadsOverloaded(_)
             | Self::Interrupted(_)
             | Self::Failpoint(_) => ErrorKind::Unavailable,

@@ -57,7 +57,7 @@ impl Ingester {
         led.map(|hosted| hosted.partition.unfinished_cuts().len()).sum()
     }
 
-    /// Returns the problems with this ingester's disk and files. `node` is how they refer to it.
+    /// Returns the problems with this ingester's disk, files and memory. `node` is how they refer to it.
     pub fn problems(&self, node: &str) -> Vec<ClusterProblem> {
         let full = self.disk_problem().map(|cause| ClusterProblem {
             summary: format!("the disk of {node} is full"),
@@ -71,7 +71,8 @@ impl Ingester {
         });
         let all = [self.latency_problem(node), full, self.damage_problem(node)];
         let all = all.into_iter().chain([self.open_problem(node), self.seal_problem(node)]);
-        all.chain([self.quarantine_problem(node)]).flatten().collect()
+        let all = all.chain([self.quarantine_problem(node)]).flatten();
+        all.chain(self.series_memory_problems(node)).collect()
     }
 
     fn latency_problem(&self, node: &str) -> Option<ClusterProblem> {
@@ -147,7 +148,7 @@ impl Ingester {
         let (count, cause) = (errors.len(), errors.first()?);
         Some(ClusterProblem {
             summary: format!("{count} replica(s) on {node} cannot write sealed files: {cause}"),
-            impact: "the node's memory usage and WAL keep growing".to_owned(),
+            impact: "the node's memory usage and WAL grow, until writes fail with 503".to_owned(),
             remedy: "fix the cause of the error; the next seal includes all samples".to_owned(),
             group: "nodes cannot write sealed files".to_owned(),
             ..Default::default()

@@ -203,8 +203,9 @@ impl Ingester {
             failed
         };
         let prefer = done.run_until_cancelled(self.follow_preferred_leader(&hosted));
-        let ((), (), _, failed) =
-            futures::join!(ship, self.seal_loop(&hosted, &done), prefer, watch);
+        let deactivate = done.run_until_cancelled(hosted.deactivate_idle_series());
+        let ((), (), _, _, failed) =
+            futures::join!(ship, self.seal_loop(&hosted, &done), prefer, deactivate, watch);
         failed.map_or(Ok(hosted), |error| Err(IngesterError::Head(error)))
     }
 

@@ -14,6 +14,7 @@ use varve_disk::Disk;
 use varve_head::{HeadConfig, Partition, ShippedCut};
 use varve_model::WINDOW_MS;
 use varve_raft::{Group, GroupConfig, Host};
+use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, random_bytes};
 use varve_wal::{LogError, PartitionLog, SegmentLog};
 
@@ -155,6 +156,8 @@ pub(crate) struct Opener {
     pub clock: Arc<dyn Clock>,
     pub metrics: varve_head::Metrics,
     pub raft: Host,
+    pub series_memory: MemoryPool,
+    pub open_samples: MemoryPool,
 }
 
 impl Opener {
@@ -184,6 +187,8 @@ impl Opener {
             // Keep the value below 2^62, so that references never run out. Keep it non-zero,
             // because 0 means "no reference".
             first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
+            series_memory: self.series_memory.clone(),
+            open_samples: self.open_samples.clone(),
             ..HeadConfig::default()
         };
         let members: Vec<u64> = replicas.members.iter().map(|member| member.replica).collect();

@@ -20,7 +20,8 @@ use varve_cluster::{Address, Cluster, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
 use varve_head::HeadError;
 use varve_raft::Host;
-use varve_runtime::{Clock, MemoryBudget, RateLimitedLog, ShutdownToken};
+use varve_runtime::memory::{MemoryPool, MemoryUse};
+use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::v1::consensus_server::ConsensusServer;
 use varve_wire::v1::ingest_server::IngestServer;
@@ -38,6 +39,7 @@ use crate::metrics::Metrics;
 use crate::quarantine::Quarantine;
 use crate::recovery::Recovery;
 use crate::scope::blocking;
+use crate::series_memory::SeriesMemoryState;
 use crate::shipped_reads::ShippedReads;
 use crate::unopened::Unopened;
 
@@ -119,6 +121,8 @@ pub struct Inner {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) disk: DiskGuard,
     pub(crate) admission: Admission,
+    pub(crate) series_memory: SeriesMemoryState,
+    pub(crate) links: Arc<Links>,
     pub(crate) metrics: Metrics,
     pub(crate) scratch: PathBuf,
     pub(crate) builders: Arc<Semaphore>,
@@ -135,7 +139,7 @@ pub struct Inner {
     pub(crate) cluster: Option<Cluster>,
     pub(crate) selects: Arc<Semaphore>,
     /// The budget for the snapshots of in-flight reads.
-    pub(crate) read_memory: Arc<MemoryBudget>,
+    pub(crate) read_memory: MemoryPool,
     /// Whether the ingester is transferring its leaderships before a shutdown.
     pub(crate) is_stopping: AtomicBool,
     /// Whether the ingester has stopped with no unshipped samples on its disk.
@@ -206,24 +210,36 @@ pub fn start(
         let (log, unopened, quarantine) = recover(&config, &deps).await?;
         let links = Arc::new(Links::new(deps.topology.clone(), Arc::clone(&deps.pool)));
         let raft_metrics = varve_raft::Metrics::new(&deps.registry)?;
+        let series_memory = SeriesMemoryState::new(&config, &deps.data_dir, &deps.registry)?;
+        let open_samples = config.seal_memory_threshold.0;
         let opener = Opener {
+            series_memory: series_memory.pool.clone(),
+            open_samples: MemoryPool::of_process(MemoryUse::OpenSamples, open_samples),
             dir: deps.data_dir.join(REPLICAS_DIR),
             disk: Arc::clone(&deps.disk),
             log: Arc::clone(&log),
             clock: Arc::clone(&deps.clock),
             metrics: varve_head::Metrics::new(&deps.registry)?,
-            raft: Host::new(Arc::clone(&log), links, config.election_timeout.0, raft_metrics),
+            raft: Host::new(
+                Arc::clone(&log),
+                links.clone(),
+                config.election_timeout.0,
+                raft_metrics,
+            ),
         };
-        let read_memory = MemoryBudget::new(config.max_inflight_read_bytes.0);
-        let reads = Arc::clone(&read_memory);
+        let read_memory =
+            MemoryPool::of_process(MemoryUse::HeadReads, config.max_inflight_read_bytes.0);
+        let reads = read_memory.clone();
         deps.registry.register(Box::new(PullingGauge::new(
             "varve_ingester_inflight_read_bytes",
             "Memory reserved by in-flight reads of the heads, in bytes.",
-            Box::new(move || reads.held() as f64),
+            Box::new(move || reads.used() as f64),
         )?))?;
         let (open_requests, open_receiver) = mpsc::channel(OPEN_QUEUE_LEN);
         let ingester = Ingester(Arc::new(Inner {
             admission: Admission::new(&config),
+            series_memory,
+            links,
             disk: DiskGuard::new(config.disk_high_watermark),
             builders: Arc::new(Semaphore::new(config.build_concurrency)),
             uploads: Semaphore::new(config.upload_concurrency),
@@ -270,6 +286,7 @@ pub fn start(
             }
         }
         ingester.watch_disk_once();
+        ingester.restore_baselines();
         let task = tokio::spawn(run(ingester.clone(), open_receiver, lock, deps.shutdown));
         let ingest = IngestServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
@@ -374,6 +391,7 @@ async fn work(
         ingester.clone().run_raft_timers().boxed(),
         ingester.clone().expire_quarantine().boxed(),
         ingester.clone().scrub_loop().boxed(),
+        ingester.clone().watch_series_memory().boxed(),
     ] {
         background.spawn(stop.clone().run_until_cancelled_owned(task).map(|_| Ok(())));
     }

@@ -42,6 +42,8 @@ mod scope;
 mod scrub;
 mod seal;
 mod select;
+mod series_memory;
+mod series_usage;
 mod ship;
 mod shipped_reads;
 mod unopened;

@@ -16,7 +16,7 @@ use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, Topology};
 use varve_raft::Transport;
 use varve_wire::v1::consensus_client::ConsensusClient;
 use varve_wire::v1::raft_message::Content;
-use varve_wire::v1::{RaftBeacon, RaftBeacons, RaftMessage, RaftMessages};
+use varve_wire::v1::{RaftBeacon, RaftBeacons, RaftMessage, RaftMessages, SeriesMemoryReport};
 
 /// Maximum number of items in one batch.
 const MAX_BATCH_ITEMS: usize = 256;
@@ -59,15 +59,19 @@ impl Item for RaftMessage {
     }
 }
 
-impl Item for Vec<RaftBeacon> {
+impl Item for RaftBeacons {
     const QUEUE_LEN: usize = 256;
 
     fn bytes(&self) -> usize {
-        size_of_val(self.as_slice())
+        size_of_val(self.beacons.as_slice())
     }
 
     fn open(mut client: Client, batches: ReceiverStream<Vec<Self>>) -> Call {
-        let frames = batches.map(|batch| RaftBeacons { beacons: batch.concat() });
+        let merge = |mut all: Self, next: Self| {
+            all.beacons.extend(next.beacons);
+            Self { series_memory: next.series_memory.or(all.series_memory), ..all }
+        };
+        let frames = batches.map(move |batch| batch.into_iter().fold(Self::default(), merge));
         async move { client.announce(frames).map_ok(drop).await }.boxed()
     }
 }
@@ -98,9 +102,11 @@ pub(crate) struct Links {
     topology: watch::Receiver<Arc<Topology>>,
     pool: Arc<Pool>,
     messages: Streams<RaftMessage>,
-    beacons: Streams<Vec<RaftBeacon>>,
+    beacons: Streams<RaftBeacons>,
     /// The nodes that have been sent beacons and are still ingesters.
     peers: Mutex<BTreeSet<Address>>,
+    /// The latest report of the series memory, and the peers that have been sent it.
+    report: Mutex<(Option<SeriesMemoryReport>, BTreeSet<Address>)>,
 }
 
 impl Links {
@@ -111,7 +117,13 @@ impl Links {
             messages: Streams(Mutex::default()),
             beacons: Streams(Mutex::default()),
             peers: Mutex::default(),
+            report: Mutex::default(),
         }
+    }
+
+    /// Sends `report` to each peer with the next beacons.
+    pub(crate) fn report(&self, report: SeriesMemoryReport) {
+        *self.report.lock() = (Some(report), BTreeSet::new());
     }
 
     /// Returns the topology, or `None` if this node's replicas may not communicate yet.
@@ -139,8 +151,11 @@ impl Transport for Links {
         let mut peers = self.peers.lock();
         peers.retain(|peer| topology.ingesters().contains(peer));
         peers.extend(by_peer.keys().map(|peer| (*peer).clone()));
+        let (report, informed) = &mut *self.report.lock();
         for peer in peers.iter() {
-            self.beacons.send(&self.pool, peer, by_peer.remove(peer).unwrap_or_default());
+            let series_memory = report.as_ref().filter(|_| informed.insert(peer.clone())).cloned();
+            let beacons = by_peer.remove(peer).unwrap_or_default();
+            self.beacons.send(&self.pool, peer, RaftBeacons { beacons, series_memory });
         }
     }
 }

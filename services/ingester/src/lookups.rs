@@ -7,30 +7,34 @@ use std::sync::Arc;
 use varve_block::Estimate;
 use varve_head::{HeadResult, Partition};
 use varve_model::Labels;
+use varve_runtime::memory::MemoryUse;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::Result;
-use crate::scope::{Scope, blocking};
+use crate::scope::{Scope, paced};
 
 /// Minimum number of label sets that a blocking thread collects at a time. Each partition returns at
 /// least one slice, and a slice is often too small to be worth a thread switch and a frame.
 const SERIES_PER_GROUP: usize = 2048;
+/// Size of the label sets at which a group ends with fewer series, in bytes.
+const BYTES_PER_GROUP: usize = 1 << 20;
 
 fn header(released_at: u64) -> Option<v1::SelectHeader> {
     Some(v1::SelectHeader { released_at })
 }
 
-/// Joins the next slices until they have [`SERIES_PER_GROUP`] label sets. Also returns whether all
-/// slices were read.
+/// Joins the next slices until they have [`SERIES_PER_GROUP`] label sets or [`BYTES_PER_GROUP`].
+/// Also returns whether all slices were read.
 fn next_group(slices: &mut impl Iterator<Item = HeadResult<Labels>>) -> (HeadResult<Labels>, bool) {
-    let mut group = HeadResult::default();
+    let (mut group, mut bytes) = (HeadResult::default(), 0);
     for slice in slices {
         group.released_at = group.released_at.max(slice.released_at);
+        bytes += slice.values.iter().map(Labels::memory).sum::<usize>();
         group.values.extend(slice.values);
-        if group.values.len() >= SERIES_PER_GROUP {
+        if group.values.len() >= SERIES_PER_GROUP || bytes >= BYTES_PER_GROUP {
             return (group, false);
         }
     }
@@ -43,11 +47,12 @@ impl Ingester {
         request: v1::EstimateRequest,
     ) -> Result<v1::EstimateResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         // An estimate takes a snapshot of the head like a select, so it counts toward the select
         // concurrency limit.
         let mut permit = self.permit(&scope, "estimate request").await?;
-        blocking("estimate request", move || {
+        paced(scope.cpu.clone(), "estimate request", move || {
             let (mut released_at, mut sum) = (0, Estimate::default());
             for read in scope.select(&matchers, &mut permit)? {
                 released_at = read.released_at.max(released_at);
@@ -64,18 +69,20 @@ impl Ingester {
         request: v1::SeriesRequest,
     ) -> Result<Frames<v1::SeriesFrame>> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let (send, end, receive) = channel();
         let mut frames = SeriesFrames::new(send, request.limit);
-        let Scope { tenant, range, hash_range, partitions, .. } = scope;
+        let Scope { cpu, tenant, range, hash_range, partitions, .. } = scope;
         let mut slices = partitions
             .into_iter()
             .flat_map(move |p| p.series(&tenant, &matchers, range, hash_range));
         tokio::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.
-                let next =
-                    blocking("series request", move || Ok((next_group(&mut slices), slices)));
+                let next = paced(cpu.clone(), "series request", move || {
+                    Ok((next_group(&mut slices), slices))
+                });
                 let Ok(((group, is_last), rest)) = next.await else { return };
                 slices = rest;
                 if !frames.put(group.released_at, &group.values).await || is_last {
@@ -92,9 +99,10 @@ impl Ingester {
         request: v1::LabelNamesRequest,
     ) -> Result<v1::LabelsResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        blocking("label names request", move || {
+        paced(scope.cpu.clone(), "label names request", move || {
             let Scope { tenant, range, partitions, .. } = &scope;
             let lookup = |p: &Arc<Partition>| p.label_names(tenant, &matchers, *range, &mut page);
             let released_at = partitions.iter().map(lookup).max().unwrap_or(0);
@@ -108,9 +116,10 @@ impl Ingester {
         request: v1::LabelValuesRequest,
     ) -> Result<v1::LabelsResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        blocking("label values request", move || {
+        paced(scope.cpu.clone(), "label values request", move || {
             let (Scope { tenant, range, partitions, .. }, name) = (&scope, &request.name);
             let lookup =
                 |p: &Arc<Partition>| p.label_values(tenant, name, &matchers, *range, &mut page);
@@ -125,16 +134,21 @@ impl Ingester {
         request: v1::ExemplarsRequest,
     ) -> Result<v1::ExemplarsResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let selectors = request
-            .selectors
-            .iter()
-            .map(|set| convert::read_matchers(&set.matchers))
-            .collect::<Result<Vec<_>, _>>()?;
-        blocking("exemplars request", move || {
+        let mut selectors = Vec::with_capacity(request.selectors.len());
+        for set in &request.selectors {
+            selectors.push(
+                varve_store_rpc::matchers::compile(request.scope.as_ref(), &set.matchers).await?,
+            );
+        }
+        let memory = self.read_memory.tenant(scope.tenant.as_str());
+        let memory =
+            memory.child("request", MemoryUse::HeadReads.setting(), memory.limit()).lease();
+        paced(scope.cpu.clone(), "exemplars request", move || {
             let mut released_at = 0;
             let mut series: BTreeMap<Labels, Vec<v1::Exemplar>> = BTreeMap::new();
             for partition in &scope.partitions {
-                let result = partition.exemplars(&scope.tenant, &selectors, scope.range)?;
+                let result =
+                    partition.exemplars(&scope.tenant, &selectors, scope.range, &memory)?;
                 released_at = released_at.max(result.released_at);
                 for one in result.values {
                     let exemplars = one.exemplars.iter().map(convert::exemplar);
@@ -159,7 +173,7 @@ impl Ingester {
     ) -> Result<v1::MetadataResponse> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let limit = at_most(request.limit);
-        blocking("metadata request", move || {
+        paced(scope.cpu.clone(), "metadata request", move || {
             let metric = (!request.metric.is_empty()).then_some(request.metric.as_str());
             let (mut released_at, mut families) = (0, BTreeSet::new());
             for partition in &scope.partitions {

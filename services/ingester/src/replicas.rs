@@ -59,8 +59,9 @@ pub(crate) async fn catch_up_with_earlier_terms(hosted: &HostedReplica) -> bool 
         return true;
     }
     let is_caught_up = timeout(READ_BARRIER_TIMEOUT, up_to_date(hosted)).await.unwrap_or(false);
-    if is_caught_up {
-        hosted.caught_up_term.fetch_max(term, Ordering::SeqCst);
+    if is_caught_up && hosted.caught_up_term.fetch_max(term, Ordering::SeqCst) == 0 {
+        // Since it was opened, the replica has applied the entries from before and during a restart.
+        hosted.partition.estimate_activity();
     }
     is_caught_up
 }

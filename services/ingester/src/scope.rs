@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use tokio::sync::OwnedSemaphorePermit;
 use varve_head::{HeadRead, Partition};
 use varve_model::{HashRange, Matcher, TenantId, TimeRange};
-use varve_runtime::Reservation;
+use varve_runtime::cpu::CpuShare;
+use varve_runtime::memory::Lease;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
@@ -18,6 +19,7 @@ const READ_ALLOWANCE: u64 = 256 << 10;
 
 /// A validated read scope.
 pub(crate) struct Scope {
+    pub cpu: CpuShare,
     pub tenant: TenantId,
     pub range: TimeRange,
     pub hash_range: HashRange,
@@ -31,7 +33,7 @@ pub(crate) struct Scope {
 /// The permission to hold a snapshot of recent series, and the memory reserved for it.
 pub(crate) struct ReadPermit {
     _slot: OwnedSemaphorePermit,
-    memory: Reservation,
+    memory: Lease,
     /// The unused part of [`READ_ALLOWANCE`].
     allowance: u64,
 }
@@ -99,7 +101,8 @@ impl Ingester {
         };
         let catalog_version = scope.map_or(0, |scope| scope.catalog_version);
         let hash_range = convert::read_hash_range(scope.and_then(|scope| scope.hash_range))?;
-        Ok(Scope { tenant, range, hash_range, partitions, max_series: 0, catalog_version })
+        let cpu = CpuShare::of(tenant.as_str());
+        Ok(Scope { cpu, tenant, range, hash_range, partitions, max_series: 0, catalog_version })
     }
 
     /// Waits for a permit to hold a snapshot of recent series.
@@ -111,11 +114,22 @@ impl Ingester {
         scope: &Scope,
         operation: &'static str,
     ) -> Result<ReadPermit> {
+        scope.cpu.turn().await;
         let slot = Arc::clone(&self.selects).acquire_owned().await;
         let _slot = slot.map_err(|_| IngesterError::Interrupted(operation))?;
-        let memory = self.read_memory.reservation(scope.tenant.as_str());
+        let memory = self.read_memory.tenant(scope.tenant.as_str()).lease();
         Ok(ReadPermit { _slot, memory, allowance: READ_ALLOWANCE })
     }
+}
+
+/// Like [`blocking`], but in a turn of the tenant whose share is `cpu`.
+pub(crate) async fn paced<T: Send + 'static>(
+    cpu: CpuShare,
+    operation: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    cpu.turn().await;
+    blocking(operation, move || cpu.run(work)).await
 }
 
 /// Runs work that reads files or encodes samples on a blocking thread.

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use varve_runtime::Watchdog;
 
 use crate::Ingester;
+use crate::error::{IngesterError, Result};
 use crate::hosted::HostedReplica;
 
 /// How long a round of the background task may take before it is reported as stalled.
@@ -16,8 +17,28 @@ const LONGEST_ROUND: Duration = Duration::from_secs(3600);
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum delay before a failed seal is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Minimum amount of unsealed data at which appends wait for a seal, in bytes.
+const MIN_UNSEALED_LIMIT: u64 = 16 << 20;
 
 impl Ingester {
+    /// Refuses an append while the seals do not keep up with the tenant's writes.
+    ///
+    /// # Errors
+    /// `SealsBehind` if the node has twice its threshold of unsealed data, a seal of the partition
+    /// is due, and the tenant has written much of the partition's data.
+    pub(crate) fn check_unsealed(&self, hosted: &HostedReplica, tenant: &str) -> Result<()> {
+        let pool = &self.opener.open_samples;
+        let (used, limit) = (pool.used(), pool.limit().saturating_mul(2).max(MIN_UNSEALED_LIMIT));
+        if used > limit
+            && hosted.partition.unsealed_bytes() >= self.memory_share()
+            && hosted.partition.has_much_unsealed(tenant)
+        {
+            self.metrics.refused_inflight.inc();
+            return Err(IngesterError::SealsBehind { used, limit });
+        }
+        Ok(())
+    }
+
     /// Seals a partition periodically until `done` is canceled. The partitions' seals are staggered
     /// over the interval.
     pub(crate) async fn seal_loop(&self, hosted: &HostedReplica, done: &CancellationToken) {
@@ -28,20 +49,22 @@ impl Ingester {
             (position as u32, replicas.len().max(1) as u32)
         };
         let mut pause = interval * position / total;
-        let mut threshold = self.memory_share();
+        let mut seals_early = true;
         let watchdog = Watchdog::start("sealing", interval, LONGEST_ROUND);
         hosted.count_inactive().await;
         // Only the wait is canceled. A seal in progress always completes.
-        while done.run_until_cancelled(wait(hosted, pause, threshold)).await.is_some() {
+        while done
+            .run_until_cancelled(self.wait_for_seal(hosted, pause, seals_early))
+            .await
+            .is_some()
+        {
             // A failed seal frees no memory. After a failure, ignore the memory threshold, which
             // would trigger an immediate retry.
-            (pause, threshold) = match self.seal_once(hosted, self.disk.is_under_pressure()).await {
-                true => {
-                    watchdog.completed();
-                    (interval, self.memory_share())
-                }
-                false => (interval.min(MAX_RETRY_DELAY), u64::MAX),
-            };
+            seals_early = self.seal_once(hosted, self.disk.is_under_pressure()).await;
+            pause = if seals_early { interval } else { interval.min(MAX_RETRY_DELAY) };
+            if seals_early {
+                watchdog.completed();
+            }
             if hosted.leads() {
                 self.report_collisions(hosted).await;
             }
@@ -79,17 +102,19 @@ impl Ingester {
         }
         sealed.is_ok()
     }
-}
 
-/// Waits until `pause` has elapsed or the partition's unsealed memory reaches `share`.
-async fn wait(hosted: &HostedReplica, pause: Duration, share: u64) {
-    let end = Instant::now() + pause;
-    loop {
-        // Only the leader decides when to seal.
-        let _ = timeout_at(end, hosted.wait_until(true)).await;
-        sleep_until(end.min(Instant::now() + MEMORY_POLL_INTERVAL)).await;
-        if Instant::now() >= end || hosted.partition.unsealed_bytes() >= share {
-            return;
+    /// Waits until `pause` has elapsed or, with `seals_early`, until the partition's unsealed memory
+    /// reaches its share.
+    async fn wait_for_seal(&self, hosted: &HostedReplica, pause: Duration, seals_early: bool) {
+        let end = Instant::now() + pause;
+        loop {
+            // Only the leader decides when to seal.
+            let _ = timeout_at(end, hosted.wait_until(true)).await;
+            sleep_until(end.min(Instant::now() + MEMORY_POLL_INTERVAL)).await;
+            let is_full = hosted.partition.unsealed_bytes() >= self.memory_share();
+            if Instant::now() >= end || (seals_early && is_full) {
+                return;
+            }
         }
     }
 }

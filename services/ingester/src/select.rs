@@ -8,15 +8,17 @@
 use std::iter::{from_fn, once};
 use std::sync::Arc;
 
+use futures::executor::block_on;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use tonic::Status;
 use varve_head::HeadRead;
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::{may_block, spawn_blocking};
 use varve_store_rpc::in_process::{PartBuilder, PartStream, SelectPart};
 use varve_store_rpc::stream::BlockingSender;
-use varve_wire::{convert, v1};
+use varve_wire::v1;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
@@ -36,12 +38,13 @@ impl Ingester {
     ) -> Result<PartStream> {
         let mut scope = self.read_scope(request.scope.as_ref())?;
         scope.max_series = request.max_series;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut permit = self.permit(&scope, "select request").await?;
         let series_sent = self.metrics.series_sent.clone();
         let (second, of_second) = BlockingSender::new();
         let begin = move || -> Box<dyn Iterator<Item = Result<SelectPart, Status>> + Send> {
-            let reads = match scope.select(&matchers, &mut permit) {
+            let reads = match scope.cpu.run(|| scope.select(&matchers, &mut permit)) {
                 Ok(reads) => reads,
                 Err(error) => {
                     second.send_all(None);
@@ -53,6 +56,7 @@ impl Ingester {
             let groups: Vec<_> = groups.map(|one| one.newest_only(request.newest_only)).collect();
             let (is_large, groups) = (groups.len() > 1, Mutex::new(groups.into_iter()));
             let state = Arc::new(SelectState {
+                cpu: scope.cpu.clone(),
                 released_at,
                 groups,
                 is_remote,
@@ -78,6 +82,7 @@ impl Ingester {
 
 /// State shared by the threads that produce one response.
 struct SelectState {
+    cpu: CpuShare,
     released_at: u64,
     /// Groups of series that no thread has taken yet.
     groups: Mutex<std::vec::IntoIter<HeadRead>>,
@@ -92,7 +97,8 @@ impl SelectState {
     fn parts(self: Arc<Self>) -> impl Iterator<Item = Result<SelectPart, Status>> + Send {
         let mut builder = Some(PartBuilder::new(self.released_at));
         let mut group: Option<HeadRead> = None;
-        from_fn(move || {
+        let cpu = self.cpu.clone();
+        let mut next_part = move || {
             let mut parts = builder.take()?;
             while let Some(series) = group.as_mut().and_then(Iterator::next).or_else(|| {
                 group = self.groups.lock().next();
@@ -110,6 +116,13 @@ impl SelectState {
                 }
             }
             parts.finish().map(Ok)
+        };
+        from_fn(move || {
+            // A query on its own thread waits for its turns itself.
+            if !may_block() {
+                block_on(cpu.turn());
+            }
+            cpu.run(&mut next_part)
         })
     }
 }

@@ -21,7 +21,8 @@ impl Ingester {
         request: v1::UsageRequest,
     ) -> Result<ReceiverStream<Result<v1::UsageFrame, Status>>> {
         let scope = self.read_scope(request.scope.as_ref())?;
-        let matchers = convert::read_matchers(&request.matchers)?;
+        let matchers =
+            varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         // A usage request scans the head like a select, so it counts toward the select concurrency
         // limit.
         let permit = self.permit(&scope, "usage request").await?;

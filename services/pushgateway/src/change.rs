@@ -33,6 +33,7 @@ impl PushStore for Pushgateway {
             next.validate().map(|()| (change, next))
         };
         let (change, next) = run_blocking(apply).await??;
+        self.deps.tenants.admit(&tenant).await?;
         let path = self.store.save(&tenant, next.clone(), self.options.max_group_bytes).await?;
         // Write only the pushed families. Another node may be changing the other families.
         if let Err(error) = self.write(&tenant, &change, None).await.into_result() {
@@ -46,6 +47,10 @@ impl PushStore for Pushgateway {
     async fn delete_group(&self, tenant: TenantId, labels: GroupingLabels) -> Result<(), Error> {
         let _lock = self.locks.lock(&format::group_dir(&tenant, &labels)).await;
         let loaded = self.load(&tenant, &labels).await?;
+        let has_objects = !loaded.merged.is_empty() || !loaded.unreadable.is_empty();
+        if !has_objects && !self.deps.tenants.exists(&tenant) {
+            return Ok(());
+        }
         // The stored deletion also covers copies of the old metrics in a concurrent `POST`.
         let next = Group::deleted(labels, loaded.group.changed.next(self.deps.clock.now_ms()));
         self.store.save(&tenant, next.clone(), u64::MAX).await?;

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use varve_bucket::Bucket;
 use varve_cluster::RoleMembersFn;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::Writer;
+use varve_service::{TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::locks::GroupLocks;
@@ -56,6 +56,8 @@ pub struct Options {
 pub struct Deps {
     /// The writer for the pushed samples.
     pub writer: Arc<dyn Writer>,
+    /// The registry that admits new tenants.
+    pub tenants: Arc<TenantRegistry>,
     /// The bucket that stores the groups.
     pub bucket: Bucket,
     /// The live nodes with the ruler role, among which the owner is chosen.

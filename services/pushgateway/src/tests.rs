@@ -13,7 +13,7 @@ use varve_bucket::{Bucket, BucketConfig};
 use varve_cluster::RoleMembers;
 use varve_model::{Error, ErrorKind, Labels, TenantId, is_stale};
 use varve_runtime::{Clock, ManualClock};
-use varve_service::{Admission, Push, PushStore, RequestMemory, WriteFailure, WriteResult, Writer};
+use varve_service::{Admission, Push, PushStore, WriteResult, Writer};
 use varve_wire::remote_write::{Fingerprints, RawRequest};
 
 use crate::{Deps, Options, Pushgateway};
@@ -27,14 +27,6 @@ struct Cluster {
     bucket: Bucket,
     clock: ManualClock,
     samples: Mutex<BTreeMap<(TenantId, Labels), BTreeMap<i64, f64>>>,
-}
-
-struct UnlimitedMemory;
-
-impl RequestMemory for UnlimitedMemory {
-    fn grow(&mut self, _: u64) -> Result<(), WriteFailure> {
-        Ok(())
-    }
 }
 
 impl Clock for Cluster {
@@ -52,7 +44,7 @@ impl Clock for Cluster {
 #[async_trait]
 impl Writer for Cluster {
     fn admit(&self, _: &TenantId) -> Admission {
-        Admission { max_body: 0, max_decompressed: 1 << 20, memory: Box::new(UnlimitedMemory) }
+        Admission { max_decompressed: 1 << 20, ..Admission::default() }
     }
 
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
@@ -84,6 +76,7 @@ impl Cluster {
         let options = Options { ttl_ms: TTL.as_millis() as i64, max_group_bytes: MAX_GROUP_BYTES };
         let deps = Deps {
             writer: self.clone(),
+            tenants: Arc::default(),
             bucket: self.bucket.clone(),
             rulers: Arc::new(RoleMembers::default),
             clock: self.clone(),
@@ -123,7 +116,8 @@ async fn send(node: &Pushgateway, request: &str, body: &str) -> Result<(), Error
     if method == "DELETE" {
         return node.delete_group(tenant, labels).await;
     }
-    let families = varve_push::parse_text(body.as_bytes()).unwrap();
+    let families =
+        varve_push::parse_text(body.as_bytes(), &varve_model::RequestMemory::default()).unwrap();
     node.push(tenant, Push { labels, families, replaces_all: method == "PUT" }).await
 }
 

@@ -104,13 +104,19 @@ impl Service {
             trace_id: varve_runtime::trace::current_trace_id().unwrap_or_default(),
             ..QueryRecord::default()
         };
-        let description = Description { record, normalized: truncated(&texts[0]) };
+        let mut existing = tenants.to_vec();
+        existing.retain(|tenant| self.tenant_registry.exists(tenant));
+        let has_unknown_tenant = existing.len() < tenants.len();
+        let description =
+            Description { record, normalized: truncated(&texts[0]), has_unknown_tenant };
         let identity = QueryIdentity { texts: &texts, caller };
         // The requests of built-in features are neither blocked nor charged to a tenant.
-        let tenants = if caller.is_builtin { &[] } else { tenants };
+        let (tenants, charged) =
+            if caller.is_builtin { (&[][..], &[][..]) } else { (tenants, &existing[..]) };
         for tenant in tenants {
             if let Some(block) = self.limits.find_block(tenant, &identity) {
-                self.activity.record_blocked(tenant, &description);
+                self.activity
+                    .record_blocked(existing.contains(tenant).then_some(tenant), &description);
                 let text = format!(
                     "query is blocked for tenant {tenant} by an administrator (blocked_queries): it \
                      matches {}",
@@ -119,7 +125,7 @@ impl Service {
                 return Err(Error::new(ErrorKind::Execution, text));
             }
         }
-        let request = Arc::new(self.activity.begin(tenants, description));
+        let request = Arc::new(self.activity.begin(charged, description));
         let mut admitted = self.metered(Arc::clone(&request) as Arc<dyn CostSink>);
         admitted.request = Some(request);
         Ok(admitted)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use varve_query::{QueryConfig, ShardingConfig};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::{MemoryUse, default_memory};
 
 use crate::Features;
 
@@ -77,8 +78,7 @@ impl Config {
 /// memory that its budget does not track.
 fn default_max_concurrent() -> usize {
     const BYTES_PER_QUERY: u64 = 64 << 20;
-    usize::try_from(ByteSize::memory_share(125).0 / BYTES_PER_QUERY)
-        .map_or(20, |count| count.clamp(2, 20))
+    usize::try_from(default_memory().0 / BYTES_PER_QUERY).map_or(20, |count| count.clamp(2, 20))
 }
 
 impl Default for Config {
@@ -91,7 +91,7 @@ impl Default for Config {
             max_outstanding_per_tenant: 100,
             max_samples: 50_000_000,
             threads: 0,
-            results_cache_size: ByteSize::memory_share(2),
+            results_cache_size: MemoryUse::ResultsCache.default_size(),
             features: Features::default(),
             metadata_default_time_range: HumanDuration::from_secs(0),
             remote_read_max_samples: 50_000_000,

@@ -52,8 +52,8 @@ impl Metrics {
         let blocked = IntCounterVec::new(
             Opts::new(
                 "varve_querier_blocked_queries_total",
-                "Read requests that were rejected because of blocked_queries, by tenant. After 1,000 \
-                 tenants, further tenants share an empty tenant label.",
+                "Read requests that were rejected because of blocked_queries, by tenant. Tenants \
+                 that do not exist, and further tenants after 1,000, share an empty tenant label.",
             ),
             &["tenant"],
         )?;

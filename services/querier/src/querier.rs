@@ -120,7 +120,12 @@ impl Querier for Service {
     }
 
     fn for_caller(&self, caller: Caller) -> Option<Arc<dyn Querier>> {
-        Some(Arc::new(Self { caller: Arc::new(caller), ..self.clone() }))
+        let is_internal = caller.is_rule || caller.is_builtin;
+        let mut copy = Self { caller: Arc::new(caller), ..self.clone() };
+        if is_internal {
+            copy.reader = copy.reader.for_rules();
+        }
+        Some(Arc::new(copy))
     }
 
     fn engine_options(&self) -> EngineOptions {

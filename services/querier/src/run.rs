@@ -12,6 +12,7 @@ use varve_promql::engine::{Cancel, Query};
 use varve_promql::source::{MemoryBudget, SeriesSource, Sharder};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
+use varve_runtime::cpu::{CpuShare, checkpoint};
 use varve_service::{ClusterOptions, QueryResponse, Stats};
 
 use crate::cache::ResultsCache;
@@ -108,7 +109,8 @@ impl Service {
                 }
                 self.evaluate(sources.session(), (source, sharder), query, remaining)
             };
-            match self.cache_for(&query).filter(|_| options.is_cacheable && !self.caller.no_store) {
+            let may_store = !self.caller.no_store && self.tenant_registry.exists(&tenant);
+            match self.cache_for(&query).filter(|_| options.is_cacheable && may_store) {
                 Some(cache) => {
                     cache
                         .get_or_evaluate((&tenant, sources.session()), &query, evaluate)
@@ -160,7 +162,8 @@ impl Service {
         query: Query,
         limit: Duration,
     ) -> Result<QueryOutput, Error> {
-        let cancel = Cancel::default();
+        let (cancel, share) =
+            (Cancel::with_checkpoint(checkpoint), CpuShare::of(session.tenant().as_str()));
         let _guard = CancelOnDrop(cancel.clone());
         let engine = self.engine.clone();
         let budget: Arc<dyn MemoryBudget> = session.budget();
@@ -178,7 +181,7 @@ impl Service {
                         None => engine.run(&query, source, budget, token).await,
                     }
                 };
-                let mut work = pin!(meter.measure(work));
+                let mut work = pin!(meter.measure(share.measure(work)));
                 let result = poll_fn(|context| {
                     let _guard = request.as_ref().map(|request| request.begin_computation());
                     work.as_mut().poll(context)

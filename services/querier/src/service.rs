@@ -9,9 +9,10 @@ use varve_federation::{Federation, SourceLabel};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
 use varve_query::{Cost, Reader, ShardService};
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace::Span;
 use varve_runtime::{Clock, FairPermit, FairSemaphore, ShutdownToken, TooManyOutstanding};
-use varve_service::Caller;
+use varve_service::{Caller, TenantRegistry};
 use varve_wire::v1::QueryActivity;
 
 use crate::activity::{Activity, TrackedRequest};
@@ -26,6 +27,8 @@ use crate::{Config, CostLimits};
 pub struct Service {
     pub(crate) config: Config,
     pub(crate) limits: Arc<dyn CostLimits>,
+    /// The tenants that exist. Requests for other names must leave no state.
+    pub(crate) tenant_registry: Arc<TenantRegistry>,
     pub(crate) engine: Engine,
     pub(crate) reader: Reader,
     pub(crate) shards: Arc<ShardService>,
@@ -73,6 +76,7 @@ pub enum StartError {
 pub fn start(
     config: Config,
     limits: Arc<dyn CostLimits>,
+    tenant_registry: Arc<TenantRegistry>,
     (reader, federation): (Reader, Option<Arc<Federation>>),
     bucket: Bucket,
     clock: Arc<dyn Clock>,
@@ -98,7 +102,8 @@ pub fn start(
     let slots = || FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let (concurrency, internal_concurrency) = (slots(), slots());
     let metrics = Metrics::new(registry)?;
-    let last_queried = Arc::new(LastQueried::new(bucket, Arc::clone(&clock)));
+    let last_queried =
+        Arc::new(LastQueried::new(bucket, Arc::clone(&tenant_registry), Arc::clone(&clock)));
     let activity =
         Activity::new(Arc::clone(&clock), config.slow_query_threshold.0, metrics.clone());
     let open = |path: &PathBuf| {
@@ -112,6 +117,7 @@ pub fn start(
     Ok(Arc::new(Service {
         config,
         limits,
+        tenant_registry,
         engine,
         reader,
         shards: Arc::new(shards),
@@ -137,7 +143,7 @@ impl Service {
     }
 
     /// Sets the function that receives the cost of each finished request, including failed and
-    /// canceled requests. The cost of a multi-tenant request is divided evenly among its tenants.
+    /// canceled requests. The cost of a multi-tenant request is divided evenly among its existing tenants.
     /// Only the first function is kept.
     pub fn set_cost_observer(&self, observer: impl Fn(&TenantId, &Cost) + Send + Sync + 'static) {
         let _ = self.activity.observer.set(Box::new(observer));
@@ -169,14 +175,17 @@ impl Service {
         let _queued = self.request.as_deref().map(TrackedRequest::enter_queue);
         let is_internal = self.caller.is_rule || self.caller.is_builtin;
         let slots = if is_internal { &self.internal_concurrency } else { &self.concurrency };
-        slots.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
-            let limit = self.config.max_outstanding_per_tenant;
-            let text = format!(
-                "tenant {tenant} has {count} queries outstanding, the limit is {limit} \
+        let permit =
+            slots.acquire(tenant.as_str()).await.map_err(|TooManyOutstanding(count)| {
+                let limit = self.config.max_outstanding_per_tenant;
+                let text = format!(
+                    "tenant {tenant} has {count} queries outstanding, the limit is {limit} \
                  (querier.max_outstanding_per_tenant)"
-            );
-            Error::new(ErrorKind::Unavailable, text)
-        })
+                );
+                Error::new(ErrorKind::Unavailable, text)
+            })?;
+        CpuShare::of(tenant.as_str()).turn().await;
+        Ok(permit)
     }
 }
 

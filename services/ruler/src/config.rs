@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use varve_alerting::{AlertingConfig, Notifier};
 use varve_model::{Labels, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::{MemoryUse, default_memory};
 
 use crate::KubernetesConfig;
 
@@ -61,6 +62,19 @@ pub struct Config {
     /// Maximum number of rule groups evaluated concurrently. Other groups are queued fairly
     /// per tenant, and one tenant gets at most about seven eighths.
     pub concurrency: usize,
+    /// Maximum memory for the pending, firing and recently resolved alerts of all tenants. One tenant
+    /// gets at most seven eighths. A rule that would exceed it fails and creates no alerts, but its
+    /// existing alerts continue. The queue of each Alertmanager may use the same amount. The default
+    /// scales with the memory limit.
+    pub max_alert_memory: ByteSize,
+    /// Maximum memory for the labels of the series that recording rules have last written. One tenant
+    /// gets at most seven eighths. A rule that would exceed it stores its result and reports an error,
+    /// and its new series get no staleness markers. The default scales with the memory limit.
+    pub max_output_memory: ByteSize,
+    /// Maximum memory for the uploaded rules of all tenants, at 16 KiB for each rule that `max_rules`
+    /// counts. One tenant gets at most seven eighths. Uploads that would exceed it fail with 400, but
+    /// stored groups stay in effect. The default scales with the memory limit.
+    pub max_uploaded_rule_memory: ByteSize,
 }
 
 impl Default for Config {
@@ -81,6 +95,9 @@ impl Default for Config {
             push_ttl: HumanDuration::from_secs(0),
             max_push_group_size: ByteSize(64 << 20),
             concurrency: 8,
+            max_alert_memory: MemoryUse::Alerts.default_size(),
+            max_output_memory: MemoryUse::RuleOutput.default_size(),
+            max_uploaded_rule_memory: ByteSize(default_memory().0 / 8),
         }
     }
 }
@@ -99,6 +116,15 @@ impl Config {
         }
         if self.concurrency == 0 {
             return Err("ruler.concurrency must be greater than 0".to_owned());
+        }
+        for (name, size) in [
+            ("max_alert_memory", self.max_alert_memory),
+            ("max_output_memory", self.max_output_memory),
+            ("max_uploaded_rule_memory", self.max_uploaded_rule_memory),
+        ] {
+            if size.0 == 0 {
+                return Err(format!("ruler.{name} must be greater than 0"));
+            }
         }
         if !(1..=256 << 20).contains(&self.max_push_group_size.0) {
             return Err("ruler.max_push_group_size must be between 1 byte and 256MiB".to_owned());
@@ -120,7 +146,13 @@ impl Config {
     /// already registered.
     pub fn notifier(&self, listen_url: &str, registry: &Registry) -> Result<Notifier, String> {
         let url = if self.external_url.is_empty() { listen_url } else { &self.external_url };
-        Notifier::new(&self.alerting, self.labels()?, url, registry)
+        Notifier::new(
+            &self.alerting,
+            self.labels()?,
+            url,
+            self.max_alert_memory.as_usize(),
+            registry,
+        )
     }
 
     /// Returns the external labels as a label set.

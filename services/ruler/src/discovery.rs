@@ -13,6 +13,8 @@ use varve_model::{Error, ErrorKind, TenantId};
 use crate::Ruler;
 use crate::for_each::{CLUSTER_LABEL, LabelQuery, LabelValues};
 use crate::kubernetes::Selection;
+use crate::limits::weight;
+use crate::rule_quota::{self, Candidate};
 use crate::rules::{CachedFile, ForEachValue, Group, GroupConfig, GroupKey, UploadedGroups, paths};
 
 /// Timeout for updating the values of one `for_each` label.
@@ -71,6 +73,8 @@ struct GroupCollector<'a> {
 struct Source {
     tenant: TenantId,
     for_each: Option<String>,
+    /// Whether the groups count toward `max_rules`. Only rule files without `for_each` do not.
+    is_limited: bool,
     /// The name and the groups of each file or object.
     files: Vec<(String, Vec<GroupConfig>)>,
 }
@@ -155,7 +159,8 @@ impl Ruler {
             }
             let tenant = files.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
             let tenant = tenant.unwrap_or_else(TenantId::anonymous);
-            sources.push(Source { tenant, for_each: files.for_each.clone(), files: contents });
+            let (for_each, is_limited) = (files.for_each.clone(), files.for_each.is_some());
+            sources.push(Source { tenant, for_each, is_limited, files: contents });
         }
         let file_errors = errors.len();
         for selection in &self.selections {
@@ -166,7 +171,7 @@ impl Ruler {
             }
             errors.extend(selection.restore(&self.shared).await.err());
             let (tenant, for_each) = (selection.tenant.clone(), selection.for_each.clone());
-            sources.push(Source { tenant, for_each, files: selection.files() });
+            sources.push(Source { tenant, for_each, is_limited: true, files: selection.files() });
         }
         if !self.has_role {
             self.uploaded.refresh().await;
@@ -181,28 +186,43 @@ impl Ruler {
 
         let previous = Arc::clone(&cache.groups);
         let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
-        for source in &sources {
-            let each = cache.for_each_values(source);
+        let mut candidates = Vec::new();
+        let values: Vec<_> = sources.iter().map(|source| cache.for_each_values(source)).collect();
+        for (source @ Source { tenant, .. }, values) in sources.iter().zip(&values) {
             for (file, config) in source.configs() {
-                for each in &each {
-                    let (tenant, file) = (source.tenant.clone(), file.clone());
-                    let name = config.name.clone();
-                    let key = GroupKey { tenant, file, name, each: each.clone() };
-                    self.add_group(key, config, &mut collector, &mut errors);
+                match source.is_limited {
+                    true => candidates.push(Candidate { tenant, file, config, values }),
+                    false => {
+                        let key = plain_key(tenant, file, config);
+                        self.add_group(key, config, &mut collector, &mut errors);
+                    }
                 }
             }
         }
         let mut ignored = Vec::new();
-        for ((tenant, namespace), groups) in &cache.uploaded {
+        for ((tenant, file), groups) in &cache.uploaded {
+            self.shared.tenants.add_existing(tenant);
             for config in groups {
-                let (tenant, file, name) = (tenant.clone(), namespace.clone(), config.name.clone());
-                let key = GroupKey { tenant, file, name, each: None };
+                let key = plain_key(tenant, file, config);
                 match sources.iter().any(|source| source.conflicts_with(&key)) {
                     true => ignored.push(format!("ignoring an upload: {}", conflict(&key))),
-                    false => self.add_group(key, config, &mut collector, &mut errors),
+                    false => candidates.push(Candidate { tenant, file, config, values: &[None] }),
                 }
             }
         }
+        let (selected, over_limit) = rule_quota::select(&candidates, &previous, &self.shared);
+        for (key, config) in selected {
+            self.add_group(key, config, &mut collector, &mut errors);
+        }
+        ignored.extend(over_limit);
+        let truncated = cache.label_values.iter().filter(|(_, values)| values.is_truncated);
+        ignored.extend(truncated.map(|((tenant, label), _)| {
+            format!(
+                "ignoring new values of the for_each label {label:?} of tenant {tenant}: their \
+                 groups would exceed the limit of {} rules (max_rules)",
+                (self.shared.limits)(tenant).max_rules
+            )
+        }));
         cache.is_complete = errors.is_empty()
             && uploaded.is_some()
             && self.selections.iter().all(Selection::is_known);
@@ -252,6 +272,24 @@ impl Ruler {
             true => Err(Error::new(ErrorKind::Conflict, conflict(key))),
             false => Ok(()),
         }
+    }
+
+    /// Returns the part of a tenant's `max_rules` that Kubernetes objects and `for_each` groups use.
+    pub(crate) async fn configured_weight(&self, tenant: &TenantId) -> usize {
+        let cache = self.discovery.lock().await;
+        let is_limited = |key: &GroupKey| {
+            key.each.is_some()
+                || cache.sources.iter().any(|s| s.is_limited && s.conflicts_with(key))
+        };
+        let groups = cache.groups.values().filter(|group| group.key.tenant == *tenant);
+        groups.filter(|group| is_limited(&group.key)).map(|group| weight(&group.config)).sum()
+    }
+
+    /// Returns the [`Group::regex_memory`] of the tenant's loaded groups other than `key`.
+    pub(crate) async fn other_regex_memory(&self, key: &GroupKey) -> usize {
+        let cache = self.discovery.lock().await;
+        let others = cache.groups.values().filter(|g| g.key.tenant == key.tenant && g.key != *key);
+        others.map(|group| group.regex_memory()).sum()
     }
 
     /// Compiles and adds a group. If the group is invalid, its previous version is kept.
@@ -318,6 +356,16 @@ async fn refresh_label(values: &mut LabelValues, query: LabelQuery<'_>) -> Resul
         Err(_) => format!("timed out after {LABEL_VALUES_TIMEOUT:?}"),
     };
     Err(format!("failed to query the values of label {:?}: {cause}", query.label))
+}
+
+/// Returns the key of a group without `for_each`.
+fn plain_key(tenant: &TenantId, file: &str, config: &GroupConfig) -> GroupKey {
+    GroupKey {
+        tenant: tenant.clone(),
+        file: file.to_owned(),
+        name: config.name.clone(),
+        each: None,
+    }
 }
 
 fn conflict(GroupKey { tenant, file, name, .. }: &GroupKey) -> String {

@@ -36,6 +36,8 @@ pub(crate) struct LabelValues {
     /// The values that stay active without samples: the clusters that have stopped sending, and
     /// until the first refresh, the values that had groups before this process started.
     kept: BTreeSet<String>,
+    /// Whether the last refresh has skipped new values because of `max_rules`.
+    pub(crate) is_truncated: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -97,8 +99,11 @@ impl LabelValues {
         self.kept.clone_from(&stale);
         self.restore(query);
 
-        let values = query.recent_values(now).await?;
-        self.kept = stale;
+        let is_known = |value: &String| {
+            self.kept.contains(value) || self.checks.iter().any(|checks| checks.contains_key(value))
+        };
+        let (values, is_truncated) = query.recent_values(now, is_known).await?;
+        (self.kept, self.is_truncated) = (stale, is_truncated);
         let is_first_refresh = self.checks.is_none();
         let checks = self.checks.get_or_insert_default();
         checks.retain(|value, _| values.contains(value));
@@ -157,18 +162,34 @@ impl LabelQuery<'_> {
         all.get(self.tenant).is_some_and(|progress| progress.independent.contains(cluster))
     }
 
-    /// Returns the values of the label in all recent series, including rule output.
-    async fn recent_values(&self, now: i64) -> Result<BTreeSet<String>, Error> {
+    /// Returns the values of the label in all recent series, including rule output. Also returns
+    /// whether `max_rules` has excluded some values. It never excludes a value that `is_known`.
+    async fn recent_values(
+        &self,
+        now: i64,
+        is_known: impl Fn(&String) -> bool,
+    ) -> Result<(BTreeSet<String>, bool), Error> {
         let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
         let query = SeriesQuery { range, ..SeriesQuery::default() };
         let querier = builtin_querier(&self.shared.storage.querier);
         let response = querier.label_values(self.tenant.clone(), self.label.to_owned(), query);
         let mut batches = response.await?.value;
-        let mut values = BTreeSet::new();
+        let limit = (self.shared.limits)(self.tenant).max_for_each_values();
+        let (mut values, mut new, mut count) = (BTreeSet::new(), Vec::new(), 0);
         while let Some(batch) = batches.next().await {
-            values.extend(batch?.0);
+            for value in batch?.0 {
+                count += 1;
+                if is_known(&value) {
+                    values.insert(value);
+                } else if new.len() < limit {
+                    new.push(value);
+                }
+            }
         }
-        Ok(values)
+        new.truncate(limit.saturating_sub(values.len()));
+        values.extend(new);
+        let is_truncated = values.len() < count;
+        Ok((values, is_truncated))
     }
 
     /// Returns the origin of a value, or `None` if it has no recent samples except rule output. For a

@@ -13,6 +13,9 @@ pub(crate) struct Metrics {
     pub(crate) missed: IntCounter,
     pub(crate) groups: IntGauge,
     waiting: IntGaugeVec,
+    pub(crate) active_alerts: IntGauge,
+    pub(crate) alert_bytes: IntGauge,
+    pub(crate) limited_rules: IntGauge,
     pub(crate) load_errors: IntGauge,
     pub(crate) invalid_objects: IntGauge,
     pub(crate) failed_listings: IntGauge,
@@ -63,6 +66,19 @@ impl Metrics {
             groups: gauge(
                 "varve_ruler_groups",
                 "Number of rule groups that this process evaluates.",
+            )?,
+            active_alerts: gauge(
+                "varve_ruler_active_alerts",
+                "Number of pending and firing alerts in the groups that this process evaluates.",
+            )?,
+            alert_bytes: gauge(
+                "varve_ruler_alert_bytes",
+                "Memory of alerts that counts toward ruler.max_alert_memory, in bytes.",
+            )?,
+            limited_rules: gauge(
+                "varve_ruler_limited_rules",
+                "Number of rules that cannot create alerts because of max_alerts or \
+                 ruler.max_alert_memory.",
             )?,
             load_errors: gauge(
                 "varve_ruler_failed_rule_files",

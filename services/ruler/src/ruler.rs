@@ -1,6 +1,6 @@
 //! The ruler's dependencies and its main loop, which applies changes of the rules and of ownership.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,21 +14,22 @@ use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
 use varve_ruler_state::StateStore;
+use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{Caller, InactiveClusters, Progress, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
-use crate::group::{Cause, Shared};
+use crate::group::{AlertQuota, Cause, Shared};
 use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
-use crate::rules::{Kind, MetadataFeatures};
+use crate::rules::{GroupKey, Kind, MetadataFeatures};
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
 use crate::uploaded::Uploaded;
-use crate::{Backfiller, BuiltinGroup, Config, UploadLimitsFn};
+use crate::{Backfiller, BuiltinGroup, Config, RuleLimitsFn};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
@@ -67,8 +68,8 @@ pub struct Deps {
     pub progress: (watch::Receiver<Option<Arc<Progress>>>, Arc<Notify>),
     /// The usage counters and the deleted tenants.
     pub tenants: Arc<TenantRegistry>,
-    /// The limits on uploaded groups.
-    pub upload_limits: UploadLimitsFn,
+    /// The limits on the rules and alerts of each tenant.
+    pub limits: RuleLimitsFn,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
@@ -106,7 +107,6 @@ pub struct Ruler {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
-    pub(crate) upload_limits: UploadLimitsFn,
     /// The groups that have been deleted but not ended yet.
     deleted: tokio::sync::Mutex<DeletedGroups>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
@@ -137,6 +137,12 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         progress: deps.progress.0,
         progress_wanted: deps.progress.1,
         tenants: deps.tenants,
+        limits: deps.limits,
+        alert_quota: AlertQuota::new(MemoryPool::of_process(
+            MemoryUse::Alerts,
+            config.max_alert_memory.0,
+        )),
+        output_memory: MemoryPool::of_process(MemoryUse::RuleOutput, config.max_output_memory.0),
         groups: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
@@ -154,7 +160,6 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         shared,
         notifier: deps.notifier,
         uploaded: Uploaded::new(deps.bucket, deps.store),
-        upload_limits: deps.upload_limits,
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
@@ -168,8 +173,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 }
 
 impl Ruler {
-    /// Returns one problem for each failing Alertmanager, each error in loading the rules, and each
-    /// input that groups have long been waiting for.
+    /// Returns one problem for each failing Alertmanager, each error in loading the rules, each input
+    /// that groups have long been waiting for, and each tenant that has reached a limit on alerts.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
             summary,
@@ -214,7 +219,34 @@ impl Ruler {
                 "check the Senders page; the wait ends after ruler.max_sender_wait at the latest",
             )
         });
-        send_errors.chain(load_errors).chain(waits).chain(self.kubernetes_problems()).collect()
+        let limited = self.limited_tenants().map(|summary| {
+            problem(
+                "tenants have too many alerts",
+                summary,
+                "the rule creates no new alerts; existing alerts fire and resolve as usual",
+                "make the rule select fewer series, or raise the limit; see the runbook for \
+                 VarveAlertLimitReached",
+            )
+        });
+        send_errors
+            .chain(load_errors)
+            .chain(waits)
+            .chain(limited)
+            .chain(self.kubernetes_problems())
+            .collect()
+    }
+
+    /// Describes the first rule of each tenant that has reached a limit on alerts.
+    fn limited_tenants(&self) -> impl Iterator<Item = String> {
+        let mut by_tenant = BTreeMap::new();
+        for runner in self.supervisor.runners() {
+            let Some((rule, error)) = runner.limited_rules().into_iter().next() else { continue };
+            let GroupKey { tenant, name, .. } = &runner.group().key;
+            by_tenant.entry(tenant.clone()).or_insert_with(|| {
+                format!("rule {rule:?} in group {name:?} of tenant {tenant} {error}")
+            });
+        }
+        by_tenant.into_values()
     }
 
     /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then

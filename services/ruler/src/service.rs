@@ -6,12 +6,14 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use serde::Serialize;
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
-use varve_model::{Error, ErrorKind, TenantId};
+use varve_model::{Error, ErrorKind, RequestMemory, TenantId};
+use varve_runtime::run_cpu_intensive;
 use varve_service::{BackfillProgress, BackfillReport, BackfillRequest, Rules};
 use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::{status, v1};
 
 use crate::Ruler;
+use crate::limits::{check_memory, weight};
 use crate::rules::{Group, GroupConfig, GroupKey, RuleStore};
 
 impl Ruler {
@@ -37,6 +39,58 @@ impl Ruler {
         for (address, result) in others.iter().zip(join_all(others.iter().map(reload)).await) {
             if let Err(error) = result {
                 tracing::warn!(%address, %error, "failed to notify ruler of changed rules");
+            }
+        }
+    }
+
+    /// Checks the upload of `config` as the group `key` against the tenant's limits.
+    async fn check_upload_limits(&self, key: &GroupKey, config: &GroupConfig) -> Result<(), Error> {
+        let limits = (self.shared.limits)(&key.tenant);
+        let refused =
+            |cause| Error::invalid(format!("failed to upload group {:?}: {cause}", key.name));
+        if let Some(count) = RuleStore::count_unless_stored(&self.shared.bucket, key).await? {
+            limits.check_group_count(count + 1).map_err(refused)?;
+        }
+        limits.check_group(config).map_err(refused)?;
+        let configured = self.configured_weight(&key.tenant).await;
+        let (new, mut replaced, mut kept, mut foreign) = (weight(config), 0, 0, 0);
+        let uploaded = self.uploaded.groups().unwrap_or_default();
+        for ((tenant, file), groups) in &*uploaded {
+            for group in groups {
+                match (*tenant == key.tenant, *file == key.file && group.name == key.name) {
+                    (true, true) => replaced = weight(group),
+                    (true, false) => kept += weight(group),
+                    (false, _) => foreign += weight(group),
+                }
+            }
+        }
+        // A tenant that exceeds a limit must still be able to edit its groups.
+        if new <= replaced {
+            return Ok(());
+        }
+        limits.check_weight(configured + kept + new).map_err(refused)?;
+        check_memory(kept + new, foreign, self.config.max_uploaded_rule_memory).map_err(refused)
+    }
+
+    /// Checks that an uploaded group compiles within the memory of its request and of its tenant.
+    async fn check_compiles(
+        &self,
+        key: GroupKey,
+        config: &GroupConfig,
+        memory: &RequestMemory,
+    ) -> Result<(), Error> {
+        let (options, others) =
+            (self.shared.storage.parse_options(), self.other_regex_memory(&key).await);
+        let compile = || {
+            config.charge(&options, memory)?;
+            Group::new(key.clone(), config, &self.config, &options).map_err(Error::invalid)
+        };
+        let refused =
+            |cause| Error::invalid(format!("failed to upload group {:?}: {cause}", key.name));
+        match run_cpu_intensive(key.tenant.as_str(), compile).await?.regex_memory() {
+            0 => Ok(()),
+            own => {
+                (self.shared.limits)(&key.tenant).check_regex_memory(others + own).map_err(refused)
             }
         }
     }
@@ -98,16 +152,22 @@ impl Rules for Ruler {
         selected.ok_or_else(not_found)?
     }
 
-    async fn upload(&self, tenant: TenantId, namespace: String, body: &str) -> Result<(), Error> {
-        let config: GroupConfig =
-            varve_runtime::config::parse(body).map_err(|e| Error::invalid(e.to_string()))?;
+    async fn upload(
+        &self,
+        tenant: TenantId,
+        namespace: String,
+        body: &str,
+        memory: &RequestMemory,
+    ) -> Result<(), Error> {
+        let config =
+            run_cpu_intensive(tenant.as_str(), || varve_runtime::config::parse(body)).await;
+        let config: GroupConfig = config.map_err(|e| Error::invalid(e.to_string()))?;
         let name = config.name.clone();
         let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
-        let parse_options = self.shared.storage.parse_options();
         self.check_not_configured(&key).await?;
-        let existing = RuleStore::count_unless_stored(&self.shared.bucket, &key).await?;
-        (self.upload_limits)(&tenant).check(&config, existing)?;
-        Group::new(key, &config, &self.config, &parse_options).map_err(Error::invalid)?;
+        self.check_upload_limits(&key, &config).await?;
+        self.check_compiles(key, &config, memory).await?;
+        self.shared.tenants.admit(&tenant).await?;
         RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config).await?;
         self.reload_all().await;
         Ok(())

@@ -102,7 +102,7 @@ impl Supervisor {
             loop {
                 let runners = self.runners();
                 runners.iter().for_each(|runner| runner.resend_alerts());
-                self.shared.metrics.set_waiting(runners.iter().filter_map(|runner| runner.wait()));
+                self.update_metrics(&runners);
                 watchdog.completed();
                 tokio::time::sleep(TICK).await;
             }
@@ -114,6 +114,16 @@ impl Supervisor {
             }
         };
         join3(ownership, resend, checkpoints).await;
+    }
+
+    fn update_metrics(&self, runners: &[Arc<GroupRunner>]) {
+        let (metrics, (alerts, bytes)) = (&self.shared.metrics, self.shared.alert_quota.total());
+        metrics.set_waiting(runners.iter().filter_map(|runner| runner.wait()));
+        metrics.active_alerts.set(alerts as i64);
+        metrics.alert_bytes.set(bytes as i64);
+        metrics
+            .limited_rules
+            .set(runners.iter().flat_map(|runner| runner.limited_rules()).count() as i64);
     }
 
     /// Stops all tasks, and saves the state of their groups on disk and in the bucket.

@@ -10,6 +10,9 @@ use varve_wire::v1;
 
 use crate::{Options, collision, growth, liveness};
 
+/// Maximum number of problems for the alerts of one name in one tenant.
+const MAX_PROBLEMS: usize = 200;
+
 /// A built-in alert.
 pub(crate) struct BuiltinAlert {
     pub(crate) name: &'static str,
@@ -120,11 +123,11 @@ pub(crate) fn rule_group(alerts: &Alerts, options: &Options) -> v1::RuleGroup {
     }
 }
 
-/// Returns one cluster problem for each of a tenant's active alerts.
+/// Returns one cluster problem for each of a tenant's active alerts, up to [`MAX_PROBLEMS`] per name.
 pub(crate) fn problems(tenant: &str, alerts: &Alerts) -> Vec<v1::ClusterProblem> {
     let mut problems = Vec::new();
     for BuiltinAlert { name, group, impact, remedy } in ALERTS {
-        let conditions = alerts::active_conditions(alerts, name).into_values();
+        let conditions = alerts::active_conditions(alerts, name).into_values().take(MAX_PROBLEMS);
         let summaries = conditions.flat_map(|condition| condition.annotations.into_values());
         problems.extend(summaries.map(|summary| v1::ClusterProblem {
             summary,

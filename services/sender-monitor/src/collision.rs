@@ -15,6 +15,8 @@ use varve_service::Querier;
 use crate::builtin;
 
 pub(crate) const ALERT: &str = "SenderLabelCollision";
+/// Maximum number of clusters that the summary of an alert describes.
+const MAX_DESCRIBED_CLUSTERS: usize = 10;
 /// The expression that is displayed for the alert.
 pub(crate) const DISPLAY_EXPR: &str = r#"count by (cluster, prometheus) (count_values by (cluster, prometheus) ("created", kube_namespace_created{namespace="kube-system"} or kube_namespace_created{exported_namespace="kube-system"})) > 1"#;
 /// The query for the creation time of each `kube-system` namespace. The second selector covers
@@ -45,9 +47,10 @@ fn collisions(series: &[InstantSample]) -> Conditions {
     let alert = |((cluster, prometheus), clusters): ((&str, &str), BTreeMap<i64, &str>)| {
         let describe = |(created, instance): (&i64, &&str)| {
             let created = CivilTime::from_unix(*created);
-            format!("one created at {created}Z (kube-state-metrics at {instance})")
+            format!("one created at {created}Z (kube-state-metrics at {instance:.200})")
         };
-        let descriptions: Vec<String> = clusters.iter().map(describe).collect();
+        let descriptions: Vec<String> =
+            clusters.iter().take(MAX_DESCRIBED_CLUSTERS).map(describe).collect();
         let count = clusters.len();
         let summary = format!(
             "{count} Kubernetes clusters write as cluster {cluster:?}, prometheus {prometheus:?}, \

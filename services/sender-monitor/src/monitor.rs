@@ -26,7 +26,7 @@ use crate::failed_polls::FailedPolls;
 use crate::liveness::inactive_clusters;
 use crate::metrics::Metrics;
 use crate::progress::Servers;
-use crate::tracker::{SenderId, Tracker, saved_alerts};
+use crate::tracker::{SenderId, Tracker, limit, saved_alerts};
 use crate::{collision, growth, rpc};
 
 /// How long a round of the background task may take before it is reported as stalled.
@@ -71,6 +71,8 @@ pub struct Deps {
     pub distributors: RoleMembersFn,
     /// The deleted tenants, whose senders are forgotten.
     pub tenants: Arc<TenantRegistry>,
+    /// A function that returns a tenant's `max_senders` limit.
+    pub max_senders: Box<dyn Fn(&TenantId) -> u16 + Send + Sync>,
     /// Connections to other nodes.
     pub pool: Arc<Pool>,
     /// The source of the current time.
@@ -92,6 +94,8 @@ pub struct SenderMonitor {
     /// `None` until this node has polled as the owner.
     alerts: Mutex<Option<BTreeMap<String, Alerts>>>,
     failed_polls: Mutex<FailedPolls>,
+    /// The tenants that had untracked senders in the last poll.
+    full_tenants: Mutex<Vec<String>>,
     inactive_clusters: watch::Sender<Option<InactiveClusters>>,
     /// The progress of all servers, or `None` until the saved progress is loaded.
     pub(crate) servers: Mutex<Option<Servers>>,
@@ -112,6 +116,7 @@ impl SenderMonitor {
             tracker: tokio::sync::Mutex::default(),
             alerts: Mutex::default(),
             failed_polls: Mutex::default(),
+            full_tenants: Mutex::default(),
             inactive_clusters: watch::Sender::new(None),
             servers: Mutex::default(),
             progress: watch::Sender::new(None),
@@ -169,13 +174,15 @@ impl SenderMonitor {
         builtin::rule_group(&saved_alerts(&self.deps.store, tenant), &self.options)
     }
 
-    /// Returns one problem for each active built-in alert, and for each distributor that cannot be
-    /// polled. Empty unless this node is the owner.
+    /// Returns one problem for each active built-in alert, each distributor that cannot be polled, and
+    /// each tenant with too many senders. Empty unless this node is the owner.
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
         let mut problems = self.failed_polls.lock().problems();
         for (tenant, alerts) in self.alerts.lock().iter().flatten() {
             problems.extend(builtin::problems(tenant, alerts));
         }
+        let full = self.full_tenants.lock();
+        problems.extend(full.iter().map(|tenant| limit::problem(tenant, self.max_senders(tenant))));
         problems
     }
 
@@ -226,6 +233,10 @@ impl SenderMonitor {
         (self.options.down_after.as_ms() / 10).clamp(1, 30_000)
     }
 
+    pub(crate) fn max_senders(&self, tenant: &str) -> usize {
+        TenantId::new(tenant).map_or(0, |tenant| (self.deps.max_senders)(&tenant).into())
+    }
+
     pub(crate) fn remote_owner(&self) -> Option<Address> {
         self.deps.store.rulers()?.members.remote_owner(OWNERSHIP_KEY).cloned()
     }
@@ -254,6 +265,7 @@ impl SenderMonitor {
         *self.tracker.lock().await = None;
         *self.alerts.lock() = None;
         *self.failed_polls.lock() = FailedPolls::default();
+        self.full_tenants.lock().clear();
         rpc::senders(&self.deps.pool, &owner).await
     }
 
@@ -262,8 +274,9 @@ impl SenderMonitor {
         let distributors: Vec<Address> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, false, rpc::TIMEOUT);
         // Rules then wait for the queues of every sender that is listed.
-        let (poll, _) = join(reports, self.poll_progress()).await;
+        let (mut poll, _) = join(reports, self.poll_progress()).await;
         self.failed_polls.lock().record(&poll.failures, now);
+        *self.full_tenants.lock() = tracker.apply_limit(&mut poll, now, |id| self.max_senders(id));
         tracker.record_poll(poll, now);
         self.servers.lock().iter().for_each(|servers| tracker.classify(servers));
         for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))

@@ -1,20 +1,13 @@
 //! Limits the estimated memory of the blocks that a process reads at a time.
 //!
-//! A request may start another block while its own bytes plus its tenant's bytes are less than twice
-//! the free part of the limit. One request therefore gets at most half of the limit, and one tenant
-//! two thirds. Busy tenants converge to similar shares, and the requests of a tenant to equal shares.
-//! This is a variant of the dynamic thresholds of Choudhury and Hahne (1998).
+//! Tenants share the memory fairly, and so do the requests of a tenant. One request gets at most half.
 //!
 //! A request may always read one block, and waits only for its own blocks. A slow client therefore
 //! cannot block another request, and requests cannot deadlock.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use prometheus::IntGauge;
 use varve_block::BlockEntry;
 use varve_model::{METRIC_NAME, Matcher, TenantId};
+use varve_runtime::memory::{Lease, MemoryPool};
 
 /// The minimum estimate for a block, in bytes.
 const MIN_BLOCK_BYTES: u64 = 256 << 10;
@@ -26,71 +19,23 @@ pub(crate) const MAX_BLOCK_BYTES: u64 = 8 << 20;
 /// The maximum estimate for a block whose matching series may be scattered over many pages.
 const MAX_SCATTERED_BLOCK_BYTES: u64 = 32 << 20;
 
-/// The bytes in flight of all requests.
-pub(crate) struct Admission {
-    limit: u64,
-    /// The bytes of each tenant that has any.
-    tenants: Mutex<HashMap<TenantId, u64>>,
-    /// The sum over `tenants`. It changes only while that map is locked.
-    total: IntGauge,
-}
-
 /// The share of one request in the bytes in flight.
-pub(crate) struct RequestShare {
-    admission: Arc<Admission>,
-    tenant: TenantId,
-    bytes: AtomicU64,
-}
-
-/// The bytes of one block. They are returned when this value is dropped.
-pub(crate) struct BlockPermit {
-    share: Arc<RequestShare>,
-    bytes: u64,
-}
-
-impl Admission {
-    pub(crate) fn new(limit: u64, total: IntGauge) -> Arc<Self> {
-        Arc::new(Self { limit, tenants: Mutex::default(), total })
-    }
-
-    /// Returns the share of a new request.
-    pub(crate) fn request(self: &Arc<Self>, tenant: TenantId) -> Arc<RequestShare> {
-        Arc::new(RequestShare { admission: Arc::clone(self), tenant, bytes: AtomicU64::new(0) })
-    }
-
-    fn tenants(&self) -> MutexGuard<'_, HashMap<TenantId, u64>> {
-        self.tenants.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(crate) struct RequestShare(MemoryPool);
 
 impl RequestShare {
-    /// Reserves `bytes` for a block. Returns `None` only if another block of the request is in flight.
-    pub(crate) fn try_admit(self: &Arc<Self>, bytes: u64) -> Option<BlockPermit> {
-        let admission = &self.admission;
-        let mut tenants = admission.tenants();
-        let (of_tenant, own) =
-            (tenants.entry(self.tenant.clone()).or_default(), self.bytes.load(Ordering::Relaxed));
-        let free = admission.limit.saturating_sub(admission.total.get().unsigned_abs() + bytes);
-        if own > 0 && (own + *of_tenant) / 2 >= free {
-            return None;
-        }
-        *of_tenant += bytes;
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        admission.total.add(bytes as i64);
-        Some(BlockPermit { share: Arc::clone(self), bytes })
+    /// Returns the share of a new request in `all`, the bytes in flight of the process.
+    pub(crate) fn new(all: &MemoryPool, tenant: &TenantId) -> Self {
+        Self(all.tenant(tenant.as_str()).request(all.limit() / 2))
     }
-}
 
-impl Drop for BlockPermit {
-    fn drop(&mut self) {
-        let RequestShare { admission, tenant, bytes } = &*self.share;
-        let mut tenants = admission.tenants();
-        match tenants.get_mut(tenant) {
-            Some(of_tenant) if *of_tenant > self.bytes => *of_tenant -= self.bytes,
-            _ => drop(tenants.remove(tenant)),
+    /// Reserves `bytes` for a block. Returns `None` only if another block of the request is in flight.
+    pub(crate) fn try_admit(&self, bytes: u64) -> Option<Lease> {
+        let lease = self.0.lease();
+        match self.0.used() {
+            0 => lease.force(bytes),
+            _ => lease.grow(bytes).ok()?,
         }
-        bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        admission.total.sub(self.bytes as i64);
+        Some(lease)
     }
 }
 
@@ -128,18 +73,17 @@ mod tests {
 
     #[test]
     fn stalled_requests_leave_capacity_for_other_requests_and_tenants() {
-        let admission = Admission::new(900, IntGauge::new("bytes", "Bytes.").unwrap());
+        let all = MemoryPool::new(900);
         let take_all = |tenant: &str| {
-            let share = admission.request(TenantId::new(tenant).unwrap());
+            let share = RequestShare::new(&all, &TenantId::new(tenant).unwrap());
             std::iter::from_fn(|| share.try_admit(10)).collect::<Vec<_>>()
         };
         let held = ["a", "a", "a", "b", "c"].map(take_all);
-        assert_eq!(held.each_ref().map(Vec::len), [45, 11, 3, 15, 8]);
-        assert_eq!(admission.total.get(), 820);
+        assert_eq!(held.each_ref().map(Vec::len), [45, 29, 4, 9, 2]);
         drop(held);
-        assert_eq!((admission.total.get(), admission.tenants().len()), (0, 0));
+        assert_eq!(all.used(), 0);
 
-        let share = admission.request(TenantId::new("a").unwrap());
+        let share = RequestShare::new(&all, &TenantId::new("a").unwrap());
         let oversized = share.try_admit(5000);
         assert!(oversized.is_some() && share.try_admit(1).is_none());
         assert_eq!(take_all("b").len(), 1);

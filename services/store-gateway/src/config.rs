@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use varve_bucket::CacheConfig;
 use varve_runtime::config::ByteSize;
+use varve_runtime::memory::MemoryUse;
 
 /// Store-gateway settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,8 +30,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             cache: CacheConfig::default(),
-            reader_cache_size: ByteSize::memory_share(4),
-            max_inflight_bytes: ByteSize::memory_share(8),
+            reader_cache_size: MemoryUse::ReaderCache.default_size(),
+            max_inflight_bytes: MemoryUse::BlockReads.default_size(),
             blocks_in_flight: 8,
         }
     }

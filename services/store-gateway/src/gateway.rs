@@ -1,12 +1,10 @@
 //! Creates the store-gateway service on top of a bucket cache.
 
-use std::sync::Arc;
-
 use prometheus::{PullingGauge, Registry};
 use varve_bucket::FileCache;
+use varve_runtime::memory::{MemoryPool, MemoryUse};
 
 use crate::Config;
-use crate::admission::Admission;
 use crate::metrics::Metrics;
 use crate::readers::Readers;
 
@@ -15,7 +13,8 @@ use crate::readers::Readers;
 pub struct Gateway {
     pub(crate) readers: Readers,
     pub(crate) metrics: Metrics,
-    pub(crate) admission: Arc<Admission>,
+    /// The estimated memory of the blocks that are being read.
+    pub(crate) inflight: MemoryPool,
     pub(crate) blocks_in_flight: usize,
 }
 
@@ -28,7 +27,8 @@ pub fn start(
     cache: FileCache,
     registry: &Registry,
 ) -> Result<Gateway, prometheus::Error> {
-    let metrics = Metrics::new(registry)?;
+    let inflight = MemoryPool::of_process(MemoryUse::BlockReads, config.max_inflight_bytes.0);
+    let metrics = Metrics::new(registry, &inflight)?;
     let limit = usize::try_from(config.reader_cache_size.0).unwrap_or(usize::MAX);
     let readers = Readers::new(cache, limit);
     let cached = readers.clone();
@@ -37,6 +37,5 @@ pub fn start(
         "Memory used by the cached footers and decoded pages of blocks, in bytes.",
         Box::new(move || cached.memory() as f64),
     )?))?;
-    let admission = Admission::new(config.max_inflight_bytes.0, metrics.inflight_bytes.clone());
-    Ok(Gateway { readers, metrics, admission, blocks_in_flight: config.blocks_in_flight.max(1) })
+    Ok(Gateway { readers, metrics, inflight, blocks_in_flight: config.blocks_in_flight.max(1) })
 }

@@ -22,7 +22,7 @@ impl Gateway {
         &self,
         request: v1::SeriesRequest,
     ) -> Result<Frames<v1::SeriesFrame>, Status> {
-        let matchers = read_matchers(&request.matchers)?;
+        let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let scope = self.open(request.scope, &[&matchers]).await?;
         let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
         let range = scope.range;
@@ -66,7 +66,7 @@ impl Gateway {
         &self,
         request: v1::EstimateRequest,
     ) -> Result<v1::EstimateResponse, Status> {
-        let matchers = read_matchers(&request.matchers)?;
+        let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let scope = self.open(request.scope, &[&matchers]).await?;
         let mut all = read_concurrently(
             scope.timed(MAX_BLOCK_BYTES),
@@ -87,7 +87,7 @@ impl Gateway {
         &self,
         request: v1::LabelNamesRequest,
     ) -> Result<v1::LabelsResponse, Status> {
-        let matchers = read_matchers(&request.matchers)?;
+        let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let all = lists::page(&request.after, request.limit);
         self.strings(request.scope, None, matchers, all).await
     }
@@ -96,7 +96,7 @@ impl Gateway {
         &self,
         request: v1::LabelValuesRequest,
     ) -> Result<v1::LabelsResponse, Status> {
-        let mut matchers = read_matchers(&request.matchers)?;
+        let mut matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         // Only series that have the label can contribute a value.
         if let Ok(present) = Matcher::new(varve_model::MatchOp::NotEqual, &request.name, "")
             && !matchers.is_empty()
@@ -152,11 +152,10 @@ impl Gateway {
         &self,
         request: v1::ExemplarsRequest,
     ) -> Result<v1::ExemplarsResponse, Status> {
-        let selectors: Vec<Vec<Matcher>> = request
-            .selectors
-            .iter()
-            .map(|s| read_matchers(&s.matchers))
-            .collect::<Result<_, _>>()?;
+        let mut selectors = Vec::with_capacity(request.selectors.len());
+        for set in &request.selectors {
+            selectors.push(read_matchers(request.scope.as_ref(), &set.matchers).await?);
+        }
         let borrowed: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
         let scope = self.open(request.scope, &borrowed).await?;
         let range = scope.range;

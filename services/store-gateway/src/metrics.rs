@@ -1,6 +1,7 @@
 //! Store-gateway metrics.
 
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, Opts, PullingGauge, Registry};
+use varve_runtime::memory::MemoryPool;
 
 /// Store-gateway metrics.
 #[derive(Clone)]
@@ -11,8 +12,6 @@ pub(crate) struct Metrics {
     pub blocks: IntCounter,
     /// Series sent to queriers.
     pub series: IntCounter,
-    /// Estimated memory of the blocks that are being read.
-    pub inflight_bytes: IntGauge,
 }
 
 impl Metrics {
@@ -20,7 +19,10 @@ impl Metrics {
     ///
     /// # Errors
     /// Fails if they are already registered.
-    pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
+    pub(crate) fn new(
+        registry: &Registry,
+        inflight: &MemoryPool,
+    ) -> Result<Self, prometheus::Error> {
         let requests = IntCounterVec::new(
             Opts::new(
                 "varve_store_gateway_requests_total",
@@ -37,15 +39,16 @@ impl Metrics {
             "varve_store_gateway_series_sent_total",
             "Total number of series sent to queriers.",
         )?;
-        let inflight_bytes = IntGauge::new(
+        let inflight = inflight.clone();
+        registry.register(Box::new(PullingGauge::new(
             "varve_store_gateway_inflight_bytes",
             "Estimated memory of the blocks that are being read, in bytes.",
-        )?;
-        registry.register(Box::new(inflight_bytes.clone()))?;
+            Box::new(move || inflight.used() as f64),
+        )?))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(blocks.clone()))?;
         registry.register(Box::new(series.clone()))?;
-        Ok(Self { requests, blocks, series, inflight_bytes })
+        Ok(Self { requests, blocks, series })
     }
 
     /// Counts a request's outcome.

@@ -32,7 +32,7 @@ pub(crate) enum StopReason {
 pub(crate) struct BlockQueue<B> {
     /// Each block, with the estimated memory of its read in bytes.
     pub blocks: Vec<(B, u64)>,
-    pub share: Arc<RequestShare>,
+    pub share: RequestShare,
     /// Maximum number of blocks that have started, and have neither finished nor waited yet.
     pub max_starting: usize,
 }
@@ -123,25 +123,21 @@ pub(crate) async fn put<T>(send: &Sender<T>, item: T) -> Result<(), StopReason> 
 mod tests {
     use std::time::Duration;
 
-    use prometheus::IntGauge;
     use tokio::time::{Instant, sleep};
     use varve_model::TenantId;
+    use varve_runtime::memory::MemoryPool;
 
     use super::*;
-    use crate::admission::Admission;
 
     const LATENCY: Duration = Duration::from_millis(30);
 
-    fn admission(limit: u64) -> (Arc<Admission>, IntGauge) {
-        let in_flight = IntGauge::new("bytes", "Bytes.").unwrap();
-        (Admission::new(limit, in_flight.clone()), in_flight)
-    }
-
     /// Starts a request for 365 blocks of one byte each. A block that is not cached takes one round
     /// trip.
-    fn read_year(admission: &Arc<Admission>, is_cached: bool) -> Frames<u32> {
-        let (blocks, share) =
-            ((0..365).map(|day| (day, 1)).collect(), admission.request(TenantId::anonymous()));
+    fn read_year(in_flight: &MemoryPool, is_cached: bool) -> Frames<u32> {
+        let (blocks, share) = (
+            (0..365).map(|day| (day, 1)).collect(),
+            RequestShare::new(in_flight, &TenantId::anonymous()),
+        );
         let work = move |day: u32, send: Sender<u32>| async move {
             if !is_cached {
                 sleep(LATENCY).await;
@@ -165,30 +161,30 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn round_trips_depend_on_bytes_and_not_on_the_number_of_blocks() {
         for (limit, expected) in [(1000, 1), (200, 4), (0, 365)] {
-            let (admission, in_flight) = admission(limit);
-            assert_eq!(round_trips(read_year(&admission, false)).await, expected);
-            assert_eq!(in_flight.get(), 0);
+            let in_flight = MemoryPool::new(limit);
+            assert_eq!(round_trips(read_year(&in_flight, false)).await, expected);
+            assert_eq!(in_flight.used(), 0);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn stalled_consumers_do_not_block_another_request() {
-        let (admission, in_flight) = admission(200);
-        let stalled: Vec<_> = (0..20).map(|_| read_year(&admission, false)).collect();
+        let in_flight = MemoryPool::new(200);
+        let stalled: Vec<_> = (0..20).map(|_| read_year(&in_flight, false)).collect();
         sleep(10 * LATENCY).await;
-        assert!((100..=220).contains(&in_flight.get()), "{}", in_flight.get());
-        round_trips(read_year(&admission, false)).await;
+        assert!((100..=220).contains(&in_flight.used()), "{}", in_flight.used());
+        round_trips(read_year(&in_flight, false)).await;
         drop(stalled);
         sleep(LATENCY).await;
-        assert_eq!(in_flight.get(), 0);
+        assert_eq!(in_flight.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn cached_blocks_do_not_run_ahead_of_the_consumer() {
-        let (admission, in_flight) = admission(1000);
-        let frames = read_year(&admission, true);
+        let in_flight = MemoryPool::new(1000);
+        let frames = read_year(&in_flight, true);
         sleep(LATENCY).await;
-        assert!(in_flight.get() <= 8, "{}", in_flight.get());
+        assert!(in_flight.used() <= 8, "{}", in_flight.used());
         assert_eq!(round_trips(frames).await, 0);
     }
 }

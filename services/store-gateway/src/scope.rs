@@ -1,7 +1,5 @@
 //! Validates the scope of a request: tenant, time range, hash range and blocks.
 
-use std::sync::Arc;
-
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader, FILTER_FILE};
 use varve_model::{ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
@@ -19,7 +17,7 @@ pub(crate) struct Scope {
     pub range: TimeRange,
     /// The requested time ranges of each block, parallel to `readers`.
     times: Vec<TimeRanges>,
-    share: Arc<RequestShare>,
+    share: RequestShare,
     max_starting: usize,
 }
 
@@ -90,7 +88,8 @@ impl Gateway {
         BlockReader::share_request(&mut readers);
         Span::current().set_number("varve.blocks_read", readers.len());
         self.metrics.blocks.inc_by(readers.len() as u64);
-        let (share, max_starting) = (self.admission.request(tenant), self.blocks_in_flight);
+        let (share, max_starting) =
+            (RequestShare::new(&self.inflight, &tenant), self.blocks_in_flight);
         Ok(Scope { readers, range, times, share, max_starting })
     }
 }
@@ -99,8 +98,12 @@ fn read_scope(scope: Option<&v1::Scope>) -> Result<(TenantId, TimeRange), Status
     convert::read_scope(scope).map_err(|e| status::status(e.kind(), e.to_string()))
 }
 
-pub(crate) fn read_matchers(matchers: &[v1::Matcher]) -> Result<Vec<Matcher>, Status> {
-    convert::read_matchers(matchers).map_err(|e| status::status(e.kind(), e.to_string()))
+pub(crate) async fn read_matchers(
+    scope: Option<&v1::Scope>,
+    matchers: &[v1::Matcher],
+) -> Result<Vec<Matcher>, Status> {
+    let compiled = varve_store_rpc::matchers::compile(scope, matchers).await;
+    compiled.map_err(|e| status::status(e.kind(), e.to_string()))
 }
 
 pub(crate) fn from_block(e: varve_block::BlockError) -> Status {

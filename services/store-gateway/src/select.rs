@@ -30,7 +30,7 @@ impl Gateway {
         &self,
         request: v1::SelectRequest,
     ) -> Result<Frames<SelectPart>, Status> {
-        let matchers = read_matchers(&request.matchers)?;
+        let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let needs = convert::read_needs(request.scope.as_ref().and_then(|scope| scope.needs));
         let scope = self.open(request.scope, &[&matchers]).await?;
         let blocks = scope.timed(max_select_bytes(&matchers));

@@ -17,7 +17,7 @@ impl Gateway {
         &self,
         request: v1::UsageRequest,
     ) -> Result<Frames<v1::UsageFrame>, Status> {
-        let matchers = read_matchers(&request.matchers)?;
+        let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let scope = self.open(request.scope, &[&matchers]).await?;
         let by = request.by;
         let read_block = move |(reader, times): (varve_block::BlockReader, _), send| {

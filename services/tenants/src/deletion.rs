@@ -39,7 +39,9 @@ impl TenantManager {
         let mut records = self.records.lock().await;
         let result = records::update(self.bucket(), &mut records).await;
         let deletions = records.iter().filter_map(|(id, new)| Some((id.clone(), new.deletion?)));
-        self.deps.tenants.deleted.replace(deletions.collect());
+        let tenants = &self.deps.tenants;
+        tenants.deleted.replace(deletions.collect());
+        tenants.known.retain(|tenant| !tenants.deleted.is_purged(tenant));
         result
     }
 
@@ -141,7 +143,9 @@ impl TenantManager {
 
     /// Fails if the tenant has neither data nor recent activity, which indicates a misspelled name.
     async fn require_known(&self, tenant: &TenantId) -> Result<(), Error> {
-        if self.deps.catalog.refresh(tenant).await?.version() > 0 {
+        if self.deps.tenants.known.is_created(tenant)
+            || self.deps.catalog.refresh(tenant).await?.version() > 0
+        {
             return Ok(());
         }
         let (usage, unreachable) = self.gather(tenant.as_str()).await;

@@ -27,6 +27,23 @@ impl Tenants for TenantManager {
         Ok(Response::new(self.local_usage(&request.into_inner().tenant)))
     }
 
+    async fn names(
+        &self,
+        _: Request<v1::TenantNamesRequest>,
+    ) -> Result<Response<v1::TenantNamesResponse>, Status> {
+        self.discover_in_heads();
+        let tenants = self.deps.tenants.known.all().iter().map(ToString::to_string).collect();
+        Ok(Response::new(v1::TenantNamesResponse { tenants }))
+    }
+
+    async fn announce(
+        &self,
+        request: Request<v1::AnnounceTenantRequest>,
+    ) -> Result<Response<v1::AnnounceTenantResponse>, Status> {
+        self.add_names(std::iter::once(request.get_ref().tenant.as_str()));
+        Ok(Response::new(v1::AnnounceTenantResponse {}))
+    }
+
     async fn reload_deletions(
         &self,
         _: Request<v1::ReloadDeletionsRequest>,

@@ -1,4 +1,4 @@
-//! Reports the usage of tenants and deletes tenants (decision 45).
+//! Limits the number of tenants, reports their usage and deletes them (decision 45).
 //!
 //! Every process runs a [`TenantManager`]. It exports the process's share of the usage, serves the
 //! API by summing the shares of all nodes, and enforces the deletions that are recorded in the
@@ -6,7 +6,9 @@
 //! purges the tenants whose grace period has ended.
 
 mod config;
+mod creation;
 mod deletion;
+mod discovery;
 mod grpc;
 mod manager;
 mod metrics;

@@ -1,12 +1,14 @@
 //! The [`TenantManager`], its dependencies and its background tasks.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use prometheus::Registry;
+use prometheus::{PullingGauge, Registry};
 use tokio::time::{sleep, timeout};
 use varve_bucket::{Catalog, ObjectPath};
 use varve_cluster::{Cluster, RoleMembersFn};
@@ -16,6 +18,7 @@ use varve_service::{TenantDeletion, TenantList, TenantRegistry, Tenants};
 use varve_wire::v1;
 
 use crate::Config;
+use crate::creation::Refusals;
 use crate::metrics::TenantMetrics;
 use crate::records::Records;
 use crate::usage::UsageByTenant;
@@ -25,7 +28,7 @@ use crate::usage::UsageByTenant;
 const OWNERSHIP_KEY: &str = "tenants";
 /// How long a round of a background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(3600);
-/// Maximum time for which reading the deletions may delay the start of a process.
+/// Maximum time for which reading the tenants and their deletions may delay the start of a process.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum delay before a failed read of the deletions is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -44,6 +47,18 @@ pub struct StoredSize {
 pub trait Roles: Send + Sync {
     /// Returns the active series in the partitions that this process leads.
     fn active_series(&self) -> BTreeMap<TenantId, u64>;
+
+    /// Returns the tenants that have series in any replica of this process, possibly with duplicates.
+    fn tenants_with_series(&self) -> Vec<TenantId>;
+
+    /// Returns the active series of the tenant's groups in the partitions that this process leads.
+    /// The result is keyed by the comma-separated labels of each entry of `series_groups`, and then by
+    /// the name of the group. It includes at least the `limit` largest groups of each partition.
+    fn active_series_by_group(
+        &self,
+        tenant: &TenantId,
+        limit: usize,
+    ) -> BTreeMap<String, BTreeMap<String, u64>>;
 
     /// Returns the sizes that the compactor of this process has last measured.
     fn stored_sizes(&self) -> BTreeMap<TenantId, StoredSize>;
@@ -78,13 +93,15 @@ pub struct Deps {
     pub ingesters: RoleMembersFn,
     /// Maximum duration of a write request (`distributor.request_timeout`).
     pub write_timeout: Duration,
+    /// The file in which the names of the tenants are saved.
+    pub names_file: PathBuf,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
     /// The registry for the per-tenant metrics.
     pub registry: Registry,
 }
 
-/// The service that reports the usage of tenants and deletes tenants.
+/// The service that limits the number of tenants, reports their usage and deletes them.
 pub struct TenantManager {
     pub(crate) config: Config,
     pub(crate) deps: Deps,
@@ -92,31 +109,57 @@ pub struct TenantManager {
     pub(crate) records: tokio::sync::Mutex<Records>,
     /// The usage of the whole cluster at the last poll. Empty unless this node is the owner.
     pub(crate) cluster_usage: Arc<Mutex<UsageByTenant>>,
+    /// Whether a discovery has reached the bucket and all nodes since this process started.
+    pub(crate) knows_all_tenants: AtomicBool,
+    pub(crate) refusals: Refusals,
 }
 
 impl TenantManager {
-    /// Creates a manager. Call [`Self::run`] to start its periodic work.
+    /// Creates a manager, which limits the new tenants of `deps.tenants` from now on. Call
+    /// [`Self::run`] to start its periodic work.
     ///
     /// # Errors
     /// Fails if the metrics are already registered.
-    pub fn new(config: Config, deps: Deps) -> Result<Self, prometheus::Error> {
+    pub fn new(config: Config, deps: Deps) -> Result<Arc<Self>, prometheus::Error> {
         let cluster_usage = Arc::default();
         let metrics = TenantMetrics::new(&config, &deps, Arc::clone(&cluster_usage))?;
         deps.registry.register(Box::new(metrics))?;
-        Ok(Self { config, deps, records: tokio::sync::Mutex::default(), cluster_usage })
+        let tenants = Arc::clone(&deps.tenants);
+        deps.registry.register(Box::new(PullingGauge::new(
+            "varve_tenants",
+            "Number of tenants that count toward tenants.max_tenants, as known to this process.",
+            Box::new(move || tenants.known.count() as f64),
+        )?))?;
+        let manager = Arc::new(Self {
+            refusals: Refusals::new(&deps.registry)?,
+            config,
+            deps,
+            records: tokio::sync::Mutex::default(),
+            cluster_usage,
+            knows_all_tenants: AtomicBool::new(false),
+        });
+        manager.deps.tenants.known.set_creator(Arc::<Self>::downgrade(&manager));
+        Ok(manager)
     }
 
-    /// Reads the deletions and returns whether that succeeded. Call this before the process accepts
-    /// requests. An unavailable bucket does not prevent the start.
-    pub async fn load_deletions(&self) -> bool {
-        matches!(timeout(STARTUP_TIMEOUT, self.reload_deletions()).await, Ok(Ok(())))
+    /// Reads the tenants and their deletions, and returns whether the deletions were read. Call this
+    /// before the process accepts requests. An unavailable bucket does not prevent the start.
+    pub async fn load(&self) -> bool {
+        let (deletions, ..) = tokio::join!(
+            timeout(STARTUP_TIMEOUT, self.reload_deletions()),
+            timeout(STARTUP_TIMEOUT, self.discover_in_bucket()),
+            timeout(STARTUP_TIMEOUT, self.load_names()),
+        );
+        matches!(deletions, Ok(Ok(())))
     }
 
-    /// Runs the periodic work until shutdown. `is_loaded` is the result of
-    /// [`Self::load_deletions`].
+    /// Runs the periodic work until shutdown. Call this after the roles have started. `is_loaded` is
+    /// the result of [`Self::load`].
     pub async fn run(&self, is_loaded: bool, shutdown: ShutdownToken) {
         tokio::select! {
             () = shutdown.cancelled() => {}
+            () = Box::pin(self.discover_periodically()) => {}
+            () = Box::pin(self.save_names_periodically()) => {}
             () = Box::pin(self.track_usage()) => {}
             () = Box::pin(self.track_deletions(is_loaded)) => {}
             () = Box::pin(self.purge_periodically()) => {}

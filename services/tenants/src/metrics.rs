@@ -4,6 +4,8 @@
 //! from the process that coordinated the work, and active series from the partition's leader. Only
 //! the owner exports stored bytes and limits.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -16,6 +18,13 @@ use varve_wire::v1::TenantUsage;
 
 use crate::usage::{UsageByTenant, counters, is_active};
 use crate::{Config, Deps, Roles};
+
+/// Maximum number of exported groups per tenant and entry of `series_groups`.
+const MAX_GROUPS_PER_GROUPING: usize = 100;
+/// Maximum number of exported groups of all tenants.
+const MAX_GROUPS: usize = 10_000;
+/// The name under which the series of all further groups are exported.
+const OTHER_GROUPS: &str = "__other__";
 
 /// The collector of all per-tenant metrics.
 pub(crate) struct TenantMetrics {
@@ -35,6 +44,7 @@ struct Families {
     query_bytes: CounterVec,
     evaluations: CounterVec,
     active_series: GaugeVec,
+    group_series: GaugeVec,
     stored_bytes: GaugeVec,
     limit: GaugeVec,
     utilization: GaugeVec,
@@ -84,6 +94,12 @@ impl Families {
                  process leads.",
                 &["tenant"],
             )?,
+            group_series: gauge(
+                "varve_tenant_group_active_series",
+                "Active series of the largest groups of each entry of series_groups, in the \
+                 partitions that this process leads. The group __other__ has all other series.",
+                &["tenant", "by", "group"],
+            )?,
             stored_bytes: gauge(
                 "varve_tenant_stored_bytes",
                 "Size of the tenant's blocks at the last compactor run. One ingester exports it.",
@@ -104,7 +120,7 @@ impl Families {
         })
     }
 
-    fn all(&self) -> [&dyn Collector; 10] {
+    fn all(&self) -> [&dyn Collector; 11] {
         [
             &self.accepted,
             &self.rejected,
@@ -113,6 +129,7 @@ impl Families {
             &self.query_bytes,
             &self.evaluations,
             &self.active_series,
+            &self.group_series,
             &self.stored_bytes,
             &self.limit,
             &self.utilization,
@@ -164,13 +181,34 @@ impl TenantMetrics {
         }
     }
 
+    /// Exports the largest groups of the tenants that have the most series. The groups of each entry
+    /// of `series_groups` add up to the tenant's `series`.
+    fn add_groups(&self, family: &GaugeVec, series: &BTreeMap<TenantId, u64>) {
+        let mut tenants: Vec<_> = series.iter().collect();
+        tenants.sort_by_key(|(_, series)| Reverse(**series));
+        let mut capacity = MAX_GROUPS;
+        for (tenant, total) in tenants.into_iter().take(self.max_tenants) {
+            for (by, groups) in self.roles.active_series_by_group(tenant, MAX_GROUPS_PER_GROUPING) {
+                let mut groups: Vec<_> = groups.into_iter().collect();
+                groups.sort_by_key(|(_, series)| Reverse(*series));
+                groups.truncate(capacity.min(MAX_GROUPS_PER_GROUPING));
+                capacity -= groups.len();
+                let others = total.saturating_sub(groups.iter().map(|(_, series)| series).sum());
+                groups.extend((others > 0).then(|| (OTHER_GROUPS.to_owned(), others)));
+                for (group, series) in groups {
+                    family.with_label_values(&[tenant.as_str(), &by, &group]).set(series as f64);
+                }
+            }
+        }
+    }
+
     /// Exports the limits of the active tenants that have the most series.
     fn add_limits(&self, families: &Families, usage: &UsageByTenant) {
         let active = usage.iter().filter(|(_, usage)| is_active(usage));
         let mut active: Vec<_> =
             active.filter_map(|(name, usage)| Some((TenantId::new(name).ok()?, usage))).collect();
         active.retain(|(tenant, _)| !self.tenants.deleted.is_purged(tenant));
-        active.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.active_series));
+        active.sort_by_key(|(_, usage)| Reverse(usage.active_series));
         for (tenant, usage) in active.into_iter().take(self.max_tenants) {
             for (name, limit) in self.roles.quotas(&tenant).into_iter().filter(|(_, n)| *n > 0) {
                 let labels = [tenant.as_str(), name];
@@ -199,6 +237,7 @@ impl Collector for TenantMetrics {
         }
         let series = self.roles.active_series();
         self.add_largest(&families.active_series, series.iter().map(|(id, n)| (*n, id.as_str())));
+        self.add_groups(&families.group_series, &series);
         let usage = self.cluster_usage.lock();
         let stored = usage.iter().filter_map(|(id, usage)| Some((usage.stored_bytes?, &**id)));
         self.add_largest(&families.stored_bytes, stored);

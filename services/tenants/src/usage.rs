@@ -93,7 +93,8 @@ impl TenantManager {
         let (in_bucket, (mut usage, unreachable)) =
             tokio::join!(self.deps.catalog.tenants(), self.gather(""));
         let (in_bucket, deletions) = (in_bucket?, self.deps.tenants.deleted.all());
-        for tenant in in_bucket.iter().chain(deletions.keys()) {
+        for tenant in in_bucket.iter().chain(deletions.keys()).chain(&self.deps.tenants.known.all())
+        {
             usage.entry(tenant.to_string()).or_default();
         }
         let status = |(tenant, mut usage): (String, TenantUsage)| {

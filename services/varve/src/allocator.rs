@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
-use varve_runtime::memory_limit;
+use varve_runtime::memory::memory_limit;
 
 use crate::process_memory::resident_bytes;
 

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
+use varve_runtime::memory::with_roles;
 
 use crate::cluster::ClusterCommand;
 use crate::config::{Config, Role};
@@ -167,12 +168,23 @@ impl RunFlags {
     /// Warnings are returned instead of logged, because logging can only be
     /// initialized after the configuration is loaded.
     pub(crate) fn load_config(&self) -> Result<Settings<Config>, Failure> {
+        // The default sizes depend on the roles, which the file may set.
+        let roles = self.combine()?.value.role_names();
+        let Settings { value: mut config, mut warnings } = with_roles(&roles, || self.combine())?;
+        warnings.extend(config.read_objstore()?);
+        warnings.extend(config.divide_memory());
+        config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
+        Ok(Settings { value: config, warnings })
+    }
+
+    /// Reads the configuration file and applies the flags.
+    fn combine(&self) -> Result<Settings<Config>, Failure> {
         let mut variables = if self.config_expand_env {
             Variables::from_environment()
         } else {
             Variables::disabled()
         };
-        let Settings { value: mut config, mut warnings } = match &self.config_file {
+        let Settings { value: mut config, warnings } = match &self.config_file {
             Some(path) => Config::read(path, &mut variables)?,
             None => Settings::default(),
         };
@@ -212,8 +224,6 @@ impl RunFlags {
         if let Some(filter) = &self.log {
             config.log.filter.clone_from(filter);
         }
-        warnings.extend(config.read_objstore()?);
-        config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
         Ok(Settings { value: config, warnings })
     }
 }

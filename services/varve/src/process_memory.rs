@@ -1,6 +1,7 @@
 //! The resident memory of this process.
 
-use varve_runtime::{memory_limit, os};
+use varve_runtime::memory::memory_limit;
+use varve_runtime::os;
 
 /// Returns the resident memory of this process in bytes, or 0 if it is unknown.
 pub(crate) fn resident_bytes() -> u64 {

@@ -10,7 +10,6 @@ mod waiting;
 mod warm_up;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -20,8 +19,6 @@ use varve_tests::http::Response;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
-
-use crate::BINARY;
 
 const TENANT: &str = "t";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -117,8 +114,8 @@ fn wait_for_problem(varve: &Varve, text: &str) {
 /// Runs `varve tools bucket ARGS` with the configuration of the process `name`. Returns its output,
 /// which is `Err` if the command failed.
 fn tool(dir: &Path, name: &str, args: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(BINARY);
-    command.args(["tools", "bucket"]).args(args);
+    let mut command = crate::tools(dir);
+    command.arg("bucket").args(args);
     command.arg("--config-file").arg(dir.join(format!("{name}.yaml")));
     let output = command.output().expect("run varve");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

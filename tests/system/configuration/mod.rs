@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use varve_runtime::config::{parse, to_yaml};
+use varve_runtime::config::{ByteSize, parse, to_yaml};
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::http;
 use varve_tests::process::{Process, free_port, wait_for};
@@ -119,6 +119,25 @@ fn misplaced_key_error_suggests_the_full_path() {
         let error = check(dir.path(), yaml, &[]).expect_err(yaml);
         assert!(error.contains(&format!("unknown key `{unknown}`")), "{yaml}: {error}");
         assert!(error.contains(&format!("did you mean `{suggestion}`")), "{yaml}: {error}");
+    }
+}
+
+#[test]
+fn memory_is_divided_among_the_roles_of_the_process() {
+    let bytes = |size: &Value| parse::<ByteSize>(size.as_str().expect("is a size")).expect("parse");
+    let queries = |yaml, args| bytes(&effective(yaml, args, &[])["querier"]["reads"]["max_memory"]);
+    let alone = queries("roles: [querier]", &[]);
+    assert_eq!(queries("", &["--roles", "querier"]), alone);
+    assert!(alone.0 > 2 * queries("", &[]).0);
+
+    let series = |yaml| bytes(&effective(yaml, &[], &[])["ingester"]["max_series_memory"]);
+    assert!(series("querier: {reads: {max_memory: 1MiB}}").0 > series("").0);
+
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    for (yaml, warns) in [("", false), ("querier: {results_cache_size: 100TiB}", true)] {
+        let output = run_check(dir.path(), yaml, &[], &[]);
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(log.contains("can run out of memory"), warns, "{yaml}: {log}");
     }
 }
 

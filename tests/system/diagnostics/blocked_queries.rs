@@ -38,6 +38,7 @@ fn queries_are_blocked_and_unblocked_on_all_nodes_without_a_restart() {
     let cluster = Cluster::new(dir.path(), &config).with("a", "all").with("b", "querier").started();
     let [a, b] = &cluster.all[..] else { unreachable!() };
     write_load(a, "shop");
+    write_load(a, "other");
     let wait_until_blocked = |expected: bool| {
         wait_for("the limits are reloaded", TIMEOUT, || {
             let blocks = |varve| is_blocked(&query(varve, "shop", ("wall", "1"), "load"));

@@ -21,6 +21,7 @@ fn queries_are_listed_and_canceled_from_any_node() {
         cluster.with("a", "querier").with("b", "querier").with_failpoint_files().started();
     let [storage, gateway, a, b] = &mut cluster.all[..] else { unreachable!() };
     write_load(storage, "shop");
+    write_load(storage, "other");
     storage.ship();
 
     check_load(storage, [a, b]);

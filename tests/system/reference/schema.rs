@@ -6,7 +6,7 @@
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 use varve_runtime::config::ByteSize;
-use varve_runtime::with_assumed_memory;
+use varve_runtime::memory::with_assumed_memory;
 
 use super::settings::Config;
 

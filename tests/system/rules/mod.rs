@@ -13,6 +13,7 @@ mod listing;
 mod metadata;
 mod prometheus_rules;
 mod queue;
+mod quotas;
 mod removal;
 mod restarts;
 mod setup;

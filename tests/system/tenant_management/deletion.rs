@@ -1,7 +1,6 @@
 //! Deletes the tenant `team` while `team-2`, whose name starts with the same text, must stay intact.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 use varve_testkit::blocks::sample_blocks;
@@ -203,8 +202,8 @@ fn data_that_arrives_after_the_purge_does_not_return_with_the_name() {
     // An import adds blocks without passing through an ingester.
     let blocks = sample_blocks();
     let block = blocks.iter().find(|block| block.kind == "deletions").expect("find the block");
-    let mut import = Command::new(BINARY);
-    import.args(["tools", "import", "--tenant", "team", "--bucket-url", &url]);
+    let mut import = crate::tools(dir.path());
+    import.args(["import", "--tenant", "team", "--bucket-url", &url]);
     let output = import.arg(block.path.parent().expect("a parent")).output().expect("run varve");
     assert!(output.status.success(), "{output:?}");
     assert_restore_purges(&varve);

@@ -1,5 +1,6 @@
-//! Tests the usage of tenants and their deletion, in clusters with three replicas.
+//! Tests the creation of tenants, their usage and their deletion.
 
+mod creation;
 mod deletion;
 mod usage;
 

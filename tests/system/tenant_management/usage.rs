@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 
 const CONFIG: &str = "
 cluster: {partitions: 4}
-tenants: {poll_interval: 2s}
+tenants: {poll_interval: 2s, max_tenants: 2000}
 limits:
   inline:
     defaults: {max_series: 1000, rollups_1h_after: 0}

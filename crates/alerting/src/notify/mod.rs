@@ -23,7 +23,12 @@ use crate::metrics::Metrics;
 use crate::{AlertSink, AlertingConfig, AlertmanagerConfig, OutgoingAlert};
 use client::{Client, Transport};
 use routing::Routing;
-use targets::Targets;
+use targets::{MAX_BATCH_SIZE, Targets};
+
+/// Maximum length of an expression in a generator URL, in bytes. Each alert repeats the URL.
+const MAX_LINKED_EXPR_BYTES: usize = 8 << 10;
+/// Memory of a queued alert apart from its text, in bytes.
+const POSTABLE_OVERHEAD: usize = 1024;
 
 /// An alert in the format of the Alertmanager v2 API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -38,6 +43,15 @@ struct PostableAlert {
     #[serde(rename = "generatorURL")]
     generator_url: String,
     labels: BTreeMap<String, String>,
+}
+
+impl PostableAlert {
+    /// Returns the approximate memory in bytes.
+    fn memory(&self) -> usize {
+        let pairs = self.labels.iter().chain(&self.annotations);
+        let text: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
+        POSTABLE_OVERHEAD + self.generator_url.len() + text
+    }
 }
 
 /// Reads the certificates and secrets that `sets` refer to, and returns the errors. Each error starts
@@ -56,6 +70,7 @@ pub struct Notifier {
     shared: Vec<Arc<Targets>>,
     routing: RwLock<Arc<Routing>>,
     labels_tenants: AtomicBool,
+    max_queue_bytes: usize,
     metrics: Metrics,
 }
 
@@ -64,7 +79,7 @@ impl Notifier {
     /// dropped.
     ///
     /// `external_labels` are added to alerts that lack them. `external_url` is the base of
-    /// generator URLs.
+    /// generator URLs. `max_queue_bytes` limits the memory of each Alertmanager's queue.
     ///
     /// # Errors
     /// Fails if a certificate or secret cannot be read, or the metrics are already registered.
@@ -72,13 +87,14 @@ impl Notifier {
         config: &AlertingConfig,
         external_labels: Labels,
         external_url: &str,
+        max_queue_bytes: usize,
         registry: &Registry,
     ) -> Result<Self, String> {
         let AlertingConfig { alert_relabel_configs, alertmanagers } = config;
         let metrics = Metrics::new(registry).map_err(|e| e.to_string())?;
         let set = |config: &AlertmanagerConfig| {
             let client = Client::new(config, metrics.clone())?;
-            Ok(Targets::start(config.clone(), client))
+            Ok(Targets::start(config.clone(), client, max_queue_bytes))
         };
         Ok(Self {
             external_labels,
@@ -87,6 +103,7 @@ impl Notifier {
             shared: alertmanagers.iter().map(set).collect::<Result<_, String>>()?,
             routing: RwLock::default(),
             labels_tenants: AtomicBool::new(false),
+            max_queue_bytes,
             metrics,
         })
     }
@@ -100,7 +117,7 @@ impl Notifier {
         default: &[AlertmanagerConfig],
         tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
     ) {
-        let updated = self.routing().updated(default, tenants, &self.metrics);
+        let updated = self.routing().updated(default, tenants, self.max_queue_bytes, &self.metrics);
         *self.routing.write() = Arc::new(updated);
     }
 
@@ -138,7 +155,8 @@ impl Notifier {
     }
 
     fn to_postable(&self, tenant: &str, labels: &Labels, alert: &OutgoingAlert) -> PostableAlert {
-        let expr = varve_template::query_escape(&alert.expr);
+        let expr = if alert.expr.len() <= MAX_LINKED_EXPR_BYTES { &*alert.expr } else { "" };
+        let expr = varve_template::query_escape(expr);
         let base_url = self.external_url.trim_end_matches('/');
         PostableAlert {
             tenant: tenant.to_owned(),
@@ -161,7 +179,7 @@ impl AlertSink for Notifier {
         if alerts.is_empty() {
             return;
         }
-        let relabeled = |alert: &OutgoingAlert| {
+        let relabeled = |alert: OutgoingAlert| {
             let mut labels = alert.labels.builder();
             for (name, value) in &self.external_labels {
                 if alert.labels.get(name).is_empty() {
@@ -172,15 +190,18 @@ impl AlertSink for Notifier {
                 let is_anonymous = tenant == TenantId::anonymous().as_str();
                 labels.set(TENANT_LABEL, if is_anonymous { "" } else { tenant });
             }
-            Some((relabel(&labels.build(), &self.relabel)?, alert.clone()))
+            Some((relabel(&labels.build(), &self.relabel)?, alert))
         };
-        let alerts: Vec<(Labels, OutgoingAlert)> = alerts.iter().filter_map(relabeled).collect();
+        let alerts: Vec<(Labels, OutgoingAlert)> =
+            alerts.into_iter().filter_map(relabeled).collect();
         for targets in self.targets_of(tenant) {
-            let postable = alerts.iter().filter_map(|(labels, alert)| {
-                let labels = relabel(labels, targets.alert_relabeling())?;
-                Some(self.to_postable(tenant, &labels, alert))
-            });
-            targets.send(&postable.collect::<Vec<_>>());
+            for batch in alerts.chunks(MAX_BATCH_SIZE) {
+                let postable = batch.iter().filter_map(|(labels, alert)| {
+                    let labels = relabel(labels, targets.alert_relabeling())?;
+                    Some(self.to_postable(tenant, &labels, alert))
+                });
+                targets.send(&postable.collect::<Vec<_>>());
+            }
         }
     }
 }

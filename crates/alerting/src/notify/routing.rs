@@ -28,13 +28,15 @@ impl Routing {
         &self,
         default: &[AlertmanagerConfig],
         tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
+        max_queue_bytes: usize,
         metrics: &Metrics,
     ) -> Self {
         let mut entries: HashMap<String, Arc<Targets>> = HashMap::new();
         let mut targets = |config: &AlertmanagerConfig| {
             let entry = entries.entry(format!("{config:?}")).or_insert_with_key(|key| {
                 self.entries.get(key).cloned().unwrap_or_else(|| {
-                    Targets::start(config.clone(), Client::for_tenant(config, metrics.clone()))
+                    let client = Client::for_tenant(config, metrics.clone());
+                    Targets::start(config.clone(), client, max_queue_bytes)
                 })
             });
             Arc::clone(entry)

@@ -15,22 +15,25 @@ use super::{discovery, queue};
 use crate::AlertmanagerConfig;
 
 /// Maximum number of alerts in one request.
-const MAX_BATCH_SIZE: usize = 256;
-/// Maximum number of alerts queued for one Alertmanager.
-const QUEUE_CAPACITY: usize = 10_000;
+pub(super) const MAX_BATCH_SIZE: usize = 256;
 
 /// The Alertmanagers of one entry of `ruler.alerting.alertmanagers` or of the limit `alertmanagers`.
 pub(super) struct Targets {
     config: AlertmanagerConfig,
     client: Client,
     queues: Mutex<BTreeMap<String, queue::Sender>>,
+    max_queue_bytes: usize,
 }
 
 impl Targets {
     /// Starts discovery, which runs until the returned value is dropped.
-    pub(super) fn start(config: AlertmanagerConfig, client: Client) -> Arc<Self> {
+    pub(super) fn start(
+        config: AlertmanagerConfig,
+        client: Client,
+        max_queue_bytes: usize,
+    ) -> Arc<Self> {
         let interval = config.dns_sd_configs.iter().map(|dns| dns.refresh_interval.0).min();
-        let targets = Arc::new(Self { config, client, queues: Mutex::default() });
+        let targets = Arc::new(Self { config, client, queues: Mutex::default(), max_queue_bytes });
         targets.set_addresses(targets.static_addresses());
         if let Some(interval) = interval {
             tokio::spawn(refresh_dns(
@@ -93,7 +96,7 @@ impl Targets {
         queues.retain(|address, _| addresses.contains(address));
         for address in addresses {
             queues.entry(address).or_insert_with_key(|address| {
-                let (sender, receiver) = queue::channel(QUEUE_CAPACITY);
+                let (sender, receiver) = queue::channel(self.max_queue_bytes);
                 tokio::spawn(deliver(self.client.clone(), address.clone(), receiver));
                 sender
             });

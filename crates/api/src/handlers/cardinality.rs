@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Serialize;
-use varve_model::{Error, ErrorKind, Matcher, TimeRange};
-use varve_promql::parse::parse_metric_selector;
+use varve_model::{Error, ErrorKind, Matcher, RequestMemory, TimeRange};
+use varve_promql::parse::parse_metric_selector_within;
 use varve_service::{CardinalityQuery, QueryResponse};
 
 use crate::request::form::Form;
@@ -29,16 +29,20 @@ const MAX_LIMIT: usize = 500;
 const MAX_LABEL_NAMES: usize = 100;
 
 type Reply = Result<Response, ApiError>;
+/// The matchers of the optional `selector` parameter, or the message for an invalid parameter.
+type Selector = Result<Option<Vec<Matcher>>, String>;
 
 pub(crate) async fn label_names(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    match parse_query(&state, &form) {
+    let selector = parse_selector(&state, &form).await?;
+    match parse_query(&state, &form, selector) {
         Ok(query) => respond(&state.querier.label_names_cardinality(tenant, query).await?),
         Err(message) => Ok(invalid(message)),
     }
 }
 
 pub(crate) async fn label_values(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    match parse_names(&form).and_then(|names| Ok((names, parse_query(&state, &form)?))) {
+    let selector = parse_selector(&state, &form).await?;
+    match parse_names(&form).and_then(|names| Ok((names, parse_query(&state, &form, selector)?))) {
         Ok((names, query)) => {
             respond(&state.querier.label_values_cardinality(tenant, names, query).await?)
         }
@@ -47,7 +51,7 @@ pub(crate) async fn label_values(state: QueryState, Tenant(tenant): Tenant, form
 }
 
 pub(crate) async fn active_series(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    match parse_selector(&state, &form) {
+    match parse_selector(&state, &form).await? {
         Ok(Some(matchers)) => {
             let series =
                 state.querier.active_series(tenant, matchers, active_range(&state)).await?;
@@ -80,8 +84,12 @@ fn active_range(state: &QueryState) -> TimeRange {
     TimeRange { start: state.clock.now_ms().saturating_sub(ACTIVE_MS), ..TimeRange::ALL }
 }
 
-fn parse_query(state: &QueryState, form: &Form) -> Result<CardinalityQuery, String> {
-    let selector = parse_selector(state, form)?.unwrap_or_default();
+fn parse_query(
+    state: &QueryState,
+    form: &Form,
+    selector: Selector,
+) -> Result<CardinalityQuery, String> {
+    let selector = selector?.unwrap_or_default();
     let limit = at_most_one("limit", form.all("limit"))?.map_or(Ok(DEFAULT_LIMIT), parse_limit)?;
     let range = match form.all("count_method").next() {
         None | Some("inmemory") => TimeRange::ALL,
@@ -95,11 +103,15 @@ fn parse_query(state: &QueryState, form: &Form) -> Result<CardinalityQuery, Stri
     Ok(CardinalityQuery { selector, access: Vec::new(), range, limit })
 }
 
-fn parse_selector(state: &QueryState, form: &Form) -> Result<Option<Vec<Matcher>>, String> {
-    form.check_syntax().map_err(|error| error.message)?;
-    let parse = |text| parse_metric_selector(text, &state.querier.parse_options());
-    let matchers = at_most_one("selector", form.all("selector"))?.map(parse).transpose();
-    matchers.map_err(|error| format!("failed to parse selector: {error}"))
+async fn parse_selector(state: &QueryState, form: &Form) -> Result<Selector, Error> {
+    let options = state.querier.parse_options();
+    let parse = |memory: &RequestMemory| {
+        form.check_syntax().map_err(|error| error.message)?;
+        let text = at_most_one("selector", form.all("selector"))?;
+        let matchers = text.map(|text| parse_metric_selector_within(text, &options, memory));
+        matchers.transpose().map_err(|error| format!("failed to parse selector: {error}"))
+    };
+    form.scope.parse(parse).await
 }
 
 fn parse_limit(text: &str) -> Result<usize, String> {

@@ -39,7 +39,8 @@ pub(crate) async fn delete_series(
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
     let range = form.range()?.unwrap_or(TimeRange::ALL);
-    let selectors = form.any_selectors(&state.parse_options()).map_err(ApiError::bad_data)?;
+    let selectors = form.any_selectors(&state.parse_options()).await?;
+    let selectors = selectors.map_err(ApiError::bad_data)?;
     let receipt = state.admin.delete_series(tenant, selectors, range).await?;
     Ok((StatusCode::NO_CONTENT, [(RECEIPT, receipt)]).into_response())
 }

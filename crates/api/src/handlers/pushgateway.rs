@@ -9,12 +9,12 @@ use flate2::read::MultiGzDecoder;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{Method, StatusCode};
 use snap::read::FrameDecoder;
-use varve_model::{Error, ErrorKind};
+use varve_model::RequestMemory;
 use varve_push::{Family, group, parse_protobuf, parse_text};
-use varve_runtime::spawn_blocking;
+use varve_runtime::run_cpu_intensive;
 use varve_service::{Admission, Push};
 
-use crate::request::body::receive_body;
+use crate::request::body::{read_decompressed, receive_body};
 use crate::request::identity::identity;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::ApiError;
@@ -22,10 +22,6 @@ use crate::state::ProcessState;
 
 /// Maximum body size in bytes, before and after decompression.
 const MAX_BODY: usize = 16 << 20;
-/// Memory reserved in addition to the body, as a multiple of the decompressed size.
-const MEMORY_FACTOR: u64 = 2;
-/// Number of bytes that are decompressed between two reservations.
-const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Handles PUT, POST and DELETE for a group. Errors are plain text.
 pub(crate) async fn push(
@@ -58,16 +54,14 @@ async fn handle(
         value.unwrap_or_default().to_ascii_lowercase()
     };
     let (encoding, content_type) = (header(CONTENT_ENCODING), header(CONTENT_TYPE));
-    let mut admission = state.pushes()?.admit(&tenant);
+    let admission = state.pushes()?.admit(&tenant);
     let limit = lower_limit(admission.max_body, " (max_request_bytes)");
-    let body = receive_body(&parts.headers, body, limit, &mut *admission.memory).await?;
-    let body = body.map_err(|failure| failure.error)?;
-    let parsed = spawn_blocking(move || {
-        let families = parse(&decompress(&body, &encoding, &mut admission)?, &content_type)?;
-        Ok::<_, ApiError>((families, admission))
-    });
-    let parsed = parsed.await.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
-    let (families, _reserved) = parsed?;
+    let body = receive_body(&parts.headers, body, limit, &admission.memory).await??;
+    let decode =
+        || parse(&decompress(&body, &encoding, &admission)?, &content_type, &admission.memory);
+    let families = run_cpu_intensive(tenant.as_str(), decode).await;
+    admission.memory.check()?;
+    let families = families?;
     let replaces_all = parts.method == Method::PUT;
     state.pushes()?.push(tenant, Push { labels, families, replaces_all }).await?;
     Ok(StatusCode::OK.into_response())
@@ -81,8 +75,8 @@ fn lower_limit(limit: u64, setting: &str) -> (usize, &str) {
 
 /// Decompresses a body within the tenant's size limit and the process's memory limit. `encoding`
 /// must be in lowercase.
-fn decompress(body: &[u8], encoding: &str, admission: &mut Admission) -> Result<Vec<u8>, ApiError> {
-    let mut reader: Box<dyn Read> = match encoding {
+fn decompress(body: &[u8], encoding: &str, admission: &Admission) -> Result<Vec<u8>, ApiError> {
+    let reader: Box<dyn Read> = match encoding {
         "gzip" => Box::new(MultiGzDecoder::new(body)),
         "snappy" => Box::new(FrameDecoder::new(body)),
         // Pushgateway ignores all other values.
@@ -91,20 +85,13 @@ fn decompress(body: &[u8], encoding: &str, admission: &mut Admission) -> Result<
     let (limit, setting) =
         lower_limit(admission.max_decompressed as u64, " (max_decompressed_bytes)");
     let invalid = |e| ApiError::bad_data(format!("request body is not valid {encoding}: {e}"));
-    let mut plain = Vec::new();
-    while let read @ 1.. =
-        reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut plain).map_err(invalid)?
-    {
-        if plain.len() > limit {
-            return Err(ApiError::too_large(limit, setting));
-        }
-        admission.memory.grow(MEMORY_FACTOR * read as u64).map_err(|failure| failure.error)?;
-    }
-    Ok(plain)
+    let plain = read_decompressed(reader, limit, &admission.memory).map_err(invalid)?;
+    plain.ok_or_else(|| ApiError::too_large(limit, setting))
 }
 
 /// Parses a decompressed body. `content_type` must be in lowercase.
-fn parse(body: &[u8], content_type: &str) -> Result<Vec<Family>, ApiError> {
+fn parse(body: &[u8], content_type: &str, memory: &RequestMemory) -> Result<Vec<Family>, ApiError> {
     let is_protobuf = content_type.starts_with("application/vnd.google.protobuf");
-    if is_protobuf { parse_protobuf(body) } else { parse_text(body) }.map_err(ApiError::bad_data)
+    if is_protobuf { parse_protobuf(body, memory) } else { parse_text(body, memory) }
+        .map_err(ApiError::bad_data)
 }

@@ -37,17 +37,18 @@ impl ListOptions {
 }
 
 /// Parses a list request. The querier request has a limit that is one higher than the client's, so
-/// that a truncated result can be detected.
-fn series_query(
+/// that a truncated result can be detected. `invalid` converts the message for an invalid selector.
+async fn series_query(
     state: &QueryState,
     tenant: &TenantId,
     form: &Form,
+    invalid: fn(String) -> ApiError,
 ) -> Result<(SeriesQuery, ListOptions), ApiError> {
     let limit = form.limit()?;
     let (range, range_warning) = default_range(state, tenant, form)?.unzip();
     let range = range.or(form.range()?);
     let options = state.querier.parse_options();
-    let selectors = form.selectors(&options).map_err(ApiError::bad_data)?;
+    let selectors = form.selectors(&options).await?.map_err(invalid)?;
     let fetch_limit = if limit == 0 { 0 } else { limit.saturating_add(1) };
     let query = SeriesQuery { selectors, range, limit: fetch_limit, clusters: form.clusters()? };
     Ok((query, ListOptions { limit, range_warning }))
@@ -83,16 +84,13 @@ pub(crate) async fn series(state: QueryState, Tenant(tenant): Tenant, form: Form
     if form.all("match[]").next().is_none() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
-    form.limit()?;
-    form.range()?;
-    let options = state.querier.parse_options();
-    form.selectors(&options).map_err(|e| ApiError::parameter("match[]", e))?;
-    let (query, list) = series_query(&state, &tenant, &form)?;
+    let invalid = |message: String| ApiError::parameter("match[]", message);
+    let (query, list) = series_query(&state, &tenant, &form, invalid).await?;
     list.respond(state.querier.series(tenant, query).await?, push_labels).await
 }
 
 pub(crate) async fn labels(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    let (query, list) = series_query(&state, &tenant, &form)?;
+    let (query, list) = series_query(&state, &tenant, &form, ApiError::bad_data).await?;
     let names = state.querier.labels(tenant, query).await?;
     list.respond(names, |out, name| push_string(out, name)).await
 }
@@ -105,7 +103,7 @@ pub(crate) async fn label_values(
     Tenant(tenant): Tenant,
     form: Form,
 ) -> Reply {
-    let (query, list) = series_query(&state, &tenant, &form)?;
+    let (query, list) = series_query(&state, &tenant, &form, ApiError::bad_data).await?;
     let values = state.querier.label_values(tenant, name, query).await?;
     list.respond(values, |out, value| push_string(out, value)).await
 }

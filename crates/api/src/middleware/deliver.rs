@@ -21,8 +21,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use varve_runtime::trace;
+use varve_service::RequestPool;
 
 use crate::metrics::Metrics;
+use crate::request::scope::RequestScope;
 use crate::response::offload::offload;
 use crate::response::streaming::{MAX_SMALL_BODY, ResponseBudget};
 
@@ -48,6 +50,7 @@ struct LargeBody;
 pub(crate) struct Delivery {
     pub(crate) stall_timeout: Duration,
     pub(crate) metrics: Metrics,
+    pub(crate) requests: RequestPool,
 }
 
 /// Marks the responses that [`deliver`] handles. Must run before compression hides the body size.
@@ -60,19 +63,23 @@ pub(crate) async fn mark_large(mut response: Response) -> Response {
 
 /// Moves a large body to a background task. If that task ends before the last chunk, the response
 /// is aborted, so a client cannot mistake a partial response for a complete one.
+///
+/// Also creates the request's [`RequestScope`], whose memory covers the body until it has been sent.
 pub(crate) async fn deliver(
     State(delivery): State<Arc<Delivery>>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let connection = request.extensions_mut().remove();
-    let mut response = next.run(request).await;
+    let scope = RequestScope::new(delivery.requests.clone());
+    request.extensions_mut().insert(Arc::clone(&scope));
+    let mut response = scope.run(next.run(request)).await;
     if response.extensions().get::<LargeBody>().is_none() {
         return response;
     }
     let budget = response.extensions_mut().remove();
     let (client, receiver) = mpsc::channel(1);
-    let transfer = Transfer { delivery, client, connection, budget, lag: Duration::ZERO };
+    let transfer = Transfer { delivery, client, connection, budget, scope, lag: Duration::ZERO };
     response.map(|body| {
         tokio::spawn(trace::inherit(transfer.run(body)));
         Body::from_stream(stream::try_unfold(Some(receiver), |receiver| async move {
@@ -131,6 +138,7 @@ struct Transfer {
     client: mpsc::Sender<Chunk>,
     connection: Option<CloseConnection>,
     budget: Option<ResponseBudget>,
+    scope: Arc<RequestScope>,
     /// Time by which the client is behind [`MIN_READ_RATE`].
     lag: Duration,
 }
@@ -139,8 +147,9 @@ impl Transfer {
     async fn run(mut self, body: Body) {
         let frames = body.into_data_stream().fuse();
         let mut chunks = Chunks { frames, rest: Bytes::new(), error: None };
+        let share = self.scope.cpu_share();
         let last = loop {
-            let next = offload(async move { (chunks.next().await, chunks) });
+            let next = offload(&share, async move { (chunks.next().await, chunks) });
             let chunk;
             (chunk, chunks) = tokio::select! {
                 next = next => next,

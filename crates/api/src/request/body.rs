@@ -1,8 +1,9 @@
-//! Reads the bodies of write requests.
+//! Reads the bodies of requests.
 //!
 //! Memory is reserved before each frame is buffered, so too many concurrent large bodies are
 //! rejected with 503 instead of exhausting memory.
 
+use std::io::{self, Read};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -10,8 +11,7 @@ use bytes::BytesMut;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body_util::BodyExt;
-use varve_model::{Error, ErrorKind};
-use varve_service::{RequestMemory, WriteFailure};
+use varve_model::{Error, ErrorKind, RequestMemory};
 
 use crate::response::envelope::ApiError;
 
@@ -20,10 +20,12 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time spent draining the body of a rejected request. Some clients read the response only
 /// after sending the whole body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of bytes that are decompressed between two charges.
+const CHUNK_BYTES: u64 = 64 << 10;
 
 /// Reads a body of at most `limit` bytes. `setting` is appended to the error for a larger body.
 ///
-/// The inner `Result` holds retryable errors: a timeout, or a failure to reserve from `memory`.
+/// The inner `Result` holds a timeout or a failure to charge the body to `memory`.
 ///
 /// # Errors
 /// Fails if the body exceeds `limit` or cannot be read.
@@ -31,14 +33,17 @@ pub(crate) async fn receive_body(
     headers: &HeaderMap,
     mut body: Body,
     (limit, setting): (usize, &str),
-    memory: &mut dyn RequestMemory,
-) -> Result<Result<Bytes, WriteFailure>, ApiError> {
+    memory: &RequestMemory,
+) -> Result<Result<Bytes, Error>, ApiError> {
     let too_large = || ApiError::too_large(limit, setting);
     let length = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
     if length.is_some_and(|n| n > limit as u64) {
         return Err(too_large());
     }
     let reading = async {
+        if let Err(error) = memory.check_limit(length.unwrap_or(0) as usize) {
+            return Ok(Err(error));
+        }
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let frame = frame
@@ -47,8 +52,8 @@ pub(crate) async fn receive_body(
             if bytes.len() + data.len() > limit {
                 return Err(too_large());
             }
-            if let Err(failure) = memory.grow(data.len() as u64) {
-                return Ok(Err(failure));
+            if let Err(error) = memory.charge(data.len()) {
+                return Ok(Err(error));
             }
             bytes.extend_from_slice(&data);
         }
@@ -57,8 +62,7 @@ pub(crate) async fn receive_body(
     let timed_out = || {
         let message =
             format!("timed out reading the request body after {} s", RECEIVE_TIMEOUT.as_secs());
-        let error = Error::new(ErrorKind::Timeout, message);
-        WriteFailure { error, retry_after: Some(Duration::from_secs(1)) }
+        Error::new(ErrorKind::Timeout, message)
     };
     let read = tokio::time::timeout(RECEIVE_TIMEOUT, reading)
         .await
@@ -67,6 +71,26 @@ pub(crate) async fn receive_body(
         drain(body, limit).await;
     }
     read
+}
+
+/// Reads the output of a decompressor and charges it to `memory`. Returns `None` if it is longer
+/// than `limit` bytes.
+///
+/// # Errors
+/// Fails if the input is corrupt or a charge fails.
+pub(crate) fn read_decompressed(
+    mut decompressor: impl Read,
+    limit: usize,
+    memory: &RequestMemory,
+) -> io::Result<Option<Vec<u8>>> {
+    let mut plain = Vec::new();
+    while let read @ 1.. = decompressor.by_ref().take(CHUNK_BYTES).read_to_end(&mut plain)? {
+        if plain.len() > limit {
+            return Ok(None);
+        }
+        memory.charge(read).map_err(io::Error::other)?;
+    }
+    Ok(Some(plain))
 }
 
 /// Reads and discards up to `limit` bytes of a body.

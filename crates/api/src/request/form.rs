@@ -4,19 +4,30 @@
 //! Prometheus, only some routes treat a skipped pair as an error.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::Read;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, FromRequest, Multipart, Request};
-use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use flate2::read::GzDecoder;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, Method};
+use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_promql::parse::quote;
 
+use super::body::{read_decompressed, receive_body};
+use super::scope::RequestScope;
 use crate::response::envelope::ApiError;
 
 /// Maximum size of a form in bytes, before and after decompression. Same as in Go.
 const MAX_FORM: usize = 10 << 20;
+/// Maximum number of parameters in a request.
+const MAX_PAIRS: usize = 10_000;
+/// Memory of a parameter in addition to its text, in bytes.
+const PAIR_BYTES: usize = 128;
+/// Memory per printable ASCII character of a parameter. It includes one copy.
+const PRINTABLE_BYTES: usize = 2;
+/// Memory per other byte of a parameter. An error message that quotes the parameter escapes it.
+const ESCAPED_BYTES: usize = 16;
 const MULTIPART: &str = "multipart/form-data";
 
 /// Name of the header into which the server moves the end of an overlong query string.
@@ -26,10 +37,17 @@ const MULTIPART: &str = "multipart/form-data";
 pub(crate) static REST_OF_QUERY: LazyLock<String> =
     LazyLock::new(|| format!("x-rest-of-query-{:016x}", RandomState::new().hash_one(0)));
 
-/// The parameters of a request as ordered name-value pairs.
-#[derive(Debug, Default)]
+/// The parameters of a request.
 pub(crate) struct Form {
-    pairs: Vec<(String, String)>,
+    pairs: Pairs,
+    /// The scope in which the values of the parameters are parsed.
+    pub(crate) scope: Arc<RequestScope>,
+}
+
+/// Ordered name-value pairs.
+#[derive(Default)]
+struct Pairs {
+    all: Vec<(String, String)>,
     /// The parse error of a skipped pair, if any.
     parse_error: Option<String>,
 }
@@ -42,26 +60,39 @@ impl Form {
 
     /// Returns all values of `name`.
     pub(crate) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
-        self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
+        self.pairs.all.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
     /// Returns the name of each pair.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
-        self.pairs.iter().map(|(name, _)| name.as_str())
+        self.pairs.all.iter().map(|(name, _)| name.as_str())
     }
 
     /// Fails if a malformed pair was skipped.
     pub(crate) fn check_syntax(&self) -> Result<(), ApiError> {
-        match &self.parse_error {
+        match &self.pairs.parse_error {
             None => Ok(()),
             Some(parse_error) => {
                 Err(ApiError::bad_data(format!("error parsing form values: {parse_error}")))
             }
         }
     }
+}
+
+impl Pairs {
+    fn push(&mut self, name: String, value: String, memory: &RequestMemory) -> Result<(), Error> {
+        if self.all.len() == MAX_PAIRS {
+            let message = format!("the request has more than {MAX_PAIRS} parameters");
+            return Err(Error::new(ErrorKind::TooLarge, message));
+        }
+        let size = |byte| if matches!(byte, b' '..=b'~') { PRINTABLE_BYTES } else { ESCAPED_BYTES };
+        memory.charge(PAIR_BYTES + name.bytes().chain(value.bytes()).map(size).sum::<usize>())?;
+        self.all.push((name, value));
+        Ok(())
+    }
 
     /// Parses and appends the pairs of a form body or query string.
-    fn add(&mut self, text: &[u8]) {
+    fn add(&mut self, text: &[u8], memory: &RequestMemory) -> Result<(), Error> {
         let mut parse_error = None;
         for pair in text.split(|b| *b == b'&').filter(|pair| !pair.is_empty()) {
             if pair.contains(&b';') {
@@ -73,30 +104,38 @@ impl Form {
                 None => (pair, &pair[pair.len()..]),
             };
             match (unescape(name), unescape(value)) {
-                (Ok(name), Ok(value)) => self.pairs.push((name, value)),
+                (Ok(name), Ok(value)) => self.push(name, value, memory)?,
                 (Err(e), _) | (_, Err(e)) => parse_error = parse_error.or(Some(e)),
             }
         }
         if self.parse_error.is_none() {
             self.parse_error = parse_error;
         }
+        Ok(())
     }
 }
 
 /// Returns the fields of a `multipart/form-data` body, as sent by `curl -F`, without file uploads.
 /// Like Go, returns `None` if any part is malformed.
-async fn multipart_fields(mut request: Request) -> Option<Vec<(String, String)>> {
-    let mut out = Vec::new();
+async fn multipart_fields(
+    headers: &HeaderMap,
+    body: Bytes,
+    memory: &RequestMemory,
+) -> Option<Result<Pairs, Error>> {
+    let (mut out, mut request) = (Pairs::default(), Request::new(Body::from(body)));
+    *request.headers_mut() = headers.clone();
     // The caller has already checked the body size.
     DefaultBodyLimit::disable().apply(&mut request);
     let mut parts = Multipart::from_request(request, &()).await.ok()?;
     while let Some(field) = parts.next_field().await.ok()? {
         if field.file_name().is_none() {
             let name = field.name().unwrap_or_default().to_owned();
-            out.push((name, field.text().await.ok()?));
+            if let Err(error) = out.push(name, field.text().await.ok()?, memory) {
+                return Some(Err(error));
+            }
         }
     }
-    Some(out)
+    Some(Ok(out))
 }
 
 /// Decodes `+` and `%xx` escapes. Invalid UTF-8 becomes the replacement character.
@@ -129,21 +168,28 @@ impl<S: Send + Sync> FromRequest<S> for Form {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
-        let mut form = Self::default();
-        if parts.method == Method::POST && has_form_body(&parts.headers) {
-            let bytes = read_body(&parts.headers, body, MAX_FORM).await?;
-            let bytes = inflate(&parts.headers, bytes)?;
-            if media_type(&parts.headers) == MULTIPART {
-                let mut multipart = Request::new(Body::from(bytes));
-                *multipart.headers_mut() = parts.headers.clone();
-                form.pairs.extend(multipart_fields(multipart).await.unwrap_or_default());
-            } else {
-                form.add(&bytes);
+        let (scope, headers) = (RequestScope::of(&parts.extensions), &parts.headers);
+        let (mut fields, mut encoded) = (Pairs::default(), Bytes::new());
+        if parts.method == Method::POST && has_form_body(headers) {
+            encoded = receive_body(headers, body, (MAX_FORM, ""), scope.memory()).await??;
+            encoded = inflate(headers, encoded, &scope).await?;
+            if media_type(headers) == MULTIPART {
+                let parsed =
+                    multipart_fields(headers, std::mem::take(&mut encoded), scope.memory());
+                fields = parsed.await.transpose()?.unwrap_or_default();
             }
         }
-        let rest = parts.headers.get(&*REST_OF_QUERY).map_or(&b""[..], |rest| rest.as_bytes());
-        form.add(&[parts.uri.query().unwrap_or("").as_bytes(), rest].concat());
-        Ok(form)
+        let rest = headers.get(&*REST_OF_QUERY).map_or(&b""[..], |rest| rest.as_bytes());
+        let query = [parts.uri.query().unwrap_or("").as_bytes(), rest].concat();
+        let parse = |memory: &RequestMemory| {
+            let mut pairs = Pairs::default();
+            pairs.add(&encoded, memory)?;
+            pairs.add(&query, memory).map(|()| pairs)
+        };
+        let mut pairs = scope.parse(parse).await??;
+        pairs.all.splice(..0, fields.all);
+        scope.memory().refund(encoded.len());
+        Ok(Self { pairs, scope })
     }
 }
 
@@ -158,41 +204,20 @@ fn media_type(headers: &HeaderMap) -> String {
     kind.split(';').next().unwrap_or("").trim().to_ascii_lowercase()
 }
 
-/// Reads a body of at most `limit` bytes. A larger `Content-Length` is rejected without reading.
-pub(crate) async fn read_body(
-    headers: &HeaderMap,
-    body: Body,
-    limit: usize,
-) -> Result<Bytes, ApiError> {
-    let length = headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-    if length.is_some_and(|n| n > limit as u64) {
-        return Err(ApiError::too_large(limit, ""));
-    }
-    to_bytes(body, limit).await.map_err(|e| {
-        let too_long = std::error::Error::source(&e)
-            .is_some_and(|s| s.is::<http_body_util::LengthLimitError>());
-        if too_long {
-            ApiError::too_large(limit, "")
-        } else {
-            ApiError::bad_data(format!("error reading the request body: {e}"))
-        }
-    })
-}
-
 /// Decompresses the body if its `Content-Encoding` is gzip.
-fn inflate(headers: &HeaderMap, bytes: Bytes) -> Result<Bytes, ApiError> {
+async fn inflate(
+    headers: &HeaderMap,
+    bytes: Bytes,
+    scope: &RequestScope,
+) -> Result<Bytes, ApiError> {
     match headers.get(CONTENT_ENCODING).map(|v| v.as_bytes()) {
         None | Some(b"" | b"identity") => Ok(bytes),
         Some(b"gzip") => {
-            let mut out = Vec::new();
-            let mut decoder = flate2::read::GzDecoder::new(&bytes[..]).take(MAX_FORM as u64 + 1);
-            decoder
-                .read_to_end(&mut out)
+            let read = |memory: &_| read_decompressed(GzDecoder::new(&bytes[..]), MAX_FORM, memory);
+            let plain = scope.parse(read).await?;
+            let plain = plain
                 .map_err(|e| ApiError::bad_data(format!("request body is not valid gzip: {e}")))?;
-            if out.len() > MAX_FORM {
-                return Err(ApiError::too_large(MAX_FORM, ""));
-            }
-            Ok(out.into())
+            plain.map(Bytes::from).ok_or_else(|| ApiError::too_large(MAX_FORM, ""))
         }
         Some(other) => Err(ApiError::unsupported(format!(
             "content encoding {:?} is not supported, use gzip or none",
@@ -220,10 +245,10 @@ mod tests {
             ("a=%x&b;&c=%y", &[], Some(semicolon)),
         ];
         for (text, pairs, parse_error) in cases {
-            let mut form = Form::default();
-            form.add(text.as_bytes());
+            let mut form = super::Pairs::default();
+            form.add(text.as_bytes(), &RequestMemory::default()).unwrap();
             let got: Vec<(&str, &str)> =
-                form.pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
+                form.all.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
             assert_eq!((&got[..], form.parse_error.as_deref()), (pairs, parse_error), "{text}");
         }
     }

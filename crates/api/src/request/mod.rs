@@ -7,5 +7,6 @@ pub(crate) mod form;
 pub(crate) mod identity;
 pub(crate) mod params;
 pub(crate) mod peer;
+pub(crate) mod scope;
 pub(crate) mod tenant;
 pub(crate) mod time;

@@ -1,17 +1,24 @@
 //! Typed accessors for common parameters: limits, flags, times and selectors.
 //!
-//! Parsing and error messages match Prometheus.
+//! Parsing and error messages match Prometheus. The parsers of expressions and selectors return an
+//! outer error if the request has too little memory, and an inner error if their input is invalid.
 
 use std::num::{IntErrorKind, ParseIntError};
 use std::str::FromStr;
 
-use varve_model::{Matcher, TimeRange};
-use varve_promql::parse::{Options, parse_metric_selector, quote};
+use varve_model::{Error, Matcher, TimeRange};
+use varve_promql::ast::Expr;
+use varve_promql::parse::{
+    Options, ParseError, parse_expr_within, parse_metric_selector_within, quote,
+};
 use varve_service::ClusterOptions;
 
 use super::form::Form;
 use super::time::parse_time;
 use crate::response::envelope::ApiError;
+
+/// Parsed selectors, or the message for an invalid selector.
+type Selectors = Result<Vec<Vec<Matcher>>, String>;
 
 impl Form {
     /// Parses `limit`. 0 means no limit.
@@ -73,21 +80,34 @@ impl Form {
         Ok(Some(TimeRange { start, end: end.unwrap_or(i64::MAX) }))
     }
 
+    /// Parses the expression in `query`.
+    pub(crate) async fn expression(
+        &self,
+        options: &Options,
+    ) -> Result<Result<Expr, ParseError>, Error> {
+        self.scope.parse(|memory| parse_expr_within(self.get("query"), options, memory)).await
+    }
+
     /// Parses all `match[]` selectors, including selectors that match every series.
-    pub(crate) fn any_selectors(&self, options: &Options) -> Result<Vec<Vec<Matcher>>, String> {
-        let all = self.all("match[]");
-        all.map(|text| parse_metric_selector(text, options).map_err(|e| e.to_string())).collect()
+    pub(crate) async fn any_selectors(&self, options: &Options) -> Result<Selectors, Error> {
+        let parse = |memory: &_| {
+            let all =
+                self.all("match[]").map(|text| parse_metric_selector_within(text, options, memory));
+            all.collect::<Result<_, _>>().map_err(|e| e.to_string())
+        };
+        self.scope.parse(parse).await
     }
 
     /// Parses all `match[]` selectors. Each must have a matcher that does not match the empty
     /// string.
-    pub(crate) fn selectors(&self, options: &Options) -> Result<Vec<Vec<Matcher>>, String> {
-        let selectors = self.any_selectors(options)?;
+    pub(crate) async fn selectors(&self, options: &Options) -> Result<Selectors, Error> {
         let empty = |s: &Vec<Matcher>| s.iter().all(Matcher::matches_empty);
-        if selectors.iter().any(empty) {
-            return Err("match[] must contain at least one non-empty matcher".to_owned());
-        }
-        Ok(selectors)
+        Ok(self.any_selectors(options).await?.and_then(|selectors| {
+            match selectors.iter().any(empty) {
+                true => Err("match[] must contain at least one non-empty matcher".to_owned()),
+                false => Ok(selectors),
+            }
+        }))
     }
 }
 

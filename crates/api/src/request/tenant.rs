@@ -30,6 +30,7 @@ use varve_service::TenantRegistry;
 use crate::permission::Permission;
 use crate::request::audit_record::AuditRecord;
 use crate::request::identity::identity;
+use crate::request::scope::RequestScope;
 use crate::response::envelope::ApiError;
 
 /// The tenant header of Mimir and Cortex, which the web UI and federated clusters also send.
@@ -83,6 +84,9 @@ impl TenantSources {
     }
 }
 
+/// Maximum number of tenants in a list. A query opens a session for each of them.
+const MAX_LISTED_TENANTS: usize = 1000;
+
 /// Request extension with the first tenant of an authorized tenant list.
 #[derive(Clone, Debug)]
 struct FirstListedTenant(TenantId);
@@ -131,6 +135,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
         let tenant = named.unwrap_or_else(TenantId::anonymous);
         Span::current().set_text("varve.tenant", &tenant);
         AuditRecord::set_tenant(&parts.extensions, &tenant);
+        RequestScope::set_tenant(&parts.extensions, &tenant);
         DeletionCheck::apply(parts, &tenant)?;
         Ok(Self(tenant))
     }
@@ -231,6 +236,10 @@ pub(crate) async fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<Ten
     let Some(named) = named.filter(|named| named.allows_list && named.text.contains('|')) else {
         return Ok(None);
     };
+    if named.text.split('|').nth(MAX_LISTED_TENANTS).is_some() {
+        let message = format!("{} lists more than {MAX_LISTED_TENANTS} tenants", named.source);
+        return Err(ApiError::bad_data(message));
+    }
     let tenants: BTreeSet<_> =
         named.text.split('|').map(|id| named.parse(id)).collect::<Result<_, _>>()?;
     if let Some(caller) = identity(parts) {

@@ -22,6 +22,9 @@ pub(crate) const COVERAGE: HeaderName = HeaderName::from_static("x-varve-coverag
 /// Maximum number of warnings in a response. The same limit applies separately to info annotations.
 const MAX_ANNOTATIONS: usize = 10;
 
+/// Length in bytes after which an error message is truncated. Many messages quote their input.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
+
 /// An HTTP error with its status code, Prometheus `errorType` and message.
 #[derive(Debug)]
 pub(crate) struct ApiError {
@@ -32,7 +35,11 @@ pub(crate) struct ApiError {
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Self {
-        Self { status, kind, message: message.into() }
+        let mut message = message.into();
+        if message.len() > MAX_MESSAGE_BYTES {
+            message = format!("{}…", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
+        }
+        Self { status, kind, message }
     }
 
     pub(crate) fn bad_data(message: impl Into<String>) -> Self {
@@ -63,7 +70,15 @@ impl ApiError {
 
     /// Converts the error to a plain-text response, for routes that do not use the envelope.
     pub(crate) fn into_text(self) -> Response {
-        (self.status, with_trace_id(self.message) + "\n").into_response()
+        let delay = self.retry_delay();
+        retry_after((self.status, with_trace_id(self.message) + "\n").into_response(), delay)
+    }
+
+    /// Returns the default value of the `Retry-After` header, if the error has one.
+    fn retry_delay(&self) -> Option<Duration> {
+        let is_temporary =
+            self.status == StatusCode::TOO_MANY_REQUESTS || self.kind == "unavailable";
+        is_temporary.then_some(Duration::from_secs(1))
     }
 }
 
@@ -93,16 +108,13 @@ impl From<Error> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
+        let delay = self.retry_delay();
         let mut body = String::from("{\"status\":\"error\",\"errorType\":");
         push_string(&mut body, self.kind);
         body.push_str(",\"error\":");
         push_string(&mut body, &with_trace_id(self.message));
         body.push('}');
-        let mut response = json(self.status, body);
-        if self.status == StatusCode::TOO_MANY_REQUESTS || self.kind == "unavailable" {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        response
+        retry_after(json(self.status, body), delay)
     }
 }
 

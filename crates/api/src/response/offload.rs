@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::{Notify, Semaphore};
+use varve_runtime::cpu::CpuShare;
 
 /// Permits to poll a future, one per CPU core. They are granted in order of arrival.
 static THREADS: LazyLock<Semaphore> =
@@ -23,20 +24,22 @@ impl Wake for Wakeup {
     }
 }
 
-/// Runs `future` to completion, with every poll on a blocking thread.
+/// Runs `future` to completion, with every poll on a blocking thread and in a turn of `share`.
 ///
 /// The future should yield every few milliseconds, so that other offloaded futures can run. A panic
 /// is propagated to the caller.
-pub(crate) async fn offload<F>(future: F) -> F::Output
+pub(crate) async fn offload<F>(share: &CpuShare, future: F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
 {
     let (mut future, wakeup) = (Box::pin(future), Arc::new(Wakeup::default()));
     loop {
+        share.turn().await;
+        let share = share.clone();
         let (permit, waker) = (THREADS.acquire().await, Waker::from(Arc::clone(&wakeup)));
         let polled = varve_runtime::spawn_blocking(move || {
             let _permit = permit;
-            (future.as_mut().poll(&mut Context::from_waker(&waker)), future)
+            (share.run(|| future.as_mut().poll(&mut Context::from_waker(&waker))), future)
         });
         future = match polled.await {
             Ok((Poll::Ready(output), _)) => return output,

@@ -12,8 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
 use varve_runtime::Connections;
+use varve_service::RequestPool;
 use varve_tls::{Acceptor, Stream};
 
+use super::head_memory::HeadMemory;
 use super::idle_timeout::IdleTimer;
 use super::reject::reject;
 use super::request_line::RequestRewriter;
@@ -27,6 +29,7 @@ pub(crate) struct ConnectionAcceptor {
     pub(crate) connections: Arc<Connections>,
     /// TLS acceptor, or `None` for plain HTTP.
     pub(crate) tls: Option<Acceptor>,
+    pub(crate) requests: RequestPool,
 }
 
 impl ConnectionAcceptor {
@@ -54,6 +57,7 @@ impl ConnectionAcceptor {
                 pending: Vec::new(),
                 at: 0,
                 idle_timer,
+                head_memory: HeadMemory::new(self.requests.clone(), address.ip()),
                 _permit: permit,
             },
             address,
@@ -70,6 +74,7 @@ pub(crate) struct Connection {
     pending: Vec<u8>,
     at: usize,
     idle_timer: IdleTimer,
+    head_memory: HeadMemory,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -110,6 +115,7 @@ impl AsyncRead for Connection {
             this.pending.clear();
             this.at = 0;
             this.rewriter.feed(part.filled(), &mut this.pending);
+            this.head_memory.record(this.pending.len(), this.rewriter.in_head)?;
         }
         let rest = &this.pending[this.at..];
         let len = rest.len().min(out.remaining());

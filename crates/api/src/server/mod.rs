@@ -5,6 +5,7 @@
 //! old, it is closed after its next response.
 
 mod connection;
+mod head_memory;
 mod idle_timeout;
 mod reject;
 pub(crate) mod request_line;
@@ -28,10 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::{ServiceExt, service_fn};
 use varve_runtime::{Connections, random_fraction};
+use varve_service::RequestPool;
 use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
 use crate::middleware::deliver::CloseConnection;
+use crate::request::form::REST_OF_QUERY;
 use crate::request::peer::Peer;
 
 /// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
@@ -40,11 +43,12 @@ use crate::request::peer::Peer;
 /// Connections beyond the limit of `connections` receive a 503. A connection that is older than
 /// `max_age` is closed after its next response. The age limit of each connection is reduced at
 /// random by up to 25%, and a `max_age` of zero disables it. Without `tls`, the server uses plain
-/// HTTP.
+/// HTTP. Long request heads are charged to `requests`.
 pub fn serve(
     listener: TcpListener,
     router: Router,
     (connections, tls): (Arc<Connections>, Option<Acceptor>),
+    requests: RequestPool,
     max_age: Duration,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
@@ -54,7 +58,7 @@ pub fn serve(
         let local = listener.local_addr();
         let is_loopback_listener = local.is_ok_and(|address| address.ip().is_loopback());
         let (mut acceptor, served) =
-            (ConnectionAcceptor { listener, connections, tls }, TaskTracker::new());
+            (ConnectionAcceptor { listener, connections, tls, requests }, TaskTracker::new());
         while let Some((connection, address)) =
             shutdown.run_until_cancelled(acceptor.accept()).await
         {
@@ -87,7 +91,9 @@ async fn serve_connection(
         if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(close.clone());
         }
-        let is_last = expires_at.is_some_and(|at| at <= Instant::now());
+        // Closing the connection frees the buffer that a very long query string has grown.
+        let is_last = expires_at.is_some_and(|at| at <= Instant::now())
+            || request.headers().contains_key(&*REST_OF_QUERY);
         // HTTP/1 signals the close in a response header, HTTP/2 with a GOAWAY frame.
         let send_close_header = is_last && request.version() < Version::HTTP_2;
         if is_last && !send_close_header {

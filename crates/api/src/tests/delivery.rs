@@ -20,6 +20,7 @@ use varve_promql::source::{MemoryBudget, OverBudget};
 use crate::metrics::Metrics;
 use crate::middleware::deliver::{Delivery, deliver, mark_large};
 use crate::response::streaming::holding_memory;
+use varve_service::RequestPool;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(3600);
@@ -48,7 +49,10 @@ async fn delivered(body: Body, stall_timeout: Duration, budget: Arc<Scarcity>) -
     let router = Router::new()
         .fallback(move || std::future::ready(response.lock().take().unwrap()))
         .layer(map_response(mark_large))
-        .layer(from_fn_with_state(Arc::new(Delivery { stall_timeout, metrics }), deliver));
+        .layer(from_fn_with_state(
+            Arc::new(Delivery { stall_timeout, metrics, requests: RequestPool::default() }),
+            deliver,
+        ));
     router.oneshot(Request::new(Body::empty())).await.unwrap().into_body()
 }
 

@@ -11,7 +11,7 @@ use prometheus::Registry;
 use varve_model::rollup::Resolution;
 use varve_model::{
     Counts, Error, ErrorKind, Exemplar, FloatSamples, Histogram, HistogramSamples, Labels, Matcher,
-    Metadata, MetricType, ResetHint, Series, Span, TenantId, TimeRange,
+    Metadata, MetricType, RequestMemory, ResetHint, Series, Span, TenantId, TimeRange,
 };
 use varve_promql::ast;
 use varve_promql::engine::EngineOptions;
@@ -23,9 +23,9 @@ use varve_service::{
     Admin, Admission, BackfillReport, Batches, BlockSummary, Cardinality, CardinalityQuery,
     CompactionReport, DeletionReceipt, InstantQuery, LabelNamesCardinality, LabelValuesCardinality,
     MetadataQuery, Push, PushStore, Querier, Query, QueryLimits, QueryResponse, RangeQuery,
-    ReadLimits, RefusalSummary, RequestMemory, Rules, SamplesQuery, Senders, SeriesExemplars,
-    SeriesQuery, SeriesStream, Settings, Stats, StorageUsage, UsageQuery, ValueUsage, WriteFailure,
-    WriteResult, Writer,
+    ReadLimits, RefusalSummary, Rules, SamplesQuery, Senders, SeriesExemplars, SeriesQuery,
+    SeriesStream, Settings, Stats, StorageUsage, UsageQuery, ValueUsage, WriteFailure, WriteResult,
+    Writer,
 };
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterStatus, NamedCount, NodeStatus, RuleGroup, Sender};
@@ -84,6 +84,7 @@ fn fixture_with_engine(
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         max_write_body: 1000,
+        requests: Default::default(),
         stall_timeout: Duration::from_secs(60),
         tenant_header: TenantHeader::default(),
         tenant_from_basic_auth: false,
@@ -102,8 +103,8 @@ struct Fake(CallLog, EngineOptions);
 #[async_trait]
 impl PushStore for Fake {
     fn admit(&self, tenant: &TenantId) -> Admission {
-        let memory = Box::new(FixedMemory(if tenant.as_str() == "busy" { 900 } else { u64::MAX }));
-        Admission { max_body: u64::MAX, max_decompressed: usize::MAX, memory }
+        let memory = fixed_memory(if tenant.as_str() == "busy" { 900 } else { usize::MAX });
+        Admission { memory, ..Admission::default() }
     }
 
     async fn push(&self, _: TenantId, push: Push) -> Result<(), Error> {
@@ -155,7 +156,13 @@ impl Rules for Fake {
         Ok("{}".to_owned())
     }
 
-    async fn upload(&self, _: TenantId, _: String, _: &str) -> Result<(), Error> {
+    async fn upload(
+        &self,
+        _: TenantId,
+        _: String,
+        _: &str,
+        _: &RequestMemory,
+    ) -> Result<(), Error> {
         Ok(())
     }
 
@@ -530,23 +537,23 @@ impl MemoryBudget for PerReservationBudget {
     fn release(&self, _: usize) {}
 }
 
-/// Request memory with the given number of bytes remaining.
-struct FixedMemory(u64);
-
-impl RequestMemory for FixedMemory {
-    fn grow(&mut self, bytes: u64) -> Result<(), WriteFailure> {
-        let remaining = self.0.checked_sub(bytes).ok_or_else(|| WriteFailure {
-            error: Error::new(ErrorKind::Unavailable, "out of request memory"),
-            retry_after: Some(Duration::from_secs(3)),
-        });
-        remaining.map(|remaining| self.0 = remaining)
-    }
+/// Returns request memory in a pool of the given size.
+fn fixed_memory(size: usize) -> RequestMemory {
+    RequestMemory::new(usize::MAX, "", move |bytes| match bytes <= size {
+        true => Ok(()),
+        false => Err(Error::new(ErrorKind::Unavailable, "out of request memory")),
+    })
 }
 
 #[async_trait]
 impl Writer for Fake {
     fn admit(&self, _: &TenantId) -> Admission {
-        Admission { max_body: 800, max_decompressed: 4000, memory: Box::new(FixedMemory(900)) }
+        Admission {
+            max_body: 800,
+            max_decompressed: 4000,
+            memory: fixed_memory(900),
+            ..Admission::default()
+        }
     }
 
     /// Returns an outcome that depends on the tenant ID.

@@ -195,7 +195,14 @@ async fn server_responds_and_shuts_down() {
     let address = listener.local_addr().unwrap();
     let (stop, age) = (tokio_util::sync::CancellationToken::new(), std::time::Duration::ZERO);
     let clients = (varve_runtime::Connections::new("test", 1), None);
-    let server = tokio::spawn(crate::serve(listener, router, clients, age, stop.clone()));
+    let server = tokio::spawn(crate::serve(
+        listener,
+        router,
+        clients,
+        Default::default(),
+        age,
+        stop.clone(),
+    ));
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     stream
         .write_all(b"GET /-/healthy HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")

@@ -82,7 +82,7 @@ async fn size_and_memory_limits_apply_before_the_write() {
     let text = |bytes: usize| compress(&"a".repeat(bytes));
     let cases = [
         (vec![0; 901], 503, "out of request memory\n"),
-        (text(450), 503, "out of request memory\n"),
+        (text(900), 503, "out of request memory\n"),
         (vec![0; 801], 413, "request body is 801 bytes long, the limit is 800 (max_request_bytes)"),
         (
             text(5000),
@@ -122,7 +122,7 @@ async fn invalid_requests_do_not_reach_the_writer() {
 #[tokio::test]
 async fn push_reserves_memory_for_its_body_and_its_decompressed_size() {
     let (router, _) = fixture();
-    for (lines, status) in [(20, 200), (40, 503), (100, 503)] {
+    for (lines, status) in [(20, 200), (60, 503), (100, 503)] {
         let request = Request::post("/tenant/busy/metrics/job/a");
         let got =
             send(&router, request.body(Body::from("# comment\n".repeat(lines))).unwrap()).await;

@@ -21,6 +21,28 @@ pub enum CompactError {
     /// An output block could not be written.
     #[error("failed to write compacted block: {0}")]
     Output(#[source] BlockError),
+    /// The labels exceed their memory limit. A narrower hash range may fit.
+    #[error(
+        "failed to compact blocks: their labels and metadata need more than {limit} bytes of memory \
+         (compactor.max_label_memory)"
+    )]
+    LabelMemory {
+        /// The limit in bytes.
+        limit: u64,
+    },
+    /// The labels of a single block are too large for this process.
+    #[error(
+        "failed to read block {block}: its labels need {needed} bytes of memory, but the memory limit \
+         of the process allows only {limit}"
+    )]
+    ScanMemory {
+        /// The ID of the source block.
+        block: Ulid,
+        /// The estimated memory in bytes.
+        needed: u64,
+        /// The limit in bytes.
+        limit: u64,
+    },
     /// There are too many source blocks.
     #[error("cannot compact {found} blocks at once, the limit is {limit}")]
     TooMany {
@@ -48,6 +70,7 @@ impl CompactError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Source { error, .. } | Self::Output(error) => error.kind(),
+            Self::LabelMemory { .. } | Self::ScanMemory { .. } => ErrorKind::Unavailable,
             Self::TooMany { .. } | Self::Resolution { .. } => ErrorKind::Invalid,
         }
     }

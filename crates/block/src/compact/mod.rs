@@ -13,6 +13,7 @@
 //! Raw samples are read and decoded once, even if several resolutions are built from them.
 
 mod error;
+mod label_memory;
 mod outputs;
 mod series;
 mod sources;
@@ -25,6 +26,7 @@ use varve_model::rollup::Resolution;
 use varve_model::{SeriesFilter, TenantId, TimeRange};
 
 pub use self::error::CompactError;
+pub use self::label_memory::LabelLimits;
 use self::outputs::Outputs;
 use self::series::SeriesMerger;
 use self::sources::Sources;
@@ -59,6 +61,8 @@ pub struct CompactSpec {
     /// The memory for the encoded samples and shared vectors of all sources, in bytes. A lower value
     /// causes smaller and repeated reads.
     pub buffer_bytes: u64,
+    /// The limits on the memory for labels.
+    pub label_limits: LabelLimits,
 }
 
 /// The output of a compaction for one resolution.
@@ -106,13 +110,14 @@ pub struct CompactTarget {
 ///
 /// * Up to `spec.buffer_bytes` of encoded samples and shared vectors, unless a few series are larger
 ///   than that.
-/// * The footers of each source, the pages that its last batch was read from, and the labels of one
-///   row group (at most 262,144 series).
-/// * The `BlockWriter` state of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
+/// * The footers of each source, and the pages that its last batch was read from.
+/// * The write buffers of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
+/// * The labels of the sources and outputs, up to `spec.label_limits`.
 ///
 /// # Errors
 ///
 /// `CompactError::Source` identifies an unreadable block, so that the caller can retry without it.
+/// After `CompactError::LabelMemory`, the caller can retry with narrower hash ranges.
 /// After any error, the caller must remove the files left in `dir`.
 pub async fn compact(
     sources: &[BlockReader],
@@ -134,17 +139,22 @@ pub async fn compact(
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
         let mut merger = SeriesMerger::new(spec, is_active);
         let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
-        let mut all = Sources::open(sources, outputs.hashes(), spec.buffer_bytes);
+        let (mut all, memory) = Sources::open(sources, outputs.hashes(), spec).await?;
         while let Some(series) = all.next().await? {
             if !spec.filter.keeps(&series.labels) {
                 continue;
             }
             outputs.push(&merger.merge(series)?)?;
+            memory.update(outputs.memory())?;
         }
         for source in sources {
             let id = source.entry().id;
             let metadata = source.metadata().await.map_err(|e| CompactError::source(id, e))?;
             outputs.add_metadata(&metadata);
+            // Metadata cannot be divided by hash, and the rewrite of one block must stay possible.
+            if sources.len() > 1 {
+                memory.update(outputs.memory())?;
+            }
         }
         blocks.extend(outputs.finish()?);
     }

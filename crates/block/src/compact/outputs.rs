@@ -135,6 +135,11 @@ impl Outputs {
         }
     }
 
+    /// Estimates the peak memory of the writers, in bytes.
+    pub(super) fn memory(&self) -> u64 {
+        self.0.iter().map(|output| output.writer.memory()).sum()
+    }
+
     /// Finishes and returns the blocks that have at least one series.
     pub(super) fn finish(self) -> Result<Vec<FinishedBlock>, CompactError> {
         let written = self.0.into_iter().filter(|output| !output.writer.is_empty());

@@ -6,12 +6,14 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures::future::{TryFutureExt, try_join_all};
 use futures::stream::{self, BoxStream, Peekable, StreamExt};
 use ulid::Ulid;
 use varve_model::{Exemplar, Labels, TimeRange};
 
-use super::{CompactError, MAX_SOURCES};
-use crate::read::FullSeries;
+use super::label_memory::LabelMemory;
+use super::{CompactError, CompactSpec, MAX_SOURCES};
+use crate::read::{FullSeries, SequentialReader};
 use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 
 /// Encoded samples get `1 / SAMPLE_SHARE` of the buffer memory. The rest is for the two kinds of files
@@ -61,25 +63,33 @@ struct Source {
 
 impl Sources {
     /// Starts reading the series whose hash is in `hashes`, from at most [`MAX_SOURCES`] blocks.
-    pub(super) fn open(
+    pub(super) async fn open(
         blocks: &[BlockReader],
         hashes: RangeInclusive<u64>,
-        buffer_bytes: u64,
-    ) -> Self {
-        let per_source = buffer_bytes / blocks.len().max(1) as u64;
+        spec: &CompactSpec,
+    ) -> Result<(Self, LabelMemory), CompactError> {
+        let per_source = spec.buffer_bytes / blocks.len().max(1) as u64;
         let sample_bytes = per_source / SAMPLE_SHARE;
         // Each source buffers two batches: the current one and the next.
         let batch_bytes = (sample_bytes / 2).min(BATCH_BYTES);
         let vector_bytes = (per_source - sample_bytes) / 2;
-        let open = |(number, block): (usize, &BlockReader)| Source {
-            id: (number, block.entry().id),
-            range: block.entry().range,
-            batches: block.read_sequentially(hashes.clone(), batch_bytes, vector_bytes).peekable(),
+        let mut opening = Vec::new();
+        for block in blocks {
+            let id = block.entry().id;
+            let open = SequentialReader::open(block, hashes.clone(), batch_bytes, vector_bytes);
+            let open = open.map_err(move |error| CompactError::source(id, error));
+            opening.push(open.map_ok(move |reader| (id, reader)));
+        }
+        let mut readers = try_join_all(opening).await?;
+        let memory = LabelMemory::for_sources(&spec.label_limits, &mut readers).await?;
+        let all = readers.into_iter().enumerate().map(|(number, (id, reader))| Source {
+            id: (number, id),
+            range: blocks[number].entry().range,
+            batches: reader.into_stream().peekable(),
             batch: Vec::new().into_iter(),
-        };
-        let all = blocks.iter().enumerate().map(open).collect();
+        });
         let unqueued = (0..blocks.len()).map(|at| 1 << at).sum();
-        Self { all, queue: Vec::new(), unqueued }
+        Ok((Self { all: all.collect(), queue: Vec::new(), unqueued }, memory))
     }
 
     /// Returns the next series in `block_order`, or `None` if all sources are exhausted.

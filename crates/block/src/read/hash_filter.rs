@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use varve_model::{HashRange, Labels};
+use varve_runtime::memory::Lease;
 
-use super::budget::Account;
 use crate::Result;
 
 /// The number of series whose prefixes are allocated together.
@@ -25,15 +25,15 @@ const _: () = assert!(HashRange::MAX_BITS <= u16::BITS);
 /// The leading 16 bits of the hashes of a block's series, by row of `series.parquet`.
 pub(super) struct HashPrefixes {
     pages: Box<[OnceLock<Box<[AtomicU16]>>]>,
-    account: Arc<Account>,
+    lease: Arc<Lease>,
 }
 
 impl HashPrefixes {
-    pub(super) fn new(rows: u64, account: Arc<Account>) -> Self {
+    pub(super) fn new(rows: u64, lease: Arc<Lease>) -> Self {
         let pages: Box<[_]> =
             (0..rows.div_ceil(PAGE_ROWS as u64)).map(|_| OnceLock::new()).collect();
-        account.charge(size_of_val(&*pages));
-        Self { pages, account }
+        lease.force(size_of_val(&*pages) as u64);
+        Self { pages, lease }
     }
 
     /// Returns the prefix of a row, or `None` if the file has no such row.
@@ -42,7 +42,7 @@ impl HashPrefixes {
         let row = usize::try_from(row).ok()?;
         let page = self.pages.get(row / PAGE_ROWS)?.get_or_init(|| {
             // The queries that need prefixes most are also the queries that exhaust the budget.
-            self.account.charge(PAGE_ROWS * size_of::<AtomicU16>());
+            self.lease.force((PAGE_ROWS * size_of::<AtomicU16>()) as u64);
             (0..PAGE_ROWS).map(|_| AtomicU16::new(UNKNOWN)).collect()
         });
         page.get(row % PAGE_ROWS)
@@ -90,7 +90,7 @@ mod tests {
     fn later_shards_build_only_their_own_label_sets() {
         let set = |i: usize| Labels::from_pairs([("i", i.to_string())]).expect("valid");
         let all: Vec<Labels> = (0..3000).map(set).collect();
-        let prefixes = Arc::new(HashPrefixes::new(3000, Arc::new(ReaderPool::new(0).account())));
+        let prefixes = Arc::new(HashPrefixes::new(3000, Arc::new(ReaderPool::new(0).lease())));
         let mut built = 0;
         for range in HashRange::ALL.split(4) {
             let filter = HashFilter::new(range, Arc::clone(&prefixes));

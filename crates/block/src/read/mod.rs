@@ -44,17 +44,17 @@ use varve_model::format::Data;
 use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
+use varve_runtime::memory::Lease;
 
 use self::batching::batched;
-use self::budget::Account;
 use self::deletions::{Deletions, apply_to_stream};
 pub use self::pool::ReaderPool;
 use self::rows::{LabelProjection, MatchedSeries};
 use self::sample_table::SampleTable;
 use self::samples::ChunkReader;
-use self::scan::{scan, schema_of};
+use self::scan::{scan, scan_memory, schema_of};
 use self::scan_gate::ScanGate;
-pub(crate) use self::sequential::FullSeries;
+pub(crate) use self::sequential::{FullSeries, SequentialReader};
 use self::series_table::SeriesTable;
 use self::source::Source;
 use self::vectors::VectorCache;
@@ -105,7 +105,7 @@ struct Inner {
     /// The cache of the integer sequences in `vectors.parquet`, which only rollup blocks have.
     window_vectors: Arc<Mutex<VectorCache>>,
     /// The memory used by the entry, the footers and the tables.
-    account: Arc<Account>,
+    lease: Arc<Lease>,
 }
 
 impl BlockReader {
@@ -116,7 +116,7 @@ impl BlockReader {
 
     /// Creates a reader whose caches use the memory budget of `pool`.
     pub fn with_pool(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
-        let gate = ScanGate::open(Arc::clone(&pool.budget));
+        let gate = ScanGate::open(pool.budget.clone());
         let digests = entry.digests.clone().map(Arc::new);
         let inner = Arc::new(Inner::new(pool, entry, files));
         let (deletions, hash_range) = (Arc::default(), HashRange::ALL);
@@ -383,6 +383,12 @@ impl BlockReader {
         Ok(matched.into_iter().filter_map(to_result).collect())
     }
 
+    /// Estimates the memory needed to scan the labels of the block's series, in bytes. Reads only the
+    /// footer of `series.parquet`.
+    pub async fn scan_memory(&self) -> Result<u64> {
+        Ok(scan_memory(&self.inner.require(SERIES).await?))
+    }
+
     /// Reads every byte of the block's files and verifies its checksum. Needs no `block.json`.
     pub async fn verify(&self) -> Result<()> {
         for name in FILES {
@@ -404,17 +410,19 @@ impl BlockReader {
 
 impl Inner {
     fn new(pool: Arc<ReaderPool>, entry: BlockEntry, files: Arc<dyn BlockFiles>) -> Self {
-        let account = Arc::new(pool.account());
-        account.charge(READER_OVERHEAD + entry.filter.as_ref().map_or(0, |filter| filter.size()));
+        let lease = Arc::new(pool.lease());
+        lease.force(
+            (READER_OVERHEAD + entry.filter.as_ref().map_or(0, |filter| filter.size())) as u64,
+        );
         Self {
             entry,
             files,
             open: Default::default(),
             tables: OnceLock::new(),
-            vectors: VectorCache::new(pool.account()),
-            window_vectors: VectorCache::new(pool.account()),
+            vectors: VectorCache::new(pool.lease()),
+            window_vectors: VectorCache::new(pool.lease()),
             pool,
-            account,
+            lease,
         }
     }
 
@@ -422,12 +430,8 @@ impl Inner {
     async fn tables(&self) -> Result<(Arc<SeriesTable>, Arc<SampleTable>)> {
         let (series, samples) = futures::try_join!(self.require(SERIES), self.require(SAMPLES))?;
         let create = || {
-            let series =
-                SeriesTable::new(series, Arc::clone(&self.account), Arc::clone(&self.pool));
-            (
-                Arc::new(series),
-                Arc::new(SampleTable::new(samples.rows(), Arc::clone(&self.account))),
-            )
+            let series = SeriesTable::new(series, Arc::clone(&self.lease), Arc::clone(&self.pool));
+            (Arc::new(series), Arc::new(SampleTable::new(samples.rows(), Arc::clone(&self.lease))))
         };
         Ok(self.tables.get_or_init(create).clone())
     }
@@ -465,7 +469,7 @@ impl Inner {
         });
         let mut source = source.await?;
         source.page_cache = self.pool.pages.as_ref().map(|pages| Arc::new(pages.file()));
-        self.account.charge(source.metadata.metadata().memory_size());
+        self.lease.force(source.metadata.metadata().memory_size() as u64);
         *slot = Some(source.clone());
         Ok(Some(source))
     }

@@ -13,8 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
+use varve_runtime::memory::Lease;
 
-use super::budget::Account;
+use super::budget::try_reserve;
 
 /// The memory usage of a cached page in addition to its contents, in bytes.
 const PAGE_OVERHEAD: usize = 192;
@@ -52,7 +53,7 @@ struct Entries {
     positions: BTreeMap<Key, usize>,
     /// The number of evictions, from which the next page to evict is derived.
     evictions: u64,
-    account: Account,
+    lease: Lease,
 }
 
 /// The cached pages of one file. They are evicted when this value is dropped.
@@ -62,10 +63,10 @@ pub(super) struct FilePages {
 }
 
 impl PageCache {
-    /// Creates a cache that charges at most `capacity` bytes to `account`.
-    pub(super) fn new(account: Account, capacity: usize) -> Arc<Self> {
+    /// Creates a cache that charges at most `capacity` bytes to `lease`.
+    pub(super) fn new(lease: Lease, capacity: usize) -> Arc<Self> {
         let entries =
-            Entries { pages: Vec::new(), positions: BTreeMap::new(), evictions: 0, account };
+            Entries { pages: Vec::new(), positions: BTreeMap::new(), evictions: 0, lease };
         Arc::new(Self { capacity, next_file: AtomicU64::new(0), entries: Mutex::new(entries) })
     }
 
@@ -83,7 +84,7 @@ impl Entries {
     fn remove(&mut self, position: usize) {
         let (key, page) = self.pages.swap_remove(position);
         self.positions.remove(&key);
-        self.account.release(page.memory());
+        self.lease.shrink(page.memory() as u64);
         if let Some((moved, _)) = self.pages.get(position) {
             self.positions.insert(*moved, position);
         }
@@ -105,7 +106,7 @@ impl FilePages {
         if entries.positions.contains_key(&key) {
             return;
         }
-        while entries.account.bytes() > others || !entries.account.try_reserve(bytes) {
+        while entries.lease.bytes() as usize > others || !try_reserve(&entries.lease, bytes) {
             if entries.pages.is_empty() {
                 return;
             }
@@ -133,15 +134,15 @@ impl Drop for FilePages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::read::budget::Budget;
+    use varve_runtime::memory::MemoryPool;
 
     #[test]
     fn repeated_scan_of_too_many_pages_finds_some_and_stays_within_the_capacity() {
         let page = |n: u64| {
             Arc::new(PlainPage { data: vec![0; 1000].into(), offsets: Box::new([n as u32]) })
         };
-        let (budget, capacity) = (Budget::new(1 << 30), 100 * page(0).memory());
-        let cache = PageCache::new(budget.account(), capacity);
+        let (budget, capacity) = (MemoryPool::new(1 << 30), 100 * page(0).memory());
+        let cache = PageCache::new(budget.lease(), capacity);
         let (file, other) = (cache.file(), cache.file());
         let mut hits = 0;
         for n in (0..120).cycle().take(1200) {
@@ -149,12 +150,12 @@ mod tests {
                 Some(found) => hits += usize::from(found.offsets[0] == n as u32),
                 None => file.insert(n, &page(n)),
             }
-            assert!(budget.used() <= capacity && other.get(n).is_none());
+            assert!(budget.used() as usize <= capacity && other.get(n).is_none());
         }
         assert!(hits > 500, "{hits} hits");
         other.insert(7, &page(7));
         drop(file);
         assert!(other.get(7).is_some());
-        assert_eq!(budget.used(), page(7).memory());
+        assert_eq!(budget.used() as usize, page(7).memory());
     }
 }

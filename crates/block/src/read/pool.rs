@@ -5,8 +5,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use varve_model::{LabelSet, Labels};
+use varve_runtime::memory::{Lease, MemoryPool};
 
-use super::budget::{Account, Budget};
+use super::budget::try_reserve;
 use super::page_cache::PageCache;
 
 /// The minimum pool size at which unused label sets are purged automatically.
@@ -20,7 +21,7 @@ const PAGE_CACHE_DIVISOR: usize = 4;
 /// The memory budget and the label sets that several block readers share.
 #[derive(Debug)]
 pub struct ReaderPool {
-    pub(super) budget: Arc<Budget>,
+    pub(super) budget: MemoryPool,
     /// The page cache. A reader that shares no pool has none, because it reads each page once.
     pub(super) pages: Option<Arc<PageCache>>,
     sets: Mutex<Sets>,
@@ -29,7 +30,7 @@ pub struct ReaderPool {
 #[derive(Debug)]
 struct Sets {
     all: LabelSet,
-    account: Account,
+    lease: Lease,
     /// The pool size that triggers the next purge.
     limit: usize,
 }
@@ -47,14 +48,14 @@ impl ReaderPool {
     /// bytes per series that a shard has matched, and one scan per request
     /// ([`BlockReader::share_request`](super::BlockReader::share_request)) can exceed the limit.
     pub fn new(limit: usize) -> Self {
-        let budget = Budget::new(limit);
-        let sets = Sets { all: LabelSet::default(), account: budget.account(), limit: 0 };
-        let pages = Some(PageCache::new(budget.account(), limit / PAGE_CACHE_DIVISOR));
+        let budget = MemoryPool::new(limit as u64);
+        let sets = Sets { all: LabelSet::default(), lease: budget.lease(), limit: 0 };
+        let pages = Some(PageCache::new(budget.lease(), limit / PAGE_CACHE_DIVISOR));
         Self { budget, pages, sets: Mutex::new(sets) }
     }
 
-    pub(super) fn account(&self) -> Account {
-        self.budget.account()
+    pub(super) fn lease(&self) -> Lease {
+        self.budget.lease()
     }
 
     /// Returns the pooled label set equal to `labels`, adding it if necessary. Returns `None` if the
@@ -68,7 +69,7 @@ impl ReaderPool {
             sets.purge();
             sets.limit = 2 * sets.all.len();
         }
-        sets.account.try_reserve(size_of_set(labels)).then(|| {
+        try_reserve(&sets.lease, size_of_set(labels)).then(|| {
             sets.all.insert(labels.clone());
             labels.clone()
         })
@@ -81,7 +82,7 @@ impl ReaderPool {
 
     /// Returns the memory usage of the pool and all of its readers, in bytes.
     pub fn memory(&self) -> usize {
-        self.budget.used()
+        self.budget.used() as usize
     }
 }
 
@@ -90,7 +91,7 @@ impl Sets {
         self.all.retain(|labels| {
             let held = labels.is_shared();
             if !held {
-                self.account.release(size_of_set(labels));
+                self.lease.shrink(size_of_set(labels) as u64);
             }
             held
         });

@@ -10,8 +10,9 @@ use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::RowGroupSelection;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{TimeRange, TimeRanges};
+use varve_runtime::memory::Lease;
 
-use super::budget::Account;
+use super::budget::try_borrow;
 use super::column::{column, ints, longs};
 use super::rows::MatchedSeries;
 use super::samples::{LocatedRow, group_selections};
@@ -50,14 +51,14 @@ pub(super) struct SampleTable {
     /// The number of rows in the file.
     rows: u64,
     pages: Box<[OnceLock<Box<[SampleRow]>>]>,
-    account: Arc<Account>,
+    lease: Arc<Lease>,
 }
 
 impl SampleTable {
-    pub(super) fn new(rows: u64, account: Arc<Account>) -> Self {
+    pub(super) fn new(rows: u64, lease: Arc<Lease>) -> Self {
         let pages: Box<[_]> = (0..rows.div_ceil(PAGE_ROWS)).map(|_| OnceLock::new()).collect();
-        account.charge(size_of_val(&*pages));
-        Self { rows, pages, account }
+        lease.force(size_of_val(&*pages) as u64);
+        Self { rows, pages, lease }
     }
 
     /// Returns the rows of the given series that overlap `times`, or `None` if some of them are not
@@ -102,10 +103,9 @@ impl SampleTable {
         let ranges = self.row_ranges(&pages);
         let count: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         // The rows exist twice while they are copied into pages.
-        let Some(_reserved) = self
-            .account
-            .try_borrow(2 * count as usize * size_of::<SampleRow>())
-            .filter(|_| count > 0)
+        let Some(_reserved) =
+            try_borrow(self.lease.pool(), 2 * count as usize * size_of::<SampleRow>())
+                .filter(|_| count > 0)
         else {
             return Ok(());
         };
@@ -118,7 +118,7 @@ impl SampleTable {
         }
         for (page, rows) in pages.into_iter().zip(read.chunks(PAGE_ROWS as usize)) {
             if self.pages[page as usize].set(rows.into()).is_ok() {
-                self.account.charge(size_of_val(rows));
+                self.lease.force(size_of_val(rows) as u64);
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use parquet::arrow::arrow_reader::{
     ArrowPredicate, ArrowPredicateFn, RowFilter, RowGroupSelection,
 };
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
-use parquet::file::metadata::ParquetMetaData;
+use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
 use super::column::DictionaryColumn;
@@ -53,6 +53,22 @@ pub(super) fn schema_of(metadata: &ParquetMetaData) -> Result<SchemaRef> {
         return Err(BlockError::corrupt(SERIES, detail));
     }
     Ok(schema::series(&names))
+}
+
+/// Estimates the memory that a scan of all labels needs, in bytes. A scan holds one row group, its
+/// decoded dictionaries, and one batch of label sets.
+pub(super) fn scan_memory(source: &Source) -> u64 {
+    let of_group = |group: &RowGroupMetaData| {
+        let batch_share = (BATCH_ROWS as f64 / group.num_rows().max(1) as f64).min(1.0);
+        let columns = group.columns().iter().map(|column| {
+            let decoded = column.uncompressed_size();
+            let text = column.unencoded_byte_array_data_bytes().unwrap_or(0).max(decoded);
+            // A dictionary exists as a page and as an array. Label names double a label set.
+            column.compressed_size() as f64 + 2.0 * (decoded as f64 + text as f64 * batch_share)
+        });
+        columns.sum::<f64>() as u64
+    };
+    source.metadata.metadata().row_groups().iter().map(of_group).max().unwrap_or(0)
 }
 
 /// Streams the series that satisfy all matchers, in block order.

@@ -7,27 +7,27 @@ use std::sync::Arc;
 
 use futures::lock::{Mutex, OwnedMutexGuard};
 use parquet::file::metadata::RowGroupMetaData;
+use varve_runtime::memory::{Lease, MemoryPool};
 
 use super::BlockReader;
-use super::budget::{Account, Budget};
 
 /// Admits the scans of one request.
 #[derive(Clone)]
 pub(super) struct ScanGate {
-    budget: Arc<Budget>,
+    budget: MemoryPool,
     /// Held by the request's one scan that may exceed the budget. If `None`, no scan waits.
     overdraft: Option<Arc<Mutex<()>>>,
 }
 
 /// The memory of a running scan. It is returned when this value is dropped.
 pub(super) struct ScanPermit {
-    _account: Account,
+    _lease: Lease,
     _overdraft: Option<OwnedMutexGuard<()>>,
 }
 
 impl ScanGate {
     /// Creates a gate that charges scans to `budget`, and never delays them.
-    pub(super) fn open(budget: Arc<Budget>) -> Self {
+    pub(super) fn open(budget: MemoryPool) -> Self {
         Self { budget, overdraft: None }
     }
 
@@ -36,17 +36,17 @@ impl ScanGate {
         // A dictionary exists twice while it is decoded: as a page, and as an array.
         let size = |at: &usize| usize::try_from(group.column(*at).uncompressed_size()).unwrap_or(0);
         let bytes = columns.iter().map(size).fold(0, usize::saturating_add).saturating_mul(2);
-        let (account, mut overdraft) = (self.budget.account(), None);
-        while !account.try_reserve_required(bytes) {
+        let (lease, mut overdraft) = (self.budget.lease(), None);
+        while lease.grow(bytes as u64).is_err() {
             match self.overdraft.as_ref().filter(|_| overdraft.is_none()) {
                 Some(lock) => overdraft = Some(Arc::clone(lock).lock_owned().await),
                 None => {
-                    account.charge(bytes);
-                    return ScanPermit { _account: account, _overdraft: overdraft };
+                    lease.force(bytes as u64);
+                    return ScanPermit { _lease: lease, _overdraft: overdraft };
                 }
             }
         }
-        ScanPermit { _account: account, _overdraft: None }
+        ScanPermit { _lease: lease, _overdraft: None }
     }
 }
 
@@ -65,6 +65,6 @@ impl BlockReader {
 
     /// Returns a reader for a scan that runs inside another scan, and therefore must not wait.
     pub(super) fn nested(&self) -> Self {
-        Self { gate: ScanGate::open(Arc::clone(&self.gate.budget)), ..self.clone() }
+        Self { gate: ScanGate::open(self.gate.budget.clone()), ..self.clone() }
     }
 }

@@ -13,7 +13,7 @@ use super::retained::RetainedFiles;
 use super::rollups::RollupReader;
 use super::rows::{LabelProjection, MatchedSeries};
 use super::samples::ChunkReader;
-use super::scan::scan;
+use super::scan::{scan, scan_memory};
 use super::source::Source;
 use super::{BlockReader, Inner};
 use crate::rollup::{EncodedRollup, EncodedWindows};
@@ -40,7 +40,9 @@ impl FullSeries {
 }
 
 /// The state of a sequential read of one block.
-struct SequentialReader {
+pub(crate) struct SequentialReader {
+    /// The result of [`BlockReader::scan_memory`].
+    pub(crate) scan_memory: u64,
     files: Arc<RetainedFiles>,
     matched: BoxStream<'static, Result<Vec<MatchedSeries>>>,
     /// Scanned series whose samples have not been read yet.
@@ -58,31 +60,12 @@ struct SequentialReader {
     deletions: Arc<Deletions>,
 }
 
-impl BlockReader {
-    /// Streams all series whose hash is in `hashes`, in block order.
-    ///
-    /// Each batch is non-empty and has about `bytes` bytes of encoded samples. The reader holds
-    /// only one batch, the labels of one row group, and files of shared vectors of up to
-    /// `vector_bytes` in memory. The stream ends after the first error.
-    pub(crate) fn read_sequentially(
-        &self,
-        hashes: RangeInclusive<u64>,
-        bytes: u64,
-        vector_bytes: u64,
-    ) -> BoxStream<'static, Result<Vec<FullSeries>>> {
-        let reader = self.clone();
-        let open = async move {
-            let state = SequentialReader::open(&reader, hashes, bytes, vector_bytes).await?;
-            Ok::<_, BlockError>(stream::try_unfold(state, |mut state| async move {
-                Ok(state.next().await?.map(|batch| (batch, state)))
-            }))
-        };
-        stream::once(open).try_flatten().boxed()
-    }
-}
-
 impl SequentialReader {
-    async fn open(
+    /// Reads the footers of a block, in order to read all series whose hash is in `hashes`.
+    ///
+    /// The reader holds one batch of about `batch_bytes` bytes of encoded samples, the labels of one
+    /// row group, and files of shared vectors of up to `vector_bytes` in memory.
+    pub(crate) async fn open(
         reader: &BlockReader,
         hashes: RangeInclusive<u64>,
         batch_bytes: u64,
@@ -98,6 +81,7 @@ impl SequentialReader {
             _ => Some(RollupReader::open(inner).await?),
         };
         Ok(Self {
+            scan_memory: scan_memory(&series),
             files,
             matched: scan(series, &reader.gate, Vec::new(), LabelProjection::All),
             waiting: VecDeque::new(),
@@ -111,6 +95,39 @@ impl SequentialReader {
             batch_bytes,
             deletions: Arc::clone(&reader.deletions),
         })
+    }
+
+    /// Scans the next batch of labels ahead of its samples. Returns the memory of the kept label sets
+    /// in bytes, or `None` when the scan is complete and has released its row group.
+    pub(crate) async fn preload_labels(&mut self) -> Result<Option<u64>> {
+        let before = self.waiting.len();
+        let has_scanned = self.scan_batch().await?;
+        self.files.end_batch();
+        let memory = |one: &MatchedSeries| one.labels.memory() + 2 * size_of::<MatchedSeries>();
+        let bytes: usize = self.waiting.range(before..).map(memory).sum();
+        Ok(has_scanned.then_some(bytes as u64))
+    }
+
+    /// Streams the series in block order, in non-empty batches. The stream ends after the first error.
+    pub(crate) fn into_stream(self) -> BoxStream<'static, Result<Vec<FullSeries>>> {
+        let batches = stream::try_unfold(self, |mut reader| async move {
+            Ok::<_, BlockError>(reader.next().await?.map(|batch| (batch, reader)))
+        });
+        batches.boxed()
+    }
+
+    /// Queues the requested series of the next batch of labels. Returns `false` at the end.
+    async fn scan_batch(&mut self) -> Result<bool> {
+        let Some(matched) = self.matched.try_next().await? else {
+            self.matched = stream::empty().boxed();
+            return Ok(false);
+        };
+        for one in matched {
+            if self.check_series(&one.labels)? {
+                self.waiting.push_back(one);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns the next batch of series that still have data after deletions.
@@ -127,11 +144,8 @@ impl SequentialReader {
 
     async fn read(&mut self) -> Result<Option<Vec<FullSeries>>> {
         while self.waiting.is_empty() {
-            let Some(matched) = self.matched.try_next().await? else { return Ok(None) };
-            for one in matched {
-                if self.check_series(&one.labels)? {
-                    self.waiting.push_back(one);
-                }
+            if !self.scan_batch().await? {
+                return Ok(None);
             }
         }
         let count = self.sizes.count_fitting(&self.waiting, self.batch_bytes);

@@ -17,8 +17,9 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{HashRange, Labels, Matcher};
+use varve_runtime::memory::Lease;
 
-use super::budget::Account;
+use super::budget::try_borrow;
 use super::column::DictionaryColumn;
 use super::hash_filter::{HashFilter, HashPrefixes};
 use super::pool::ReaderPool;
@@ -50,7 +51,7 @@ pub(super) struct SeriesTable {
     has_had_wide_query: AtomicBool,
     /// Held while pages are loaded, so that concurrent queries do not decode them twice.
     loading: Mutex<()>,
-    account: Arc<Account>,
+    lease: Arc<Lease>,
     pool: Arc<ReaderPool>,
 }
 
@@ -64,15 +65,15 @@ struct Page {
 }
 
 impl SeriesTable {
-    pub(super) fn new(source: Source, account: Arc<Account>, pool: Arc<ReaderPool>) -> Self {
+    pub(super) fn new(source: Source, lease: Arc<Lease>, pool: Arc<ReaderPool>) -> Self {
         let pages =
             |rows: i64| (0..(rows as usize).div_ceil(PAGE_ROWS)).map(|_| OnceLock::new()).collect();
         let groups = source.metadata.metadata().row_groups().iter();
         let groups: Vec<Box<[_]>> = groups.map(|group| pages(group.num_rows())).collect();
-        account.charge(groups.iter().map(|pages| size_of_val(&**pages)).sum());
+        lease.force(groups.iter().map(|pages| size_of_val(&**pages) as u64).sum());
         let (has_had_wide_query, loading) = Default::default();
-        let prefixes = Arc::new(HashPrefixes::new(source.rows(), Arc::clone(&account)));
-        Self { source, groups, prefixes, has_had_wide_query, loading, account, pool }
+        let prefixes = Arc::new(HashPrefixes::new(source.rows(), Arc::clone(&lease)));
+        Self { source, groups, prefixes, has_had_wide_query, loading, lease, pool }
     }
 
     /// Streams the series that satisfy all matchers and are in `hash_range`, in block order.
@@ -138,7 +139,8 @@ impl SeriesTable {
         // The file's uncompressed size bounds the size of its dictionaries.
         let dictionaries = usize::try_from(metadata.total_byte_size()).unwrap_or(usize::MAX);
         let per_row = metadata.num_columns() * size_of::<i32>() + size_of::<OnceLock<Labels>>();
-        let Some(_reserved) = self.account.try_borrow(dictionaries.saturating_add(rows * per_row))
+        let Some(_reserved) =
+            try_borrow(self.lease.pool(), dictionaries.saturating_add(rows * per_row))
         else {
             return Ok(false);
         };
@@ -157,7 +159,7 @@ impl SeriesTable {
         for number in missing {
             let Some(batch) = stream.try_next().await? else { break };
             let (page, bytes) = Page::new(&batch, &mut dictionaries)?;
-            self.account.charge(bytes);
+            self.lease.force(bytes as u64);
             let _ = self.groups[group][number].set(page);
         }
         Ok(true)

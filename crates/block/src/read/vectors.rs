@@ -12,8 +12,9 @@ use foldhash::fast::RandomState;
 use futures::lock::Mutex;
 use futures::stream::TryStreamExt;
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
+use varve_runtime::memory::Lease;
 
-use super::budget::Account;
+use super::budget::try_reserve;
 use super::column::{Blobs, ints};
 use super::samples::{ChunkReader, group_selections};
 use super::source::{Source, batches, from_parquet};
@@ -31,7 +32,7 @@ pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;
 /// A size-limited cache of vectors.
 pub(super) struct VectorCache {
     by_id: VectorsById,
-    account: Account,
+    lease: Lease,
 }
 
 /// The timestamp sequences from `timestamps.parquet` that one read needs.
@@ -68,8 +69,8 @@ impl ChunkReader {
 }
 
 impl VectorCache {
-    pub(super) fn new(account: Account) -> Arc<Mutex<Self>> {
-        Arc::new(Mutex::new(Self { by_id: VectorsById::default(), account }))
+    pub(super) fn new(lease: Lease) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { by_id: VectorsById::default(), lease }))
     }
     /// Returns the vectors with the given IDs, fetching uncached vectors.
     pub(super) async fn read(
@@ -96,11 +97,11 @@ impl VectorCache {
             // Copy the bytes so that the cache does not retain the whole page.
             let bytes = Bytes::copy_from_slice(bytes);
             let size = bytes.len() + size_of::<(i32, (u32, Bytes))>();
-            if cache.account.bytes() + size > MAX_CACHE_BYTES {
+            if cache.lease.bytes() as usize + size > MAX_CACHE_BYTES {
                 cache.by_id = VectorsById::default();
-                cache.account.release(cache.account.bytes());
+                cache.lease.set(0);
             }
-            if cache.account.try_reserve(size) {
+            if try_reserve(&cache.lease, size) {
                 cache.by_id.insert(*id, (*count, bytes.clone()));
             }
             vectors.insert(*id, (*count, bytes));

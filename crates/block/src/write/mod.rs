@@ -43,6 +43,9 @@ use crate::rollup::WindowColumns;
 use crate::schema::TIMESTAMPS;
 use crate::{BlockCounts, BlockEntry, BlockError, BlockMeta, Result, block_order};
 
+/// The memory per metadata entry in bytes, without its text.
+const METADATA_BYTES: usize = 700;
+
 /// A complete block in a local directory. Its files have not been fsynced.
 #[derive(Clone, Debug)]
 pub struct FinishedBlock {
@@ -85,6 +88,8 @@ pub struct BlockWriter {
     rolled_up: Vec<i64>,
     exemplars: ExemplarWriter,
     metadata: BTreeMap<String, BTreeSet<Metadata>>,
+    /// The estimated peak memory for `metadata`, in bytes.
+    metadata_memory: usize,
     encoded: Vec<u8>,
     encoded_starts: Vec<u8>,
 }
@@ -117,6 +122,7 @@ impl BlockWriter {
             rolled_up: Vec::new(),
             exemplars: ExemplarWriter::new(dir, layout),
             metadata: BTreeMap::new(),
+            metadata_memory: 0,
             encoded: Vec::new(),
             encoded_starts: Vec::new(),
         })
@@ -205,10 +211,20 @@ impl BlockWriter {
     /// so the result does not depend on insertion order.
     pub fn metadata(&mut self, metric: &str, metadata: &Metadata) {
         let entries = self.metadata.entry(metric.to_owned()).or_default();
-        entries.insert(metadata.clone());
+        let is_new = entries.insert(metadata.clone());
         if entries.len() > MAX_METADATA {
             entries.pop_last();
+        } else if is_new {
+            let text = metric.len() + metadata.help.len() + metadata.unit.len();
+            self.metadata_memory += METADATA_BYTES + 2 * text;
         }
+    }
+
+    /// Estimates the peak memory in bytes for the labels, timestamp sequences and metadata added so
+    /// far. The writer reaches the peak in [`BlockWriter::finish`].
+    pub(crate) fn memory(&self) -> u64 {
+        let vectors = self.vectors.memory() + self.rollup.as_ref().map_or(0, RollupSpool::memory);
+        (self.vocabulary.memory + vectors + self.metadata_memory) as u64
     }
 
     /// Narrows the block's hash range to the smallest aligned range that contains the series

@@ -51,6 +51,11 @@ impl RollupSpool {
         })
     }
 
+    /// Returns the estimated memory usage in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.vectors.memory()
+    }
+
     /// Adds the per-window aggregates that belong to the next row of `samples.parquet`.
     pub(super) fn add(
         &mut self,

@@ -32,6 +32,9 @@ const BATCH_BYTES: usize = 8 << 20;
 /// The read buffer size in bytes for random access to vectors.
 const SEEK_BYTES: usize = 8 << 10;
 
+/// The memory per distinct vector in bytes, including its hash table entries.
+const VECTOR_BYTES: usize = 128;
+
 /// One distinct sequence of timestamps.
 pub(super) struct Vector {
     /// The offset of the encoded vector in the spool.
@@ -75,6 +78,11 @@ impl TimesSpool {
         let spool = Spool::create(dir, spool)?;
         let (vectors, ids, copied) = (Vec::new(), HashMap::new(), HashMap::new());
         Ok(Self { spool, vectors, ids, copied, raw: Vec::new(), encoded: Vec::new() })
+    }
+
+    /// Returns the estimated memory usage in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.vectors.len() * VECTOR_BYTES
     }
 
     /// Records that a row uses the timestamps of `chunk`. Returns the number that identifies this

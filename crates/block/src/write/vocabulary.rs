@@ -27,6 +27,12 @@ const BATCH_BYTES: usize = 8 << 20;
 /// The minimum number of series that must have a label for the label to get its own column.
 const MIN_SERIES_PER_COLUMN: u64 = 32;
 
+/// Peak memory per distinct label value, and per distinct label name, without their text.
+const VALUE_BYTES: usize = 128;
+const NAME_BYTES: usize = 400;
+/// Copies of each distinct text that exist while `series.parquet` is written.
+const TEXT_COPIES: usize = 5;
+
 /// All label names and values added so far, each with its number of series.
 #[derive(Default)]
 pub(super) struct Vocabulary {
@@ -35,6 +41,8 @@ pub(super) struct Vocabulary {
     pub(super) values: Vec<Interner>,
     /// The wrapping sum of the hashes of all label sets added so far.
     series: u64,
+    /// The estimated peak memory for the names and values, in bytes.
+    pub(super) memory: usize,
 }
 
 impl Vocabulary {
@@ -43,11 +51,17 @@ impl Vocabulary {
     pub(super) fn add(&mut self, labels: &Labels, hash: u64, out: &mut Vec<(u32, u32)>) {
         self.series = self.series.wrapping_add(hash);
         for (name, value) in byte_pairs(labels) {
-            let name = self.names.add(name);
-            if name as usize == self.values.len() {
+            let name_id = self.names.add(name);
+            if name_id as usize == self.values.len() {
                 self.values.push(Interner::default());
+                self.memory += NAME_BYTES + TEXT_COPIES * name.len();
             }
-            out.push((name, self.values[name as usize].add(value)));
+            let values = &mut self.values[name_id as usize];
+            let value_id = values.add(value);
+            if values.uses(value_id) == 1 {
+                self.memory += VALUE_BYTES + TEXT_COPIES * value.len();
+            }
+            out.push((name_id, value_id));
         }
     }
 

@@ -125,6 +125,7 @@ impl Fixture {
             layout,
             filter: Default::default(),
             buffer_bytes: 1 << 30,
+            label_limits: varve_block::LabelLimits::default(),
         };
         let new_id = || {
             self.last_id += 1;
@@ -408,6 +409,7 @@ fn compaction_error_identifies_the_unreadable_source_block() {
         layout: SMALL,
         filter: Default::default(),
         buffer_bytes: 0,
+        label_limits: varve_block::LabelLimits::default(),
     };
     let error = run(compact(&[reader(&blocks[0])], &spec, &path, Ulid::nil))
         .expect_err("compaction must fail without an output directory");

@@ -236,6 +236,7 @@ fn compact_in(
         layout: SMALL,
         filter: Default::default(),
         buffer_bytes: 1 << 30,
+        label_limits: varve_block::LabelLimits::default(),
     };
     run(compact(sources, &spec, dir, Ulid::nil))
 }

@@ -27,6 +27,7 @@ use varve_block::{BlockEntry, BlockError, BlockFiles};
 use varve_model::TenantId;
 use varve_runtime::FairSemaphore;
 use varve_runtime::config::ByteSize;
+use varve_runtime::memory::MemoryUse;
 
 use self::fetch::Fetch;
 use crate::catalog::BlockKey;
@@ -60,7 +61,7 @@ pub struct CacheConfig {
 impl Default for CacheConfig {
     fn default() -> Self {
         Self {
-            memory_size: ByteSize::memory_share(4),
+            memory_size: MemoryUse::FileCache.default_size(),
             disk_dir: None,
             disk_size: ByteSize(0),
             page_size: ByteSize(64 << 10),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::memory::MemoryUse;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
@@ -45,7 +46,7 @@ impl Default for CatalogConfig {
             orphan_min_age: HumanDuration::from_secs(24 * HOUR),
             commit_timeout: HumanDuration::from_secs(2 * MINUTE),
             commit_dedup_window: HumanDuration::from_secs(30 * 24 * HOUR),
-            leaf_cache_size: ByteSize::memory_share(1),
+            leaf_cache_size: MemoryUse::CatalogCache.default_size(),
         }
     }
 }

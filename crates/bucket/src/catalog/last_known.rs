@@ -21,7 +21,6 @@ use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 
 use super::format::{self, MAX_BYTES, Manifest};
-use super::tenant::TENANT_EVICTION_THRESHOLD;
 use super::{Catalog, Result, Snapshot};
 use crate::paths;
 
@@ -106,9 +105,7 @@ impl LastKnown {
     }
 
     fn remember(self: &Arc<Self>, epoch: u64, snapshot: &Arc<Snapshot>) {
-        // Clients can query tenants that do not exist, so bound the number of entries for tenants
-        // without a catalog.
-        if snapshot.version() == 0 && self.tenants.lock().len() >= TENANT_EVICTION_THRESHOLD {
+        if !self.catalog.0.is_tracked(snapshot.tenant()) {
             return;
         }
         let entry = self.entry(snapshot.tenant());

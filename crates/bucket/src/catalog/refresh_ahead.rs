@@ -82,8 +82,11 @@ impl RefreshAhead {
     }
 
     /// Records a query, and starts refreshing the tenant's catalog unless too many tenants are
-    /// being refreshed.
+    /// being refreshed. Ignores a tenant that does not exist.
     pub fn note(self: &Arc<Self>, tenant: &TenantId) {
+        if !self.catalog.0.is_tracked(tenant) {
+            return;
+        }
         let (mut tenants, now) = (self.tenants.lock(), Instant::now());
         if !self.time.is_zero() && tenants.len() < MAX_TENANTS && !tenants.contains_key(tenant) {
             let forecast = Forecast { continuous_until: now, predicted: VecDeque::new() };

@@ -1,8 +1,8 @@
 //! The [`Catalog`] handle and its cached per-tenant state.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -20,8 +20,9 @@ use crate::{Bucket, paths};
 
 /// Number of older versions that are cached for in-flight queries that pinned them.
 const MAX_RECENT_VERSIONS: usize = 16;
-/// Number of cached tenants at which the cache starts evicting tenants that have no catalog.
-pub(super) const TENANT_EVICTION_THRESHOLD: usize = 4096;
+
+/// A function that returns whether a tenant exists.
+type TenantFilter = Box<dyn Fn(&TenantId) -> bool + Send + Sync>;
 
 /// A handle to the catalogs of all tenants in a bucket. Clones share their caches.
 #[derive(Clone)]
@@ -33,6 +34,7 @@ pub(crate) struct Inner {
     pub(crate) config: CatalogConfig,
     pub(crate) leaves: Arc<Leaves>,
     tenants: Mutex<HashMap<TenantId, Arc<Tenant>>>,
+    tenant_filter: OnceLock<TenantFilter>,
 }
 
 /// The cached state of one tenant. Correctness does not depend on the cache: a commit that is based
@@ -97,8 +99,14 @@ impl Catalog {
     pub fn open(bucket: Bucket, clock: Arc<dyn Clock>, config: CatalogConfig) -> Result<Self> {
         config.validate().map_err(CatalogError::Invalid)?;
         let leaves = Arc::new(Leaves::new(bucket.clone(), config.leaf_cache_size.as_usize()));
-        let tenants = Mutex::default();
-        Ok(Self(Arc::new(Inner { bucket, clock, config, leaves, tenants })))
+        let (tenants, tenant_filter) = Default::default();
+        Ok(Self(Arc::new(Inner { bucket, clock, config, leaves, tenants, tenant_filter })))
+    }
+
+    /// Makes reads leave no state in memory or on disk for a tenant that has no catalog, unless
+    /// `exists` returns `true` for the tenant. Only the first call has an effect.
+    pub fn set_tenant_filter(&self, exists: impl Fn(&TenantId) -> bool + Send + Sync + 'static) {
+        let _ = self.0.tenant_filter.set(Box::new(exists));
     }
 
     /// Returns the bucket that stores the catalogs.
@@ -119,6 +127,9 @@ impl Catalog {
     /// Returns the newest version, or a cached version that was the newest less than
     /// `catalog.max_staleness` ago. An unknown tenant has version 0.
     pub async fn newest(&self, tenant: &TenantId) -> Result<Arc<Snapshot>> {
+        if !self.0.is_tracked(tenant) {
+            return self.0.read_untracked(tenant).await;
+        }
         let state = self.0.tenant(tenant);
         let stale_ms = self.0.clock.now_ms().saturating_sub(self.0.config.max_staleness.as_ms());
         let cached = || {
@@ -139,6 +150,9 @@ impl Catalog {
     /// Returns the newest version, which contains every commit acknowledged before this call. If
     /// nothing has changed, this costs one small request.
     pub async fn refresh(&self, tenant: &TenantId) -> Result<Arc<Snapshot>> {
+        if !self.0.is_tracked(tenant) {
+            return self.0.read_untracked(tenant).await;
+        }
         let state = self.0.tenant(tenant);
         self.0.refresh(tenant, &state, false).await
     }
@@ -222,13 +236,25 @@ impl Inner {
         if let Some(state) = tenants.get(tenant) {
             return state.clone();
         }
-        if tenants.len() >= TENANT_EVICTION_THRESHOLD && tenants.len().is_power_of_two() {
-            // Clients can query tenants that do not exist, so evict the entries for such tenants.
-            let exists =
-                |t: &Tenant| t.cache.lock().newest.as_ref().is_some_and(|(s, _)| s.version() > 0);
-            tenants.retain(|_, t| Arc::strong_count(t) > 1 || exists(t));
-        }
         tenants.entry(tenant.clone()).or_default().clone()
+    }
+
+    /// Returns whether state may be kept for a tenant. Clients can query any tenant name.
+    pub(crate) fn is_tracked(&self, tenant: &TenantId) -> bool {
+        let is_cached = self.tenants.lock().contains_key(tenant);
+        is_cached || self.tenant_filter.get().is_none_or(|exists| exists(tenant))
+    }
+
+    /// Reads the newest version of an untracked tenant. Caches it only if the tenant has a catalog.
+    fn read_untracked<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<Snapshot>>> {
+        Box::pin(async move {
+            let state = Arc::new(Tenant::default());
+            let snapshot = self.search(tenant, &state, false).await?;
+            if snapshot.version() > 0 {
+                self.tenants.lock().entry(tenant.clone()).or_insert(state);
+            }
+            Ok(snapshot)
+        })
     }
 
     /// Reads the floor (the highest garbage collected version) from the bucket and caches it.

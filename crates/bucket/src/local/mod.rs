@@ -7,6 +7,7 @@
 mod list;
 mod root_dir;
 mod scratch;
+mod secrets;
 #[cfg(test)]
 mod tests;
 mod upload;

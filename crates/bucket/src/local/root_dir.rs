@@ -41,7 +41,9 @@ impl RootDir {
         for name in disk.list(&scratch)? {
             remove_if_abandoned(&*disk, &scratch.join(name))?;
         }
-        Ok(Self { disk, root: root.to_owned(), synced: Mutex::default() })
+        let root = Self { disk, root: root.to_owned(), synced: Mutex::default() };
+        root.protect_existing_secrets();
+        Ok(root)
     }
 
     pub(super) fn root(&self) -> &FilePath {
@@ -142,6 +144,9 @@ impl RootDir {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
             created => created.map(|()| true)?,
         };
+        if self.is_secret(dir) {
+            self.deny_others(dir);
+        }
         if !self.sync_dir_once(parent)? {
             self.disk.sync_dir(parent).inspect_err(|_| self.forget(parent))?;
         }

@@ -70,6 +70,9 @@ impl Scratch {
     /// Fails with `AlreadyExists` if the object exists and `replace` is false. The existing object
     /// is durable in that case. After any other error, the outcome is unknown.
     pub(super) fn publish(self, root: &RootDir, target: &FilePath, replace: bool) -> Result<()> {
+        if root.is_secret(target) {
+            root.deny_others(&self.path);
+        }
         if let Some(file) = &self.file {
             file.sync_data().map_err(generic)?;
         }

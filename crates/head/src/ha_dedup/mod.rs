@@ -20,7 +20,6 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::shipped::ShippedChunks;
-pub(crate) use self::shipped::times;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
 pub(crate) use self::writer::{ServerId, Writer, WriterRuns};
@@ -254,7 +253,8 @@ impl HaTenant {
             && self.summaries.len() > PRUNE_SLACK + self.pruned_len + self.pruned_len / 2
         {
             let recent = tenant.max_time.saturating_sub(WINDOW_MS);
-            self.summaries.retain(|hash, s| s.newest() > recent || tenant.has_hash(*hash));
+            self.summaries
+                .retain(|hash, s| s.newest() > recent || tenant.find_hash(*hash).is_some());
             self.pruned_len = self.summaries.len();
         }
     }

@@ -23,6 +23,9 @@ use crate::tenant::{Tenant, label_hash};
 
 /// Maximum distance between a sample and a block that may hold its original, in milliseconds.
 const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
+/// Maximum time between the samples of a moved series in its earlier head and in this head, in
+/// milliseconds.
+const MOVED_SERIES_GAP_MS: i64 = 10 * 60_000;
 
 /// Shipped chunks by the label hash of their series.
 pub(super) type ShippedChunks = HashMap<u64, Vec<EncodedChunk>>;
@@ -55,6 +58,29 @@ pub struct ShippedQuery {
     pub range: TimeRange,
     /// The catalog version that contains all samples that the head has released.
     pub released_at: u64,
+}
+
+impl ShippedQuery {
+    /// Returns the request to [`ShippedSamples::find_moved`] for the new series of a batch at the
+    /// included positions.
+    pub(crate) fn for_moved(batch: &WriteBatch, is_included: impl Fn(usize) -> bool) -> Self {
+        let (mut series, mut first, mut last) = (HashSet::new(), i64::MAX, i64::MIN);
+        for (_, sent) in batch.series.iter().enumerate().filter(|(at, _)| is_included(*at)) {
+            if let SeriesId::New(labels) = &sent.id {
+                series.insert(labels);
+                times(sent).for_each(|time| (first, last) = (first.min(time), last.max(time)));
+            }
+        }
+        Self {
+            tenant: batch.tenant.clone(),
+            series: series.into_iter().cloned().collect(),
+            range: TimeRange::new(
+                first.min(last).saturating_sub(MOVED_SERIES_GAP_MS),
+                last.saturating_add(MOVED_SERIES_GAP_MS),
+            ),
+            released_at: 0,
+        }
+    }
 }
 
 impl HaDeduplicator {
@@ -143,7 +169,7 @@ pub(super) fn by_hash(shipped: Vec<EncodedSeries>) -> ShippedChunks {
 }
 
 /// Returns the timestamps of a series' float and histogram samples.
-pub(crate) fn times(series: &BatchSeries) -> impl Iterator<Item = i64> + '_ {
+fn times(series: &BatchSeries) -> impl Iterator<Item = i64> + '_ {
     series.floats.iter().map(|s| s.time).chain(series.histograms.iter().map(|s| s.time))
 }
 

@@ -19,6 +19,7 @@ use crate::dictionary::{Dictionary, Pairs};
 use crate::digest::PartialDigest;
 use crate::ha_dedup::WriterRuns;
 use crate::kind::Kind;
+use crate::seal::activity::SealedActivity;
 use crate::sealed::{Files, Row};
 use crate::series::Series;
 use crate::state::State;
@@ -48,7 +49,8 @@ pub(crate) struct Job {
     pub(crate) digest: Option<PartialDigest>,
 }
 
-/// One tenant's part of a seal job. The sweep fills in `newest`, `writers` and `series`.
+/// One tenant's part of a seal job. The sweep fills in `newest`, `writers`, `activity` and
+/// `series`.
 #[derive(Debug)]
 pub(crate) struct TenantJob {
     pub(crate) max_time: i64,
@@ -61,6 +63,7 @@ pub(crate) struct TenantJob {
     /// reference.
     pub(crate) newest: Vec<(u64, i64)>,
     pub(crate) writers: WriterRuns,
+    pub(crate) activity: SealedActivity,
     /// Sorted numbers of the tenant's `SeriesMap` pages at the time of the seal.
     pub(crate) pages: Vec<u64>,
     /// Number of series at the time of the seal.
@@ -111,6 +114,7 @@ impl Job {
                 metadata: tenant.metadata.clone(),
                 newest: Vec::new(),
                 writers: WriterRuns::default(),
+                activity: SealedActivity::default(),
                 pages: tenant.series.pages(),
                 series: 0,
             };

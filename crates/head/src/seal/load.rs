@@ -17,6 +17,7 @@ use varve_model::format::Data;
 
 use crate::file::SealFile;
 use crate::kind::Kind;
+use crate::page_activity::INACTIVE;
 use crate::seal::chunks::{self, IndexRow};
 use crate::seal::manifest::{self, Manifest};
 use crate::seal::names;
@@ -84,6 +85,7 @@ pub(crate) fn load(
         let file = load_chunk_file(&*sealer.disk, &path, *id, verify, &mut state)?;
         sealer.chunks.insert(*id, file);
     }
+    let mut activities = Vec::new();
     // Both maps have the same keys.
     for (tenant, stored) in state.tenants.values_mut().zip(manifest.tenants.into_values()) {
         for (reference, newest) in stored.newest {
@@ -96,8 +98,10 @@ pub(crate) fn load(
             tenant.sealed_until = tenant.sealed_until.max(series.newest);
         }
         (tenant.max_time, tenant.out_of_order) = (stored.max_time, stored.out_of_order);
-        (tenant.metadata, tenant.released_at) = (stored.metadata, stored.released_at);
+        tenant.set_metadata(stored.metadata);
+        tenant.released_at = stored.released_at;
         tenant.released_cuts = stored.released_cuts;
+        activities.push(stored.activity);
     }
     for (id, count) in &manifest.series {
         let file = load_series(&sealer, *id, *count, &mut state)?;
@@ -109,8 +113,16 @@ pub(crate) fn load(
         let detail = format!("{count} series of tenant {id} have chunks but are in no series file");
         return Err(HeadError::corrupt(&path, 8, detail));
     }
+    for (tenant, activity) in state.tenants.values_mut().zip(activities) {
+        activity.inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
+        for (hashes, is_active) in
+            [(activity.released_active, true), (activity.released_inactive, false)]
+        {
+            hashes.into_iter().for_each(|hash| tenant.active.restore_released(hash, is_active));
+        }
+    }
     remove_orphans(&sealer)?;
-    state.memory_after_seal = state.memory();
+    state.recount_memory();
     Ok(LoadedSeal { state, sealer })
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use varve_model::format::Data;
 use varve_model::{Metadata, MetricType, TenantId};
 
+use super::activity::SealedActivity;
 use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::{put_versions, take_tenant, take_versions};
@@ -16,6 +17,9 @@ use crate::ha_dedup::{Writer, WriterRuns};
 use crate::windows::{CutState, ShippedState, Windows};
 
 pub(crate) const MAGIC: Magic = Magic(b"VRVHEAD", Data::SealManifest);
+/// The reference of the items of `newest` that hold a [`SealedActivity`]. No series has this
+/// reference, so 0.1.0 skips these items. It would reject an additional section.
+const ACTIVITY_REFERENCE: u64 = 0;
 
 /// The contents of a manifest file.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -47,6 +51,7 @@ pub(crate) struct TenantManifest {
     /// the newest chunk was released. Each item is a series reference and that timestamp.
     pub(crate) newest: Vec<(u64, i64)>,
     pub(crate) writers: WriterRuns,
+    pub(crate) activity: SealedActivity,
 }
 
 impl Manifest {
@@ -128,7 +133,12 @@ fn put_tenant(out: &mut Vec<u8>, tenant: &TenantManifest) {
             put_bytes(out, m.unit.as_bytes());
         }
     }
-    put_u64(out, tenant.newest.len() as u64);
+    let activity = tenant.activity.encode();
+    put_u64(out, (activity.len() + tenant.newest.len()) as u64);
+    for number in activity {
+        put_u64(out, ACTIVITY_REFERENCE);
+        put_i64(out, number.cast_signed());
+    }
     for (reference, newest) in &tenant.newest {
         put_u64(out, *reference);
         put_i64(out, *newest);
@@ -148,7 +158,10 @@ fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, DecodeError> 
             .collect::<Result<_, _>>()?;
         metadata.insert(metric, texts);
     }
-    let newest = (0..r.count(2)?).map(|_| Ok((r.u64()?, r.i64()?))).collect::<Result<_, _>>()?;
+    let mut newest: Vec<_> =
+        (0..r.count(2)?).map(|_| Ok((r.u64()?, r.i64()?))).collect::<Result<_, _>>()?;
+    let len = newest.iter().take_while(|(reference, _)| *reference == ACTIVITY_REFERENCE).count();
+    let activity = SealedActivity::decode(newest.drain(..len).map(|(_, n)| n.cast_unsigned()));
     Ok(TenantManifest {
         max_time,
         out_of_order,
@@ -157,6 +170,7 @@ fn take_tenant_state(r: &mut Reader<'_>) -> Result<TenantManifest, DecodeError> 
         metadata,
         newest,
         writers: WriterRuns::default(),
+        activity,
     })
 }
 
@@ -253,6 +267,11 @@ mod tests {
             metadata: BTreeMap::from([("up".into(), vec![metadata])]),
             newest: vec![(3, -1)],
             writers: WriterRuns(vec![(3, Writer::from_u32(0xab_cdef)), (70, Writer::default())]),
+            activity: SealedActivity {
+                inactive: vec![3, 70],
+                released_active: vec![0, u64::MAX],
+                released_inactive: Vec::new(),
+            },
         };
         let tenants = BTreeMap::from([(tenant, state)]);
         let (chunks, series) = (vec![1, 9], vec![(9, 100)]);

@@ -7,6 +7,7 @@
 //! files. After a crash past that point, only the WAL purge has to be repeated.
 //! docs/formats/seal.md describes the files.
 
+mod activity;
 mod chunks;
 mod job;
 mod load;

@@ -143,7 +143,9 @@ impl Sealer {
         }
         let mut state = state.write();
         state.sealed = index;
-        state.memory_after_seal = state.memory();
+        for tenant in state.tenants.values_mut() {
+            tenant.unsealed = tenant.unsealed.saturating_sub(std::mem::take(&mut tenant.sealing));
+        }
         state.files.retain(|file| self.chunks.contains_key(&file.id));
         state.manifest_len = manifest_len;
         state.series_len = self.series.iter().map(|file| file.len).sum();
@@ -199,6 +201,7 @@ impl Sealer {
                 metadata: t.metadata,
                 newest: t.newest,
                 writers: t.writers,
+                activity: t.activity,
             };
             (id, tenant)
         });

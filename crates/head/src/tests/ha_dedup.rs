@@ -9,7 +9,7 @@ use varve_block::EncodedSeries;
 use varve_model::{TimeRange, WINDOW_MS};
 use varve_wire::batch::WriteBatch;
 
-use super::harness::{Fixture, T0, exemplar, floats, push, tenant, value};
+use super::harness::{Fixture, T0, exemplar, floats, push, tenant, unlimited, value};
 use crate::{
     AppendContext, AppendLimits, AppendOutcome, HeadError, Result, ShippedQuery, ShippedSamples,
 };
@@ -31,8 +31,11 @@ impl ShippedSamples for Vec<EncodedSeries> {
 
 impl Fixture {
     async fn send_batch(&self, server: u64, batch: WriteBatch) -> Result<AppendOutcome> {
-        let context =
-            AppendContext { ha_server: Some(server), shipped: &Vec::<EncodedSeries>::new() };
+        let context = AppendContext {
+            ha_server: Some(server),
+            shipped: &Vec::<EncodedSeries>::new(),
+            memory: None,
+        };
         self.partition.append(batch.encode(), AppendLimits::default(), context).await
     }
 
@@ -87,7 +90,10 @@ async fn exemplars_are_stored_only_from_the_elected_server() {
             assert_eq!(sent.await.unwrap().exemplars, 1, "{id}");
         }
     }
-    let result = fixture.partition.exemplars(&tenant("t"), &[Vec::new()], TimeRange::ALL).unwrap();
+    let result = fixture
+        .partition
+        .exemplars(&tenant("t"), &[Vec::new()], TimeRange::ALL, &unlimited())
+        .unwrap();
     let ids = result.values[0].exemplars.iter().map(|e| e.labels.get("trace_id").to_owned());
     assert_eq!(ids.collect::<Vec<_>>(), ["a0", "a15", "a30", "a45", "a60"]);
 }
@@ -200,7 +206,7 @@ async fn released_window_is_read_after_a_backlog_has_released_many_older_ones() 
         fixture.partition.release().await.unwrap();
     }
     let blocks = ReadDetector::default();
-    let context = AppendContext { ha_server: Some(B), shipped: &blocks };
+    let context = AppendContext { ha_server: Some(B), shipped: &blocks, memory: None };
     fixture.partition.append(scrape(605).encode(), AppendLimits::default(), context).await.unwrap();
     assert!(blocks.0.into_inner(), "the sample was not compared with the blocks");
 }

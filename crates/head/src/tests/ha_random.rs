@@ -173,7 +173,11 @@ struct Cluster {
 
 impl Cluster {
     async fn send(&self, server: usize, batch: WriteBatch) {
-        let context = AppendContext { ha_server: Some(server as u64 + 1), shipped: &self.blocks };
+        let context = AppendContext {
+            ha_server: Some(server as u64 + 1),
+            shipped: &self.blocks,
+            memory: None,
+        };
         let limits =
             AppendLimits { out_of_order_window_ms: 1000 * HOUR, ..AppendLimits::default() };
         let outcome = self.leader.partition.append(batch.encode(), limits, context).await;

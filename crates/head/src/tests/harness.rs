@@ -10,6 +10,7 @@ use varve_model::{
     Counts, Exemplar, Histogram, Labels, Matcher, ResetHint, Span, TenantId, TimeRange, stale_nan,
 };
 use varve_runtime::ManualClock;
+use varve_runtime::memory::{Lease, MemoryPool};
 use varve_wal::{PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
@@ -220,4 +221,9 @@ pub(super) fn push(series: &mut BatchSeries, time: i64, value: &Value, start: i6
 pub(super) fn exemplar(time: i64, id: &str) -> Exemplar {
     let labels = Labels::from_pairs([("trace_id", id)]).unwrap();
     Exemplar { labels, value: 0.5, timestamp: time }
+}
+
+/// Returns a lease that can grow without a limit.
+pub(super) fn unlimited() -> Lease {
+    MemoryPool::new(u64::MAX).lease()
 }

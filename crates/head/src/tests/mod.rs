@@ -3,16 +3,18 @@
 //! [`model`] is a naive reference implementation. The other modules compare a partition with it or
 //! check individual scenarios.
 
+mod activity;
 mod cardinality;
 mod concurrent;
 mod corrupt;
 mod disk_use;
 mod faulty;
 mod group_commit;
+mod group_limit;
 mod ha_dedup;
 mod ha_random;
 mod harness;
-mod metric_limit;
+mod memory_admission;
 mod model;
 mod orphan_files;
 mod random;

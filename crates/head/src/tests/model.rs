@@ -313,6 +313,7 @@ fn refuse(outcome: &mut AppendOutcome, position: u32, reason: RefusalReason, tim
             timestamp: Some(time),
             count: 1,
             detail: String::new(),
+            group: String::new(),
         }),
     }
 }

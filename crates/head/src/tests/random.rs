@@ -16,7 +16,9 @@ use varve_runtime::{Clock, ManualClock};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::faulty::STEPS;
-use super::harness::{Fixture, HOUR, MINUTE, T0, decode, exemplar, open, push, tenant, value};
+use super::harness::{
+    Fixture, HOUR, MINUTE, T0, decode, exemplar, open, push, tenant, unlimited, value,
+};
 use super::model::{Model, ModelWrite};
 use crate::{AppendContext, AppendLimits, AppendOutcome, Cut, HeadConfig, Partition};
 
@@ -270,7 +272,7 @@ pub(super) fn check(partition: &Partition, model: &Model) {
                 }
             }
         }
-        let actual = partition.exemplars(id, &[Vec::new()], TimeRange::ALL).unwrap();
+        let actual = partition.exemplars(id, &[Vec::new()], TimeRange::ALL, &unlimited()).unwrap();
         let times = |s: &crate::SeriesExemplars| s.exemplars.iter().map(|e| e.timestamp).collect();
         let actual: BTreeMap<String, Vec<i64>> =
             actual.values.iter().map(|s| (s.labels.to_string(), times(s))).collect();

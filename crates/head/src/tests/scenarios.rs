@@ -7,7 +7,9 @@ use varve_disk::{Crash, Disk};
 use varve_model::{HashRange, Metadata, MetricType, TimeRange, WINDOW_MS, window_end};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::harness::{Fixture, HOUR, MINUTE, T0, exemplar, floats, series, tenant, value};
+use super::harness::{
+    Fixture, HOUR, MINUTE, T0, exemplar, floats, series, tenant, unlimited, value,
+};
 use crate::buffer::Value;
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason};
 
@@ -271,7 +273,8 @@ async fn exemplars_and_metadata_survive_seals_and_crashes() {
     let outcome = fixture.append(batch).await;
     assert_eq!(outcome.exemplars, 3);
     for round in 0..3 {
-        let result = fixture.partition.exemplars(&id, &[Vec::new()], TimeRange::ALL).unwrap();
+        let result =
+            fixture.partition.exemplars(&id, &[Vec::new()], TimeRange::ALL, &unlimited()).unwrap();
         let times: Vec<i64> = result.values[0].exemplars.iter().map(|e| e.timestamp).collect();
         assert_eq!(times, [T0 + 50, T0 + 60]);
         let result = fixture.partition.metadata(&id, Some("b"), 0);

@@ -14,6 +14,7 @@ use super::harness::{Fixture, T0, floats, tenant};
 use super::model::Model;
 use super::random::{Step, apply_step, check, seal, steps};
 use super::replicas::replicas;
+use crate::seal::Manifest;
 
 /// Runs a test on a runtime with a single blocking thread, which [`DelayedSeal`] can occupy.
 fn block_on(test: impl Future<Output = ()>) {
@@ -103,7 +104,15 @@ async fn appends_during_a_sweep_give_the_same_state_as_a_replay() {
     }
     seal.await.unwrap();
     let follower = replay_and_compare(follower, &leader).await;
-    assert_eq!(follower.files(), leader.files());
+    // The released series that still count toward the limits are not replicated state.
+    let replicated = |replica: &Fixture| {
+        let mut files = replica.files();
+        let file = files.remove("manifest").unwrap();
+        let mut manifest = Manifest::decode(&file[8..file.len() - 4]).unwrap().unwrap();
+        manifest.tenants.values_mut().for_each(|t| t.activity.released_active.clear());
+        (files, manifest)
+    };
+    assert_eq!(replicated(&follower), replicated(&leader));
     assert_eq!(leader.all(&tenant("t")).len(), 2000);
     assert_eq!(follower.all(&tenant("t")), leader.all(&tenant("t")));
 }

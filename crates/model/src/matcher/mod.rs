@@ -1,10 +1,11 @@
 //! Label matchers, the conditions in a series selector.
 //!
 //! As in Prometheus 3, regular expressions use Go's RE2 syntax, are anchored at both ends and have
-//! the `s` flag set. Small sets of literals and prefix, suffix or substring patterns are matched
+//! the `s` flag set. Lists of literals and prefix, suffix or substring patterns are matched
 //! without the regex engine.
 
 mod compiled;
+mod cost;
 mod expand;
 mod re2;
 mod shape;
@@ -12,11 +13,14 @@ mod stack;
 
 use std::fmt;
 
-use compiled::build;
+use compiled::Compiled;
 pub use expand::{expand, max_expanded_len};
+use re2::{Captures, Translation};
 use regex::bytes::Regex;
 use shape::Shape;
 use stack::with_stack_for;
+
+use crate::{Error, RequestMemory};
 
 /// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -62,7 +66,7 @@ pub struct Matcher {
 enum MatchStrategy {
     Literal,
     Shape(Shape),
-    Regex(Regex),
+    Regex(Compiled),
 }
 
 /// An error from compiling a regular expression.
@@ -72,15 +76,34 @@ pub struct MatcherError {
     reason: String,
 }
 
+impl From<Error> for MatcherError {
+    fn from(error: Error) -> Self {
+        Self { reason: error.message }
+    }
+}
+
 impl Matcher {
     /// Creates a matcher.
     ///
     /// # Errors
     /// Fails if `op` is a regex operator and `value` is not a valid pattern.
     pub fn new(op: MatchOp, name: &str, value: &str) -> Result<Self, MatcherError> {
+        Self::within(op, name, value, &RequestMemory::default())
+    }
+
+    /// Creates a matcher from the input of a client, and charges its compiled pattern to `memory`.
+    ///
+    /// # Errors
+    /// Fails like [`Matcher::new`], or if a charge fails.
+    pub fn within(
+        op: MatchOp,
+        name: &str,
+        value: &str,
+        memory: &RequestMemory,
+    ) -> Result<Self, MatcherError> {
         let strategy = match op {
             MatchOp::Equal | MatchOp::NotEqual => MatchStrategy::Literal,
-            MatchOp::Regex | MatchOp::NotRegex => with_stack_for(value, || compile(value))?,
+            MatchOp::Regex | MatchOp::NotRegex => compile(value, memory)?,
         };
         Ok(Self { name: name.to_owned(), op, value: value.to_owned(), strategy })
     }
@@ -111,12 +134,22 @@ impl Matcher {
         let hit = match &self.strategy {
             MatchStrategy::Literal => self.value == value,
             MatchStrategy::Shape(shape) => shape.matches(value),
-            MatchStrategy::Regex(re) => re.is_match(value.as_bytes()),
+            MatchStrategy::Regex(compiled) => compiled.regex.is_match(value.as_bytes()),
         };
         match self.op {
             MatchOp::Equal | MatchOp::Regex => hit,
             MatchOp::NotEqual | MatchOp::NotRegex => !hit,
         }
+    }
+
+    /// Returns the estimated memory of the matcher in bytes, including the parts that it shares.
+    pub fn memory(&self) -> usize {
+        let compiled = match &self.strategy {
+            MatchStrategy::Literal => 0,
+            MatchStrategy::Shape(shape) => shape.memory(),
+            MatchStrategy::Regex(compiled) => compiled.memory(),
+        };
+        size_of::<Self>() + self.name.len() + self.value.len() + compiled
     }
 
     /// Returns whether series without the label match.
@@ -125,7 +158,7 @@ impl Matcher {
     }
 
     /// Returns the complete list of values that this matcher accepts, if the list is known. It is
-    /// known for `=` matchers, and for `=~` matchers whose pattern is a small set of literals.
+    /// known for `=` matchers, and for `=~` matchers whose pattern is a set of literals.
     pub fn set_matches(&self) -> Option<&[String]> {
         match (self.op, &self.strategy) {
             (MatchOp::Equal, _) => Some(std::slice::from_ref(&self.value)),
@@ -147,32 +180,63 @@ pub fn literal_pattern<'a>(values: impl IntoIterator<Item = &'a str>) -> String 
 /// Fails with Go's error text if Go would reject the pattern. Also fails if the compiled expression
 /// exceeds 16 MiB.
 pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
+    compile_regex_within(pattern, &RequestMemory::default())
+}
+
+/// Compiles a pattern like [`compile_regex`], and charges the result to `memory`.
+///
+/// # Errors
+/// Fails like [`compile_regex`], or if a charge fails.
+pub fn compile_regex_within(pattern: &str, memory: &RequestMemory) -> Result<Regex, MatcherError> {
     // Go parses the anchors together with the pattern, so `\Qa` quotes the closing `)$`.
-    compile_search(&format!("^(?s:{pattern})$"))
+    compile_search(&format!("^(?s:{pattern})$"), memory)
 }
 
 /// Compiles a Go regular expression without anchors, so that it can match a substring.
 ///
 /// # Errors
-/// Fails in the same cases as [`compile_regex`].
-pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
-    with_stack_for(pattern, || {
-        build(&re2::translate(pattern).map_err(|reason| MatcherError { reason })?)
+/// Fails in the same cases as [`compile_regex_within`].
+pub fn compile_search(pattern: &str, memory: &RequestMemory) -> Result<Regex, MatcherError> {
+    with_translation(pattern, Captures::Kept, memory, |translation| {
+        let cached = Compiled::cached(&translation.text, memory)?;
+        Ok(cached.map_or_else(|| Compiled::build(&translation, memory), Ok)?.regex)
     })
 }
 
 /// Compiles a matcher pattern, bypassing the regex engine for simple shapes.
-fn compile(pattern: &str) -> Result<MatchStrategy, MatcherError> {
-    if !pattern.contains(|c: char| r"\.+*?()[]{}^$".contains(c)) {
-        return Ok(MatchStrategy::Shape(Shape::one_of(
-            pattern.split('|').map(str::to_owned).collect(),
-        )));
+fn compile(pattern: &str, memory: &RequestMemory) -> Result<MatchStrategy, MatcherError> {
+    if let Some(shape) = Shape::from_literal_list(pattern, memory)? {
+        return Ok(MatchStrategy::Shape(shape));
     }
-    let translated = re2::translate(pattern).map_err(|reason| MatcherError { reason })?;
-    match Shape::from_pattern(&translated) {
-        Some(shape) => Ok(MatchStrategy::Shape(shape)),
-        None => build(&format!("^(?s:{translated})$")).map(MatchStrategy::Regex),
-    }
+    with_translation(pattern, Captures::Dropped, memory, |translation| {
+        // The anchors differ from those of `compile_regex`, which also caches simple shapes.
+        let text = format!(r"\A(?s:{})\z", translation.text);
+        if let Some(compiled) = Compiled::cached(&text, memory)? {
+            return Ok(MatchStrategy::Regex(compiled));
+        }
+        let Some(shape) = Shape::from_pattern(&translation.text) else {
+            let anchored = Translation { text, ..translation };
+            return Compiled::build(&anchored, memory).map(MatchStrategy::Regex);
+        };
+        memory.charge(shape.memory())?;
+        Ok(MatchStrategy::Shape(shape))
+    })
+}
+
+/// Translates `pattern` and passes it to `compile`, with enough stack and memory for parsing it.
+fn with_translation<T: Send>(
+    pattern: &str,
+    captures: Captures,
+    memory: &RequestMemory,
+    compile: impl FnOnce(Translation) -> Result<T, MatcherError> + Send,
+) -> Result<T, MatcherError> {
+    let temporary = cost::of_parsing(pattern);
+    memory.charge(temporary)?;
+    let compiled = with_stack_for(pattern, || {
+        compile(re2::translate(pattern, captures).map_err(|reason| MatcherError { reason })?)
+    });
+    memory.refund(temporary);
+    compiled
 }
 
 impl PartialEq for Matcher {

@@ -1,16 +1,24 @@
-//! Fast paths for patterns that do not need the regex engine: small sets of literals, `.*`, `.+`,
+//! Fast paths for patterns that do not need the regex engine: sets of literals, `.*`, `.+`,
 //! and prefix, suffix or substring matches.
+
+use std::sync::Arc;
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 
+use crate::{Error, RequestMemory};
+
 /// The maximum number of literals that a class or concatenation is expanded into.
 const MAX_VALUES: usize = 256;
+/// The maximum total length of the literals that a concatenation is expanded into, in bytes.
+const MAX_EXPANDED_BYTES: usize = 32 << 10;
+/// The memory of a literal in addition to its text, in bytes.
+const VALUE_OVERHEAD: usize = 2 * size_of::<String>();
 
 /// A pattern that can be matched with plain string operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
     /// A sorted set of literals.
-    OneOf(Vec<String>),
+    OneOf(Arc<[String]>),
     /// A literal between two wildcards, as in `.*text.*`. Each of the three parts may be empty.
     Around(Wildcard, String, Wildcard),
 }
@@ -34,10 +42,56 @@ impl Wildcard {
 
 impl Shape {
     /// Creates a shape that matches any of `values`.
-    pub(super) fn one_of(mut values: Vec<String>) -> Self {
+    fn one_of(mut values: Vec<String>) -> Self {
         values.sort_unstable();
         values.dedup();
-        Self::OneOf(values)
+        Self::OneOf(values.into())
+    }
+
+    /// Returns the shape of a Go pattern such as `a|b` or `^(a\.1|b\.2)$`, and charges it to
+    /// `memory`. Returns `None` for any other pattern.
+    ///
+    /// Grafana sends such a list for a variable, often with thousands of values. A regex parser
+    /// would need a hundred times the memory of the list.
+    pub(super) fn from_literal_list(
+        pattern: &str,
+        memory: &RequestMemory,
+    ) -> Result<Option<Self>, Error> {
+        // Matchers are anchored anyway.
+        let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+        let pattern = pattern.strip_suffix('$').unwrap_or(pattern);
+        let group = pattern.strip_prefix("(?:").or_else(|| pattern.strip_prefix('('));
+        let list = group.and_then(|group| group.strip_suffix(')')).unwrap_or(pattern);
+        let mut count = 1;
+        let mut bytes = list.bytes();
+        while let Some(byte) = bytes.next() {
+            match byte {
+                b'|' => count += 1,
+                b'\\' if bytes.next().is_some_and(|next| next.is_ascii_punctuation()) => {}
+                _ if br"\.+*?()[]{}^$".contains(&byte) => return Ok(None),
+                _ => {}
+            }
+        }
+        memory.charge(count * VALUE_OVERHEAD + list.len())?;
+        let (mut values, mut value) = (Vec::with_capacity(count), String::new());
+        let mut chars = list.chars();
+        while let Some(c) = chars.next() {
+            match c {
+                '|' => values.push(value.drain(..).as_str().to_owned()),
+                '\\' => value.extend(chars.next()),
+                _ => value.push(c),
+            }
+        }
+        values.push(value);
+        Ok(Some(Self::one_of(values)))
+    }
+
+    /// Returns the memory of the shape in bytes.
+    pub(super) fn memory(&self) -> usize {
+        match self {
+            Self::OneOf(values) => values.iter().map(|value| VALUE_OVERHEAD + value.len()).sum(),
+            Self::Around(_, text, _) => text.len(),
+        }
     }
 
     /// Returns the shape of a pattern in `regex` crate syntax, or `None` if it needs the engine.
@@ -107,7 +161,9 @@ fn values(hir: &Hir) -> Option<Vec<String>> {
             let mut all = vec![String::new()];
             for part in parts {
                 let next = values(part)?;
-                if all.len() * next.len() > MAX_VALUES {
+                let length = |values: &[String]| values.iter().map(String::len).sum::<usize>();
+                let bytes = length(&all) * next.len() + length(&next) * all.len();
+                if all.len() * next.len() > MAX_VALUES || bytes > MAX_EXPANDED_BYTES {
                     return None;
                 }
                 all = all.iter().flat_map(|a| next.iter().map(move |b| a.clone() + b)).collect();

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::{MatchOp, MatchStrategy, Matcher, compile_regex, re2};
+use super::{MatchOp, MatchStrategy, Matcher, compile_regex, compile_search, re2};
+use crate::RequestMemory;
 
 fn regex(pattern: &str) -> Matcher {
     Matcher::new(MatchOp::Regex, "l", pattern).unwrap_or_else(|e| panic!("{pattern}: {e}"))
@@ -114,13 +115,36 @@ fn invalid_patterns_fail_with_go_error_messages() {
 
 #[test]
 fn simple_patterns_bypass_the_regex_engine() {
-    for pattern in ["a|b", "a.*", ".*a", "(?:a|b)c", "(a)", "x(1|2|3)", ".+", "a\\.b", "^a$"] {
+    for pattern in ["a|b", "a.*", ".*a", "(?:a|b)c", "(a)", "x(1|2|3)", ".+", "a\\.b", "^a$", "a+"]
+    {
+        compile_regex(pattern).unwrap();
         let needs = matches!(regex(pattern).strategy, MatchStrategy::Regex(_));
-        assert_eq!(needs, pattern == "^a$", "{pattern}");
+        assert_eq!(needs, pattern == "a+", "{pattern}");
     }
     let sorted = ["x1".to_owned(), "x2".to_owned()];
     assert_eq!(regex("x(2|1)").set_matches(), Some(&sorted[..]));
     assert_eq!(regex("x.*").set_matches(), None);
+}
+
+#[test]
+fn list_of_thousands_of_literals_needs_little_memory() {
+    let pods: Vec<String> = (0..5000).map(|i| format!(r"api\-{i}\.prod")).collect();
+    let memory = RequestMemory::with_limit(1 << 20, "limit");
+    let list = Matcher::within(MatchOp::Regex, "l", &format!("({})", pods.join("|")), &memory);
+    let list = list.expect("the list fits");
+    assert!(list.matches("api-4999.prod") && !list.matches("api-4999xprod"));
+}
+
+#[test]
+fn case_folding_of_wide_classes_is_charged() {
+    let compiles = |pattern: &str| {
+        let memory = RequestMemory::with_limit(512 << 10, "limit");
+        Matcher::within(MatchOp::Regex, "l", pattern, &memory).is_ok()
+    };
+    assert!(compiles("(?i)[a-z]+"));
+    for class in [r"[\S]", "[[:^alpha:]]", r"[a-\x{3000}]", "[a-日]"] {
+        assert!(compiles(class) && !compiles(&format!("(?i){class}")), "{class}");
+    }
 }
 
 /// Runs with a quarter of the stack of a runtime thread, whose callers also need some.
@@ -130,7 +154,8 @@ fn deeply_nested_patterns_do_not_overflow_the_stack() {
     let check = move || {
         assert!(regex(&nested(1000)).matches("xaa"));
         assert!(
-            compile_regex(&nested(999)).is_ok() && super::compile_search(&nested(1000)).is_ok()
+            compile_regex(&nested(999)).is_ok()
+                && compile_search(&nested(1000), &RequestMemory::default()).is_ok()
         );
         let refused = Matcher::new(MatchOp::Regex, "l", &nested(1001)).map_err(|e| e.to_string());
         let refused = refused.err().unwrap_or_default();
@@ -146,7 +171,7 @@ fn translation_time_is_linear_in_pattern_length() {
         let seconds = |length: usize| {
             let once = |_| {
                 let start = std::time::Instant::now();
-                let _ = re2::translate(&unit.repeat(length / unit.len()));
+                let _ = re2::translate(&unit.repeat(length / unit.len()), re2::Captures::Kept);
                 start.elapsed().as_secs_f64()
             };
             // Use the best of several runs, because other processes share the machine.
@@ -168,10 +193,10 @@ proptest! {
     #[test]
     fn fast_paths_agree_with_the_regex_engine(
         pattern in prop::collection::vec(
-            prop::sample::select(&["a", "b", "é", ".*", ".+", ".", "|", "(", ")", "?", "[ab]", "(?i)", "\\."][..]),
+            prop::sample::select(&["a", "b", "é", ".*", ".+", ".", "|", "(", ")", "?", "[ab]", "(?i)", "\\.", "\\|", "\\", "(?:", "^", "$"][..]),
             0..8,
         ),
-        values in prop::collection::vec("[abAé.\n]{0,5}", 1..8),
+        values in prop::collection::vec("[abAé.|)$\n]{0,5}", 1..8),
     ) {
         let pattern = pattern.concat();
         if let (Ok(m), Ok(engine)) =

@@ -10,7 +10,8 @@ use varve_model::{Histogram, MAX_EXPONENTIAL_SCHEMA, TenantId};
 use varve_wire::prompb::v2;
 use varve_wire::remote_write::{Fingerprints, Protocol, RawRequest};
 
-use crate::{ConvertedRequest, DeltaPolicy, Encoding, Options, convert, decode, decoded_size};
+use crate::messages::ExportRequest;
+use crate::{ConvertedRequest, DeltaPolicy, Encoding, Options, decode, decoded_size};
 
 const T: u64 = 1_700_000_000_001_999_999;
 
@@ -29,6 +30,10 @@ fn converted(resource: &Value, metrics: &Value, options: &Options) -> ConvertedR
         options,
         &DeltaPolicy::Disabled,
     )
+}
+
+fn convert(request: &ExportRequest, options: &Options, deltas: &DeltaPolicy) -> ConvertedRequest {
+    crate::convert(request, options, deltas, &Default::default()).unwrap()
 }
 
 fn attributes(pairs: &Value) -> Value {

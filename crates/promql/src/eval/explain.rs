@@ -29,6 +29,16 @@ const CELL_BYTES: u64 = 8;
 /// Approximate memory size of the labels of a series, in bytes.
 const LABELS_BYTES: u64 = 256;
 
+/// Maximum length of a node's text, in bytes. Each ancestor of a node repeats the node's text.
+const MAX_TEXT_BYTES: usize = 1 << 10;
+
+fn abbreviate(text: &str) -> String {
+    match text.len() > MAX_TEXT_BYTES {
+        true => format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]),
+        false => text.to_owned(),
+    }
+}
+
 /// The storage estimates for the selectors of a plan, indexed by plan node.
 pub(crate) struct Estimates(Vec<Option<Estimate>>);
 
@@ -130,11 +140,9 @@ impl<'a> PlanExplainer<'a> {
                 false => self.plan.nodes[node_id].operator,
             },
             span,
-            text: self
-                .text
-                .get(span.start as usize..span.end as usize)
-                .unwrap_or_default()
-                .to_owned(),
+            text: abbreviate(
+                self.text.get(span.start as usize..span.end as usize).unwrap_or_default(),
+            ),
             steps,
             estimated,
             measured: self.measured.and_then(|ctx| ctx.cost(node_id)),

@@ -10,6 +10,8 @@
 //! 6. `^` (right-associative)
 //! 7. modifiers that follow an operand
 
+use varve_model::compile_regex_within;
+
 use super::number::{duration_ms, number};
 use super::parser::{Context, Node, ParseResult, Parser, join};
 use super::quote::{quote, quote_bytes, unquote};
@@ -185,8 +187,24 @@ impl Parser<'_> {
             return self.fail(name.span, format!("function {} is not enabled", quote(text)));
         }
         let span = join(name.span, close);
+        if let ("label_replace", Some(pattern)) = (func.name, args.get(4)) {
+            self.charge_regex(pattern)?;
+        }
         let kind = ExprKind::Call(Box::new(Call { func, func_span: name.span, args }));
         self.node(Expr { span, kind }, height)
+    }
+
+    /// Charges the memory of a regular expression that the planner will compile. The planner also
+    /// reports an invalid pattern.
+    fn charge_regex(&self, pattern: &Expr) -> ParseResult<()> {
+        match &pattern.kind {
+            ExprKind::Paren(inner) => self.charge_regex(inner),
+            ExprKind::String(text) if !self.memory.is_unlimited() => {
+                let _ = compile_regex_within(&String::from_utf8_lossy(text), &self.memory);
+                self.memory.check().or_else(|error| self.fail(pattern.span, error.message))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Parses `(a, b, …)`. Returns the arguments, their maximum tree height and the span of the

@@ -27,7 +27,7 @@ pub use series::{SequenceValue, parse_metric, parse_series_desc};
 
 pub(crate) use number::format_duration_ms;
 
-use varve_model::Matcher;
+use varve_model::{Matcher, RequestMemory};
 
 use crate::ast::Expr;
 use crate::names::Names;
@@ -59,7 +59,20 @@ impl Options {
 /// # Errors
 /// Returns the first error in the query, with the same message as Prometheus.
 pub fn parse_expr(input: &str, options: &Options) -> Result<Expr, ParseError> {
-    let mut parser = parser::Parser::new(input, options)?;
+    parse_expr_within(input, options, &RequestMemory::default())
+}
+
+/// Parses an expression from a client like [`parse_expr`], and charges `memory` for the syntax tree,
+/// the query plan and the regular expressions.
+///
+/// # Errors
+/// Fails like [`parse_expr`], or if a charge fails.
+pub fn parse_expr_within(
+    input: &str,
+    options: &Options,
+    memory: &RequestMemory,
+) -> Result<Expr, ParseError> {
+    let mut parser = parser::Parser::new(input, options)?.charging(memory);
     if parser.peek().kind == token::Kind::Eof {
         return parser.fail(crate::ast::Span::default(), "no expression found in input");
     }
@@ -77,7 +90,19 @@ pub fn parse_expr(input: &str, options: &Options) -> Result<Expr, ParseError> {
 /// # Errors
 /// Fails unless `input` is a single vector selector without modifiers.
 pub fn parse_metric_selector(input: &str, options: &Options) -> Result<Vec<Matcher>, ParseError> {
-    parser::Parser::new(input, options)?.metric_selector()
+    parse_metric_selector_within(input, options, &RequestMemory::default())
+}
+
+/// Parses a selector from a client like [`parse_metric_selector`], and charges it to `memory`.
+///
+/// # Errors
+/// Fails like [`parse_metric_selector`], or if a charge fails.
+pub fn parse_metric_selector_within(
+    input: &str,
+    options: &Options,
+    memory: &RequestMemory,
+) -> Result<Vec<Matcher>, ParseError> {
+    parser::Parser::new(input, options)?.charging(memory).metric_selector()
 }
 
 /// Parses a Prometheus duration, such as `1h30m` or `0`, into milliseconds. Returns `None` if it is

@@ -2,6 +2,8 @@
 //!
 //! Parsing stops at the first error, because only that error is reported.
 
+use varve_model::RequestMemory;
+
 use super::lex::Lexer;
 use super::token::{Kind, Token, describe};
 use super::{Options, ParseError};
@@ -17,6 +19,12 @@ pub(super) const MAX_HEIGHT: u32 = 1024;
 
 /// Maximum length of a query, in bytes.
 pub(super) const MAX_QUERY_BYTES: usize = 16 << 20;
+
+/// Memory charged for each token, in bytes. It covers the token's nodes in the syntax trees of the
+/// API and the engine, and in the query plan.
+const TOKEN_BYTES: usize = 1 << 10;
+/// Number of copies of a token's text that a query holds.
+const TEXT_COPIES: usize = 4;
 
 pub(super) type ParseResult<T> = Result<T, ParseError>;
 
@@ -44,6 +52,7 @@ pub(super) struct Node {
 pub(super) struct Parser<'a> {
     pub(super) input: &'a str,
     pub(super) options: &'a Options,
+    pub(super) memory: RequestMemory,
     lexer: Lexer<'a>,
     lookahead: Option<Token>,
     /// The construct and expected tokens to name in an "unexpected token" error. Nested constructs
@@ -68,6 +77,7 @@ impl<'a> Parser<'a> {
         Ok(Self {
             input,
             options,
+            memory: RequestMemory::default(),
             lexer: Lexer::new(input),
             lookahead: None,
             context: Context::NONE,
@@ -77,8 +87,21 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Makes the parser charge `memory` for each token and regular expression.
+    pub(super) fn charging(self, memory: &RequestMemory) -> Self {
+        Self { memory: memory.clone(), ..self }
+    }
+
+    /// Returns the next token without consuming it. A token whose charge fails is a lexer error.
     pub(super) fn peek(&mut self) -> Token {
-        *self.lookahead.get_or_insert_with(|| self.lexer.next_token())
+        *self.lookahead.get_or_insert_with(|| {
+            let mut token = self.lexer.next_token();
+            let length = token.span.end.saturating_sub(token.span.start) as usize;
+            if let Err(error) = self.memory.charge(TOKEN_BYTES + TEXT_COPIES * length) {
+                (token.kind, self.lexer.message) = (Kind::Error, error.message);
+            }
+            token
+        })
     }
 
     pub(super) fn next(&mut self) -> Token {

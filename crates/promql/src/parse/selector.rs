@@ -87,7 +87,7 @@ impl Parser<'_> {
             return self.unexpected_in(value, MATCHER_VALUE);
         }
         let text = self.unquoted_text(value)?;
-        Matcher::new(op, &name, &text)
+        Matcher::within(op, &name, &text, &self.memory)
             .or_else(|e| self.fail(join(label.span, value.span), e.to_string()))
     }
 

@@ -77,19 +77,17 @@ fn retain_repeated(common_subexprs: &mut Vec<Occurrence>, kinds: &[Option<Common
     }
 }
 
-/// The identity of a subexpression.
+/// The properties that identical subexpressions share, apart from the data that they read.
 #[derive(PartialEq, Eq, Hash)]
 struct Key<'a> {
     text: &'a str,
     scope: ScopeId,
     /// The kind of operator, which distinguishes a node from a wrapper node that has the same text.
     op: Discriminant<Op>,
-    /// The data that the subexpression's selectors read.
-    reads: Vec<Read>,
 }
 
 /// The properties that determine which data a selector reads from its matching series.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(PartialEq, Eq)]
 struct Read {
     lookup: Lookup,
     range: i64,
@@ -100,13 +98,14 @@ struct Read {
 /// A traversal that finds common subexpressions in query order.
 struct SubexprFinder<'a> {
     query: &'a str,
-    seen: HashMap<Key<'a>, CommonId>,
+    /// The first occurrence of each distinct subexpression.
+    seen: HashMap<Key<'a>, Vec<(&'a Node, CommonId)>>,
     /// The number of occurrences found for each distinct subexpression.
     sizes: Vec<usize>,
 }
 
 impl<'a> SubexprFinder<'a> {
-    fn input(&mut self, input: Input<'_>) -> Vec<Occurrence> {
+    fn input(&mut self, input: Input<'a>) -> Vec<Occurrence> {
         match input {
             Input::Node(node) => self.node(node),
             Input::Range(source) => {
@@ -118,27 +117,32 @@ impl<'a> SubexprFinder<'a> {
     /// Returns the occurrences to record for `node`. A vector node yields one occurrence, even if
     /// it is not repeated; `retain_repeated` removes those later. Other nodes cannot be shared and
     /// yield the occurrences within their inputs.
-    fn node(&mut self, node: &Node) -> Vec<Occurrence> {
+    fn node(&mut self, node: &'a Node) -> Vec<Occurrence> {
         let (Span { start, end }, query) = (node.span, self.query);
         let text = query.get(start as usize..end as usize);
         let text = text.filter(|_| node.value_type == ValueType::Vector);
-        let key = text.map(|text| {
-            let mut all = Vec::new();
-            reads(Input::Node(node), &mut all);
-            let op = std::mem::discriminant(&node.op);
-            Key { text, scope: node.scope, op, reads: all }
-        });
-        if let Some(id) = key.as_ref().and_then(|key| self.seen.get(key)) {
+        let op = std::mem::discriminant(&node.op);
+        let key = text.map(|text| Key { text, scope: node.scope, op });
+        let mut similar = key.as_ref().and_then(|key| self.seen.get(key)).into_iter().flatten();
+        if let Some((_, id)) = similar.find(|(first, _)| have_same_reads(first, node)) {
             self.sizes[*id] += 1;
             return vec![Occurrence { node_id: node.id, id: *id, nested: Vec::new() }];
         }
         let nested = node.inputs().into_iter().flat_map(|input| self.input(input)).collect();
         let Some(key) = key else { return nested };
         let id = self.sizes.len();
-        self.seen.insert(key, id);
+        self.seen.entry(key).or_default().push((node, id));
         self.sizes.push(1);
         vec![Occurrence { node_id: node.id, id, nested }]
     }
+}
+
+/// Returns whether the selectors of two subexpressions read the same data.
+fn have_same_reads(a: &Node, b: &Node) -> bool {
+    let (mut of_a, mut of_b) = (Vec::new(), Vec::new());
+    reads(Input::Node(a), &mut of_a);
+    reads(Input::Node(b), &mut of_b);
+    of_a == of_b
 }
 
 /// Appends a `Read` to `all` for each selector in a subexpression.

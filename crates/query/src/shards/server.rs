@@ -11,6 +11,7 @@ use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::Cancel;
 use varve_promql::source::{MemoryBudget, Reservation, ShardOutput};
+use varve_runtime::cpu::{CpuShare, checkpoint};
 use varve_runtime::trace::Span;
 use varve_wire::v1::shards_server::{Shards, ShardsServer};
 use varve_wire::{convert, status, v1};
@@ -48,7 +49,8 @@ impl ShardService {
             Span::start("queue").instrument(self.queue.acquire(session.tenant.as_str())).await;
         let permit = permit.map_err(|_| Error::new(ErrorKind::Unavailable, "too many shards"))?;
         let leaders = session.leaders().await?;
-        let cancel = CancelOnDrop(Cancel::default());
+        let cancel = CancelOnDrop(Cancel::with_checkpoint(checkpoint));
+        let share = CpuShare::of(session.tenant.as_str());
         let (engine, source, token) = (self.engine.clone(), session.source(), cancel.0.clone());
         let meter = session.reader.meter.clone();
         let evaluation = varve_runtime::spawn_on_own_thread(async move || {
@@ -56,7 +58,7 @@ impl ShardService {
             varve_runtime::failpoint!("query.before-shard", |_| {
                 Err(Error::new(ErrorKind::Unavailable, "failpoint query.before-shard"))
             });
-            meter.measure(engine.run_shard(task, source, budget, token)).await
+            meter.measure(share.measure(engine.run_shard(task, source, budget, token))).await
         });
         let output = evaluation.await.map_err(|_| failed_unexpectedly())??;
         self.reader.metrics.shards.inc();

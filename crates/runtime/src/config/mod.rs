@@ -11,6 +11,7 @@ mod variables;
 mod yaml;
 
 pub use deprecation::DeprecatedKey;
+pub use document::expanded_size;
 pub use environment::environment;
 pub use listen_address::ListenAddress;
 pub use suggestion::nearest;

@@ -2,6 +2,7 @@
 //! roles of one process share.
 
 mod deletion;
+mod known;
 mod meter;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use varve_model::{Error, TenantId};
 use varve_wire::v1::{TenantUsage, UnreachableNode};
 
 pub use deletion::{DeletedTenants, DeletionState, TenantDeletion};
+pub use known::{KnownTenants, TenantCreator};
 pub use meter::{OTHER_TENANTS, UsageMeter};
 
 /// The usage and the deletion of tenants, for the whole cluster.
@@ -81,4 +83,6 @@ pub struct TenantRegistry {
     pub usage: UsageMeter,
     /// The deletions that this process enforces.
     pub deleted: DeletedTenants,
+    /// The tenants that exist.
+    pub known: KnownTenants,
 }

@@ -1,6 +1,6 @@
 //! Template functions for formatting and transforming strings.
 
-use varve_model::{compile_search, expand, max_expanded_len};
+use varve_model::{RequestMemory, compile_search, expand, max_expanded_len};
 
 use super::string;
 use crate::exec::{MAX_LENGTH, result_too_long};
@@ -107,13 +107,18 @@ pub(super) fn to_lower(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(map_case(string(&values[0])?, |c| c.to_lowercase().collect())))
 }
 
+/// Returns the account that limits the size of one regular expression.
+fn regex_memory() -> RequestMemory {
+    RequestMemory::with_limit(4 << 20, "fixed limit for regular expressions in templates")
+}
+
 pub(super) fn is_match(_: &Data<'_>, values: &[Value]) -> FunctionResult {
-    let regex = compile_search(string(&values[0])?).map_err(|e| e.to_string())?;
+    let regex = compile_search(string(&values[0])?, &regex_memory()).map_err(|e| e.to_string())?;
     Ok(Value::Bool(regex.is_match(string(&values[1])?.as_bytes())))
 }
 
 pub(super) fn replace_all(_: &Data<'_>, values: &[Value]) -> FunctionResult {
-    let regex = compile_search(string(&values[0])?).map_err(|e| e.to_string())?;
+    let regex = compile_search(string(&values[0])?, &regex_memory()).map_err(|e| e.to_string())?;
     let (replacement, text) = (string(&values[1])?, string(&values[2])?);
     let mut out = String::new();
     let mut end = 0;

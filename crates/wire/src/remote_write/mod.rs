@@ -7,6 +7,7 @@
 //! can be looked up by fingerprint. Decoded data is charged to a [`Budget`], so a small body cannot
 //! cause a large allocation.
 
+mod budget;
 mod fields;
 mod fingerprint;
 mod histogram;
@@ -18,6 +19,7 @@ mod tests;
 pub mod v1;
 pub mod v2;
 
+pub use budget::Budget;
 pub(crate) use fields::Fields;
 pub use fingerprint::{Fingerprints, TenantFingerprints};
 pub use request::{Families, Pairs, Protocol, RawRequest};
@@ -44,6 +46,9 @@ pub enum DecodeError {
         /// The budget in bytes.
         limit: usize,
     },
+    /// The request exceeds its memory limit, or the process has too little memory at the moment.
+    #[error("{0}")]
+    Memory(#[from] varve_model::Error),
     /// The protobuf encoding is malformed.
     #[error("malformed {message} at byte {at}: {reason}")]
     Malformed {
@@ -57,35 +62,8 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Returns whether the request failed only because of its size (HTTP 413 instead of 400).
+    /// Returns whether the request exceeds the limit of its decompressed size.
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::TooLarge { .. } | Self::OverBudget { .. })
-    }
-}
-
-/// The memory budget for the decoded data of one request.
-///
-/// Without a budget, a remote write 2.0 symbol referenced by a million series would be copied a
-/// million times.
-#[derive(Clone, Debug)]
-pub struct Budget {
-    remaining: usize,
-    limit: usize,
-}
-
-impl Budget {
-    /// Creates a budget of `limit` bytes.
-    pub fn new(limit: usize) -> Self {
-        Self { remaining: limit, limit }
-    }
-
-    /// Reserves `bytes` from the budget. Call this before allocating.
-    ///
-    /// # Errors
-    /// Fails without reserving anything if too little of the budget remains.
-    pub fn reserve(&mut self, bytes: usize) -> Result<(), DecodeError> {
-        let over = DecodeError::OverBudget { limit: self.limit };
-        self.remaining = self.remaining.checked_sub(bytes).ok_or(over)?;
-        Ok(())
     }
 }

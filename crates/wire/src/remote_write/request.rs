@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use varve_model::Metadata;
+use varve_model::{Metadata, RequestMemory};
 
 use super::{Budget, DecodeError, RawSeries, TenantFingerprints, v1, v2};
 
@@ -17,6 +17,8 @@ const MAX_DECODED_RATIO: usize = 4;
 /// A small message can decode to many times its size, because many series may share a symbol. This
 /// floor allows for that while keeping the budget bounded.
 const MIN_BUDGET_BASE: usize = 32 << 20;
+/// The maximum number of bytes that decoding charges in advance.
+const MAX_CHARGE_STEP: usize = 256 << 10;
 
 /// The remote write protocol version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +47,7 @@ pub struct RawRequest {
     message: Vec<u8>,
     limit: usize,
     labels: Arc<[(String, String)]>,
+    memory: RequestMemory,
 }
 
 /// Metric family names with their metadata.
@@ -57,7 +60,17 @@ impl RawRequest {
     /// Wraps a decompressed message without parsing it. `limit` is the maximum allowed message size
     /// in bytes, from which the decoding budget is derived.
     pub fn new(protocol: Protocol, message: Vec<u8>, limit: usize) -> Self {
-        Self { protocol, message, limit, labels: Arc::default() }
+        Self { protocol, message, limit, labels: Arc::default(), memory: RequestMemory::default() }
+    }
+
+    /// Sets the account to which the decoded data is charged.
+    pub fn with_memory(self, memory: RequestMemory) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Returns the size of the message in bytes.
+    pub fn size(&self) -> usize {
+        self.message.len()
     }
 
     /// Sets `labels` on every series, replacing existing labels with the same names.
@@ -74,14 +87,25 @@ impl RawRequest {
     /// metadata, which exists only in remote write 1.0.
     ///
     /// # Errors
-    /// Fails if the message is malformed, the decoding budget is exceeded or `visit` fails.
+    /// Fails if the message is malformed, the decoding budget is exceeded, a charge fails or
+    /// `visit` fails.
     pub fn walk<'a>(
         &'a self,
+        fingerprints: &TenantFingerprints,
+        visit: impl FnMut(u32, &mut RawSeries<'a>, &mut Budget) -> Result<(), DecodeError>,
+    ) -> Result<Families, DecodeError> {
+        self.walk_within(self.memory.clone(), fingerprints, visit)
+    }
+
+    fn walk_within<'a>(
+        &'a self,
+        memory: RequestMemory,
         fingerprints: &TenantFingerprints,
         mut visit: impl FnMut(u32, &mut RawSeries<'a>, &mut Budget) -> Result<(), DecodeError>,
     ) -> Result<Families, DecodeError> {
         let length = self.message.len().max(self.limit.min(MIN_BUDGET_BASE));
-        let mut budget = Budget::new(length.saturating_mul(MAX_DECODED_RATIO));
+        let step = (self.message.len() / 2).min(MAX_CHARGE_STEP);
+        let mut budget = Budget::charging(length.saturating_mul(MAX_DECODED_RATIO), memory, step);
         let mut raw = RawSeries { overrides: &self.labels, ..RawSeries::default() };
         let fingerprints = fingerprints.with_overrides(&self.labels);
         let mut position = 0;
@@ -119,10 +143,13 @@ impl RawRequest {
         if positions.is_empty() {
             return Ok(by_position);
         }
-        self.walk(fingerprints, |position, raw, budget| {
+        // The first walk has charged the samples, so only the labels are new.
+        self.walk_within(RequestMemory::default(), fingerprints, |position, raw, budget| {
             if positions.contains(&position)
                 && let Ok(pairs) = raw.labels(budget)?
             {
+                let text: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+                self.memory.charge(text + size_of_val(&pairs[..]))?;
                 by_position.insert(position, pairs);
             }
             Ok(())

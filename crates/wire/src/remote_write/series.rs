@@ -142,7 +142,7 @@ impl<'a> RawSeries<'a> {
             }
         }
         for pair in &self.pairs {
-            budget.reserve(size_of_val(pair) + pair.0.len() + pair.1.len())?;
+            budget.reserve(2 * size_of::<u16>() + pair.0.len() + pair.1.len())?;
             pairs.push(*pair);
         }
         Ok(pairs.into_iter().map(text).collect::<Result<Vec<_>, _>>().map(|mut pairs| {

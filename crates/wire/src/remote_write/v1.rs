@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
                 }
                 2 => {
                     let (bytes, base) = field.bytes()?;
-                    budget.reserve(size_of::<(i64, f64)>())?;
+                    budget.reserve(size_of::<(i64, f64, i64)>())?;
                     let (time, value) = sample(bytes, base)?;
                     out.floats.push(time, value, 0);
                 }

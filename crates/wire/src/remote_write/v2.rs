@@ -10,6 +10,9 @@ use super::series::{SeriesError, exemplar_labels};
 use super::{Budget, DecodeError, RawExemplar, RawMetadata, RawSeries};
 use super::{TenantFingerprints, histogram};
 
+/// The memory for one label reference: the reference, the resolved bytes and the validated string.
+const BYTES_PER_REFERENCE: usize = size_of::<u32>() + size_of::<&[u8]>() + size_of::<&str>();
+
 /// A reader for the series of a remote write 2.0 request.
 pub struct Reader<'a> {
     fields: Fields<'a>,
@@ -80,9 +83,11 @@ impl<'a> Reader<'a> {
         let mut fields = Fields::new(bytes, base, "time series");
         while let Some(field) = fields.next()? {
             match field.number {
-                // Label references are not charged to the budget. Their buffer is cleared for each
-                // series, and they take at most four bytes per byte of the body.
                 1 => field.varints(|v| {
+                    // The buffers for labels are reused, so only their growth is charged.
+                    if self.references.len() == self.references.capacity() {
+                        budget.charge(self.references.len() * BYTES_PER_REFERENCE)?;
+                    }
                     self.references.push(v as u32);
                     Ok(())
                 })?,

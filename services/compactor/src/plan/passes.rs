@@ -34,6 +34,26 @@ pub(crate) struct Pass<'a> {
     pub(crate) hashes: Vec<RangeInclusive<u64>>,
 }
 
+impl Pass<'_> {
+    /// Divides this pass of `job` into two passes. Returns `None` if that would create a hash range
+    /// that is narrower than `1 / max_ranges` of the job's range.
+    pub(crate) fn halve(&self, job: &Job, max_ranges: u64) -> Option<(Self, Self)> {
+        let ranges = match self.hashes.as_slice() {
+            [only] if width(only) * u128::from(max_ranges) < 2 * width(&job.hashes) => return None,
+            [only] => divide(only, 2),
+            all => all.to_vec(),
+        };
+        let part = |ranges: &[RangeInclusive<u64>]| {
+            let (first, last) = (*ranges.first()?.start(), *ranges.last()?.end());
+            let mut blocks = self.blocks.clone();
+            blocks.retain(|block| block.matches_hashes(first, last));
+            Some(Self { blocks, hashes: ranges.to_vec() })
+        };
+        let (first, second) = ranges.split_at(ranges.len() / 2);
+        part(first).zip(part(second))
+    }
+}
+
 /// The reason why a job cannot be divided into passes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PassError {
@@ -96,10 +116,15 @@ pub(super) fn scratch_needed(block: &BlockEntry) -> u64 {
     block.size() * SCRATCH_PER_BYTE + rows * SCRATCH_PER_ROW + block.series * SCRATCH_PER_SERIES
 }
 
+/// Returns the number of hashes in the range.
+fn width(hashes: &RangeInclusive<u64>) -> u128 {
+    u128::from(hashes.end().saturating_sub(*hashes.start())) + 1
+}
+
 /// Divides `hashes` into `count` equal ranges, where `count` is a power of two. Returns fewer
 /// ranges if they would be narrower than the narrowest [`HashRange`].
 fn divide(hashes: &RangeInclusive<u64>, count: u64) -> Vec<RangeInclusive<u64>> {
-    let width = u128::from(hashes.end().saturating_sub(*hashes.start())) + 1;
+    let width = width(hashes);
     let max_count = (width >> (u64::BITS - HashRange::MAX_BITS)).max(1);
     let count = u128::from(count).min(1 << max_count.ilog2());
     let start = |i: u128| u128::from(*hashes.start()) + width * i / count;

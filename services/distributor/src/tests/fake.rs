@@ -151,6 +151,7 @@ impl State {
                 timestamp,
                 count,
                 detail: detail.to_owned(),
+                group: String::new(),
             };
             let key = match &s.id {
                 SeriesId::Known(r) => self.references[r].clone(),

@@ -169,17 +169,20 @@ async fn request_over_the_inflight_limit_is_retryable() {
         Config { max_inflight_bytes: ByteSize(100), ..config() },
     );
     let admit = || harness.distributor.admit(&TenantId::anonymous());
-    let (mut first, mut second) = (admit(), admit());
-    first.memory.grow(100).unwrap();
-    let failure = second.memory.grow(1).unwrap_err();
-    assert_eq!(failure.error.kind, ErrorKind::Unavailable);
-    assert!(
-        failure.error.message.contains("the limit is 100 (distributor.max_inflight_bytes)"),
-        "{failure}"
-    );
-    assert_eq!(failure.retry_after, Some(Duration::from_secs(5)));
-    drop(first);
-    second.memory.grow(1).unwrap();
+    let (oversized, ordinary) = (admit(), [admit(), admit()]);
+    oversized.memory.charge(1000).unwrap();
+    // The oversized request leaves the whole limit to ordinary requests.
+    ordinary.iter().for_each(|request| request.memory.charge(40).unwrap());
+    for bytes in [30, 1000] {
+        let request = admit();
+        let failure = request.failure(request.memory.charge(bytes).unwrap_err());
+        assert_eq!(failure.error.kind, ErrorKind::Unavailable);
+        assert!(failure.error.message.contains("distributor.max_inflight_bytes"), "{failure}");
+        assert_eq!(failure.retry_after, Some(Duration::from_secs(5)));
+    }
+    drop((oversized, ordinary));
+    admit().memory.charge(30).unwrap();
+    admit().memory.charge(1000).unwrap();
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use varve_model::TenantId;
 use varve_query::Cost;
 use varve_runtime::{Clock, random_bytes};
+use varve_service::OTHER_TENANTS;
 use varve_wire::v1::{QueryActivity, QueryRecord};
 
 use self::load::Load;
@@ -60,7 +61,11 @@ struct State {
 }
 
 impl State {
-    fn add_load(&mut self, now_ms: i64, record: &QueryRecord, normalized: &str) {
+    /// Adds a finished request. The requests of tenants that do not exist share their rows.
+    fn add_load(&mut self, now_ms: i64, record: &QueryRecord, description: &Description) {
+        let shared = || QueryRecord { tenant: OTHER_TENANTS.to_owned(), ..record.clone() };
+        let shared = description.has_unknown_tenant.then(shared);
+        let (record, normalized) = (shared.as_ref().unwrap_or(record), &description.normalized);
         let now = now_ms / MINUTE_MS;
         self.minutes.retain(|minute, _| (now - minute).abs() <= i64::from(MAX_LOAD_MINUTES));
         Arc::make_mut(self.minutes.entry(now).or_default()).add_request(record, normalized);
@@ -96,7 +101,7 @@ impl Activity {
         }
     }
 
-    fn finish(&self, number: u64, record: QueryRecord, normalized: &str) {
+    fn finish(&self, number: u64, record: QueryRecord, description: &Description) {
         if !self.slow_threshold.is_zero() && seconds(&record) >= self.slow_threshold.as_secs_f64() {
             self.metrics.slow.inc();
             log_slow_query(&record);
@@ -104,22 +109,22 @@ impl Activity {
         let now_ms = self.clock.now_ms();
         let mut state = self.state.lock();
         state.running.remove(&number);
-        state.add_load(now_ms, &record, normalized);
+        state.add_load(now_ms, &record, description);
         state.slowest.retain(|(_, old)| old.started_at_ms > now_ms - SLOWEST_RETENTION_MS);
         let index = state.slowest.partition_point(|(_, other)| seconds(other) >= seconds(&record));
         state.slowest.insert(index, (number, record));
         state.slowest.truncate(MAX_SLOWEST);
     }
 
-    /// Counts a request that the `blocked_queries` of `tenant` have rejected.
-    pub(crate) fn record_blocked(&self, tenant: &TenantId, description: &Description) {
+    /// Counts a request that `blocked_queries` has rejected. `tenant` is `None` if it does not exist.
+    pub(crate) fn record_blocked(&self, tenant: Option<&TenantId>, description: &Description) {
         let mut state = self.state.lock();
-        state.add_load(self.clock.now_ms(), &description.record, &description.normalized);
+        state.add_load(self.clock.now_ms(), &description.record, description);
         if state.blocked_tenants.len() < MAX_BLOCKED_TENANTS {
-            state.blocked_tenants.insert(tenant.clone());
+            state.blocked_tenants.extend(tenant.cloned());
         }
-        let label = if state.blocked_tenants.contains(tenant) { tenant.as_str() } else { "" };
-        self.metrics.blocked.with_label_values(&[label]).inc();
+        let tenant = tenant.filter(|tenant| state.blocked_tenants.contains(*tenant));
+        self.metrics.blocked.with_label_values(&[tenant.map_or("", TenantId::as_str)]).inc();
     }
 
     /// Implements [`Service::activity`](crate::Service::activity).

@@ -17,6 +17,8 @@ pub(crate) struct Description {
     pub(crate) record: QueryRecord,
     /// The normalized text, by which the load is grouped.
     pub(crate) normalized: String,
+    /// Whether the request names a tenant that does not exist.
+    pub(crate) has_unknown_tenant: bool,
 }
 
 /// The state that a request shares with the list of running requests.
@@ -121,7 +123,7 @@ impl Drop for TrackedRequest {
         let Progress { cost, outcome, .. } = *self.state.progress.lock();
         let outcome = outcome.unwrap_or(ErrorKind::Canceled.as_str()).to_owned();
         let record = QueryRecord { outcome, ..self.state.record() };
-        self.activity.finish(self.number, record, &self.state.description.normalized);
+        self.activity.finish(self.number, record, &self.state.description);
         let Some(observer) = self.activity.observer.get() else { return };
         let count = u32::try_from(self.tenants.len()).unwrap_or(u32::MAX).max(1);
         let (bytes, series) = (cost.bytes / u64::from(count), cost.series / u64::from(count));

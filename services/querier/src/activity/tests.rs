@@ -21,7 +21,9 @@ fn start(
     let tenants: Vec<_> = tenant.split('|').map(|id| TenantId::new(id).unwrap()).collect();
     let (tenant, dashboard) = (tenant.to_owned(), dashboard.to_owned());
     let record = QueryRecord { tenant, dashboard, ..QueryRecord::default() };
-    let request = activity.begin(&tenants, Description { record, normalized: query.to_owned() });
+    let description =
+        Description { record, normalized: query.to_owned(), has_unknown_tenant: false };
+    let request = activity.begin(&tenants, description);
     request.add(Cost { cpu: Duration::from_millis(cpu_ms), bytes: 10, series: 2 });
     request
 }

@@ -19,6 +19,7 @@ use varve_promql::ast::Expr;
 use varve_promql::classic::Conversion;
 use varve_promql::engine::EngineOptions;
 use varve_runtime::{Clock, ShutdownToken};
+use varve_service::TenantRegistry;
 
 pub(crate) use log::SelectorLog;
 use recorder::Recorder;
@@ -31,13 +32,14 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The record of the selectors that queries have used.
 pub(crate) struct LastQueried {
     bucket: Bucket,
+    tenants: Arc<TenantRegistry>,
     clock: Arc<dyn Clock>,
     recorder: Mutex<Recorder>,
 }
 
 impl LastQueried {
-    pub(crate) fn new(bucket: Bucket, clock: Arc<dyn Clock>) -> Self {
-        Self { bucket, recorder: Mutex::new(Recorder::new(clock.now_ms())), clock }
+    pub(crate) fn new(bucket: Bucket, tenants: Arc<TenantRegistry>, clock: Arc<dyn Clock>) -> Self {
+        Self { bucket, tenants, recorder: Mutex::new(Recorder::new(clock.now_ms())), clock }
     }
 
     /// Records the selectors of a query, for each of `tenants`.
@@ -52,9 +54,12 @@ impl LastQueried {
         }
     }
 
-    /// Records that `tenant` has used a selector. Other queriers see the record after the next flush.
+    /// Records that `tenant` has used a selector, if the tenant exists. Other queriers see the record
+    /// after the next flush.
     pub(crate) fn record_selector(&self, tenant: &TenantId, matchers: &[Matcher]) {
-        self.recorder.lock().record(tenant, matchers, self.clock.now_ms());
+        if self.tenants.exists(tenant) {
+            self.recorder.lock().record(tenant, matchers, self.clock.now_ms());
+        }
     }
 
     /// Returns the tenant's selectors from all queriers.

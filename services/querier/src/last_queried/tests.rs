@@ -23,7 +23,7 @@ impl Fixture {
     }
 
     fn querier(&self) -> LastQueried {
-        LastQueried::new(self.bucket.clone(), self.clock.clone())
+        LastQueried::new(self.bucket.clone(), Arc::default(), self.clock.clone())
     }
 
     async fn object_count(&self) -> usize {

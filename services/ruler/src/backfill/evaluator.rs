@@ -182,7 +182,8 @@ impl Evaluator {
             }
             Kind::Alert { durations, labels, annotations, .. } => {
                 let templates = (labels, annotations);
-                let conditions = shared.conditions(group.scope(), rule, templates, samples, at)?;
+                let conditions =
+                    shared.conditions(group.scope(), rule, templates, samples, at, |_, _| true)?;
                 self.alerts.update(group, &conditions, (at, *durations), report)?
             }
         };

@@ -53,6 +53,9 @@ impl Ruler {
         groups.retain(|group| names.is_empty() || names.contains(&group.config.name));
         let (mut rules, mut first_error) = (Vec::new(), None);
         for group in &groups {
+            if request.rules.is_some() {
+                group.config.charge(&self.shared.storage.parse_options(), &request.memory)?;
+            }
             match self.split_group(tenant, group) {
                 Ok(split) => rules.extend(split),
                 Err(error) if request.rules.is_some() => return Err(error),

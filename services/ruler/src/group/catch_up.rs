@@ -100,6 +100,9 @@ impl GroupRunner {
             for (live, rule) in state.rules.iter_mut().zip(replayed.rules) {
                 live.close_gap(rule, replayed.evaluated_ms);
             }
+            let mut share = self.alert_share.lock();
+            share.measure(&state, true);
+            share.end_replay();
         }
         Replay::Finished
     }

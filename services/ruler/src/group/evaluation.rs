@@ -9,7 +9,10 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use varve_model::{Error, LabelSet};
 use varve_promql::value::InstantSample;
+use varve_runtime::block_in_place;
+use varve_runtime::cpu::CpuShare;
 
+use super::alert_quota::{Growth, Usage};
 use super::failure::RuleError;
 use super::results::alert_samples;
 use super::state::Gap;
@@ -22,6 +25,10 @@ use varve_service::OutputSample;
 /// Maximum number of rules in one batch. The output of a batch is held in memory until it is
 /// written.
 const MAX_BATCH_RULES: usize = 64;
+/// Memory of a batch's output at which no further rule joins the batch, in bytes.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+/// Maximum number of samples in a result that is processed on a serving thread.
+const MAX_INLINE_RESULT: usize = 100;
 
 impl GroupRunner {
     /// Evaluates all rules for the slot `at`, after waiting for a concurrency permit.
@@ -36,6 +43,11 @@ impl GroupRunner {
         if is_live {
             let lag_ms = started_ms.saturating_sub(at);
             self.shared.metrics.lag.observe(lag_ms.max(0) as f64 / 1_000.0);
+        }
+        // Rules may have been added, moved or removed since the last evaluation.
+        {
+            let state = state.lock();
+            self.alert_share.lock().measure(&state, is_live);
         }
         let (mut failed, mut next) = (0, 0);
         while next < group.rules.len() {
@@ -61,7 +73,8 @@ impl GroupRunner {
     }
 
     /// Evaluates one batch of rules and writes their output. The batch starts at index `first` and
-    /// ends before the next rule that may read its output. Returns one outcome per rule.
+    /// ends before the next rule that may read its output, or at [`MAX_BATCH_BYTES`]. Returns one
+    /// outcome per rule.
     async fn evaluate_batch(
         &self,
         group: &Group,
@@ -75,7 +88,11 @@ impl GroupRunner {
         let exprs = rules.iter().map(|rule| rule.expr.as_str());
         let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
         let (mut outcomes, mut output) = (Vec::with_capacity(rules.len()), Vec::new());
+        let (share, mut bytes) = (CpuShare::of(group.key.tenant.as_str()), 0);
         for (i, rule) in rules.into_iter().enumerate() {
+            if bytes >= MAX_BATCH_BYTES {
+                break;
+            }
             let (started, started_ms) = (self.shared.clock.monotonic(), self.shared.clock.now_ms());
             let result = results.next().await;
             let result =
@@ -84,15 +101,29 @@ impl GroupRunner {
             let lacking = self.lacking_input(group, (first, rule), state);
             let blocking = lacking.clone().filter(RuleError::is_retryable);
             let result = blocking.as_ref().map_or(result, |lacking| Err(lacking.error.clone()));
-            outcomes.push(
-                match self.apply_result(group, (first + i, rule), result, state, at, is_live) {
-                    Ok(samples) => {
-                        output.push((i, samples));
-                        lacking.map_or(Ok(()), Err)
+            let is_large = result.as_ref().is_ok_and(|samples| samples.len() > MAX_INLINE_RESULT);
+            share.turn().await;
+            let apply = || {
+                share
+                    .run(|| self.apply_result(group, (first + i, rule), result, state, at, is_live))
+            };
+            let applied = if is_large { block_in_place(apply) } else { apply() };
+            outcomes.push(match applied {
+                Ok((samples, refusal)) => {
+                    bytes += samples.iter().map(|s| s.labels.memory()).sum::<usize>();
+                    bytes += size_of_val(samples.as_slice());
+                    output.push((i, samples));
+                    let is_limited = matches!(rule.kind, Kind::Alert { .. });
+                    match (refusal, lacking) {
+                        (Some(error), Some(lacking)) => {
+                            Err(RuleError { error, is_limited, ..lacking })
+                        }
+                        (Some(error), None) => Err(RuleError { is_limited, ..error.into() }),
+                        (None, lacking) => lacking.map_or(Ok(()), Err),
                     }
-                    Err(error) => Err(blocking.unwrap_or_else(|| error.into())),
-                },
-            );
+                }
+                Err(error) => Err(blocking.unwrap_or_else(|| error.into())),
+            });
             let duration = self.shared.clock.monotonic().saturating_duration_since(started);
             if let Some(state) = state.lock().rules.get_mut(first + i) {
                 (state.started_ms, state.duration) = (started_ms, duration);
@@ -159,12 +190,14 @@ impl GroupRunner {
             let failed = outcome.err();
             state.failure = failed.as_ref().and_then(|failed| failed.failure);
             state.lacks_input = failed.as_ref().is_some_and(|failed| failed.lacks_input);
+            state.is_limited = failed.as_ref().is_some_and(|failed| failed.is_limited);
             state.error = failed.map(|failed| failed.error.message);
         }
     }
 
     /// Applies a query result to the rule's state and returns the samples to write, including
-    /// staleness markers for series that have disappeared.
+    /// staleness markers for series that have disappeared. Also returns an error if a limit has
+    /// refused new alerts, or the tracking of new series.
     fn apply_result(
         &self,
         group: &Group,
@@ -173,7 +206,8 @@ impl GroupRunner {
         state: &Mutex<GroupState>,
         at: i64,
         is_live: bool,
-    ) -> Result<Vec<OutputSample>, Error> {
+    ) -> Result<(Vec<OutputSample>, Option<Error>), Error> {
+        let mut refusal = None;
         let with_state = |work: &mut dyn FnMut(&mut RuleState)| {
             state.lock().rules.get_mut(i).into_iter().for_each(work);
         };
@@ -182,17 +216,16 @@ impl GroupRunner {
                 self.shared.recording_samples(rule, metadata, result?, group.limit)?
             }
             Kind::Alert { durations, labels, annotations, .. } => {
-                let conditions = match result {
-                    Ok(samples) => self.shared.conditions(
-                        group.scope(),
-                        rule,
-                        (labels, annotations),
-                        samples,
-                        at,
-                    ),
-                    Err(error) => Err(error),
-                };
-                let conditions = match conditions {
+                let (shared, tenant) = (&self.shared, &group.key.tenant);
+                let max_alerts = (shared.limits)(tenant).max_alerts;
+                let mut growth = Growth::new(&shared.alert_quota, tenant, rule, max_alerts);
+                let conditions = result.and_then(|samples| {
+                    let templates = (labels, annotations);
+                    shared.conditions(group.scope(), rule, templates, samples, at, |labels, new| {
+                        growth.accept(&state.lock().rules[i].alerts, labels, new)
+                    })
+                });
+                let mut conditions = match conditions {
                     Ok(conditions) => conditions,
                     Err(error) => {
                         // The alerts keep their state. Only a successful evaluation resolves them.
@@ -208,6 +241,9 @@ impl GroupRunner {
                         true => *durations,
                         false => Durations { for_ms: i64::MAX, ..*durations },
                     };
+                    let keeps_firing = durations.keep_firing_for_ms > 0;
+                    refusal = growth.finish(&state.alerts, &mut conditions, keeps_firing).err();
+                    let before = Usage::of_rule(Some(rule), &state.alerts);
                     alerts::update(&mut state.alerts, &conditions, at, durations);
                     let active = state.alerts.values().filter(|alert| alert.is_active()).count();
                     if group.limit > 0 && active > group.limit {
@@ -218,20 +254,27 @@ impl GroupRunner {
                     } else {
                         output = Ok(alert_samples(rule, &state.alerts));
                     }
+                    let after = Usage::of_rule(Some(rule), &state.alerts);
+                    self.alert_share.lock().replace(before, after, is_live);
                 });
+                drop(growth);
                 if is_live && self.may_notify(at) {
                     self.send_alerts(&mut state.lock(), i);
                 }
                 output?
             }
         };
-        let current: LabelSet = samples.iter().map(|sample| sample.labels.clone()).collect();
+        let mut current: LabelSet = samples.iter().map(|sample| sample.labels.clone()).collect();
         let mut stale = Vec::new();
         with_state(&mut |state| {
+            if matches!(rule.kind, Kind::Record(_)) {
+                let pool = &self.shared.output_memory;
+                refusal = state.reserve_output(&mut current, pool, &group.key.tenant).err();
+            }
             let before = std::mem::replace(&mut state.written, current.clone());
             stale.extend(before.into_iter().filter(|labels| !current.contains(labels)));
         });
         let markers = stale.into_iter().map(|labels| OutputSample::new(labels, None));
-        Ok(samples.into_iter().chain(markers).collect())
+        Ok((samples.into_iter().chain(markers).collect(), refusal))
     }
 }

@@ -16,12 +16,14 @@ pub(super) struct RuleError {
     pub(super) failure: Option<Failure>,
     /// Whether the cause is the failure of another rule.
     pub(super) lacks_input: bool,
+    /// Whether the cause is a limit on alerts.
+    pub(super) is_limited: bool,
 }
 
 impl From<Error> for RuleError {
     fn from(error: Error) -> Self {
         let failure = error.kind.is_retryable().then_some(Failure::Unavailable);
-        Self { error, failure, lacks_input: false }
+        Self { error, failure, lacks_input: false, is_limited: false }
     }
 }
 
@@ -36,7 +38,7 @@ impl RuleError {
                 "the input {input} is incomplete, because samples of its recording rule were refused"
             )),
         };
-        Self { error, failure: Some(failure), lacks_input: true }
+        Self { error, failure: Some(failure), lacks_input: true, is_limited: false }
     }
 
     pub(super) fn is_retryable(&self) -> bool {

@@ -1,11 +1,13 @@
 //! A rule group that this node evaluates.
 
 mod adoption;
+mod alert_quota;
 mod catch_up;
 mod evaluation;
 mod failure;
 mod lifecycle;
 mod notification;
+mod output_quota;
 mod persistence;
 mod results;
 mod staleness;
@@ -20,15 +22,19 @@ use varve_alerting::AlertSink;
 use varve_bucket::Bucket;
 use varve_model::Labels;
 use varve_ruler_state::StateStore;
+use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::{InactiveClusters, Progress, TenantRegistry};
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
+use crate::limits::RuleLimitsFn;
 use crate::metrics::Metrics;
 use crate::rules::{Group, GroupKey, MetadataFeatures, Rule};
 use crate::storage::Storage;
 use adoption::StateCache;
+pub(crate) use alert_quota::AlertQuota;
+use alert_quota::GroupShare;
 use persistence::LastSave;
 pub(crate) use results::alert_samples;
 pub(crate) use state::{GroupState, RuleState};
@@ -50,6 +56,10 @@ pub(crate) struct Shared {
     /// A signal that requests an early update of `progress`.
     pub(crate) progress_wanted: Arc<Notify>,
     pub(crate) tenants: Arc<TenantRegistry>,
+    pub(crate) limits: RuleLimitsFn,
+    pub(crate) alert_quota: Arc<AlertQuota>,
+    /// The pool of `ruler.max_output_memory`.
+    pub(crate) output_memory: MemoryPool,
     /// The groups of all rulers.
     pub(crate) groups: Mutex<Arc<Groups>>,
     /// Whether the progress of the senders and the current `for_each` values are known. Until then,
@@ -97,6 +107,8 @@ pub(crate) struct GroupRunner {
     group: Mutex<Arc<Group>>,
     changed: Notify,
     state: Mutex<GroupState>,
+    /// The group's part of the alert limits. It is locked after `state`.
+    alert_share: Mutex<GroupShare>,
     last_save: Mutex<LastSave>,
     wait: Mutex<Option<Wait>>,
     input_groups: Mutex<InputGroups>,
@@ -107,13 +119,15 @@ pub(crate) struct GroupRunner {
 impl GroupRunner {
     /// Creates a runner that continues from the state of the group's previous owner.
     pub(crate) fn restore(shared: &Arc<Shared>, group: &Arc<Group>, term: u64) -> Self {
+        let (last_save, state) = (LastSave::load(shared, group), shared.load_state(group));
         let runner = Self {
             shared: Arc::clone(shared),
             term,
             group: Mutex::new(Arc::clone(group)),
             changed: Notify::new(),
-            last_save: Mutex::new(LastSave::load(shared, group)),
-            state: Mutex::new(shared.load_state(group)),
+            last_save: Mutex::new(last_save),
+            alert_share: Mutex::new(GroupShare::new(&shared.alert_quota, &state)),
+            state: Mutex::new(state),
             wait: Mutex::default(),
             input_groups: Mutex::default(),
             interrupted_until_ms: Mutex::default(),
@@ -135,6 +149,13 @@ impl GroupRunner {
         let mut state = self.state();
         state.switch_to(&self.group(), self.shared.clock.now_ms());
         state
+    }
+
+    /// Returns the name and the error of each rule that has reached a limit on alerts.
+    pub(crate) fn limited_rules(&self) -> Vec<(String, String)> {
+        let state = self.state.lock();
+        let limited = state.group.rules.iter().zip(&state.rules).filter(|(_, at)| at.is_limited);
+        limited.filter_map(|(rule, at)| Some((rule.name.clone(), at.error.clone()?))).collect()
     }
 
     /// Replaces the group's definition. An evaluation in progress finishes with the old one.

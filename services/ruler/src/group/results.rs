@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use tokio::runtime::Handle;
-use varve_model::{Error, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, is_metadata_label};
-use varve_promql::parse::parse_expr;
+use varve_model::{
+    Error, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, RequestMemory, is_metadata_label,
+};
+use varve_promql::parse::parse_expr_within;
 use varve_promql::value::{InstantSample, Value};
 use varve_template::{Data, Template};
 
@@ -13,6 +15,9 @@ use crate::rules::{Rule, RuleMetadata, Templates};
 use crate::storage::Scope;
 use varve_alerting::alerts::{Alerts, Condition, Conditions};
 use varve_service::OutputSample;
+
+/// Maximum memory for parsing a query that a template builds, in bytes.
+const MAX_TEMPLATE_QUERY_MEMORY: usize = 4 << 20;
 
 /// Maximum total size of the labels and annotations that one evaluation of a rule adds to its result.
 const MAX_ADDED_BYTES: usize = 64 << 20;
@@ -35,7 +40,8 @@ fn count_added(total: &mut usize, bytes: usize) -> Result<(), Error> {
 }
 
 impl Shared {
-    /// Returns one alert condition per sample, with label and annotation templates expanded.
+    /// Returns one alert condition per sample, with label and annotation templates expanded. Skips the
+    /// conditions for which `accept` returns `false`.
     pub(crate) fn conditions(
         &self,
         scope: Scope<'_>,
@@ -43,10 +49,15 @@ impl Shared {
         (labels, annotations): (&Templates, &Templates),
         samples: Vec<InstantSample>,
         at: i64,
+        mut accept: impl FnMut(&Labels, &mut Condition) -> bool,
     ) -> Result<Conditions, Error> {
         let run_query = |text: &str| {
-            let mut expr =
-                parse_expr(text, &self.storage.parse_options()).map_err(|e| e.to_string())?;
+            let memory = RequestMemory::with_limit(
+                MAX_TEMPLATE_QUERY_MEMORY,
+                "fixed limit for queries in templates",
+            );
+            let expr = parse_expr_within(text, &self.storage.parse_options(), &memory);
+            let mut expr = expr.map_err(|e| e.to_string())?;
             if let Some(each) = scope.each {
                 expr.add_matcher(&Matcher::equal(&each.label, &each.value));
             }
@@ -83,9 +94,11 @@ impl Shared {
                 Value::Float(value) => scientific(value),
                 Value::Histogram(_) => scientific(0.0),
             };
-            let condition = Condition { annotations, value };
+            let mut condition = Condition { annotations, value };
             let alert_labels = alert_labels.build().filter(|name| !is_metadata_label(name));
-            if conditions.insert(alert_labels, condition).is_some() {
+            if accept(&alert_labels, &mut condition)
+                && conditions.insert(alert_labels, condition).is_some()
+            {
                 let text =
                     "vector contains metrics with the same labelset after applying alert labels";
                 return Err(Error::execution(text));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_model::LabelSet;
+use varve_runtime::memory::Lease;
 
 use crate::checkpoint::Failure;
 use crate::rules::{Group, Kind, Rule, Signature, predecessors};
@@ -16,8 +17,12 @@ use crate::state::{Output, RuleAlerts, SavedState};
 pub(crate) struct RuleState {
     /// The series that the last evaluation wrote.
     pub(super) written: LabelSet,
+    /// The memory of `written` for a recording rule. Copies of the state share it.
+    pub(super) written_memory: Option<Arc<Lease>>,
     pub(crate) alerts: Alerts,
     pub(crate) error: Option<String>,
+    /// Whether `error` reports a limit on alerts.
+    pub(super) is_limited: bool,
     /// The reason why the last result is missing for the rules that read it.
     pub(super) failure: Option<Failure>,
     /// Whether `failure` is inherited from a rule whose result this rule reads.

@@ -224,7 +224,11 @@ impl Selection {
         // The `for_each` value does not affect whether the rules are valid.
         let each = self.for_each.clone().map(|label| ForEachValue { label, value: "any".into() });
         let parse_options = shared.storage.parse_options();
+        let limits = (shared.limits)(&self.tenant);
         for group in groups {
+            limits
+                .check_group(group)
+                .map_err(|cause| format!("group {:?}: {cause}", group.name))?;
             let (tenant, file, name) = (self.tenant.clone(), file_name(object), group.name.clone());
             let key = GroupKey { tenant, file, name, each: each.clone() };
             Group::new(key, group, config, &parse_options)?;

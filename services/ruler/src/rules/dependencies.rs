@@ -24,6 +24,12 @@ impl Inputs {
         Self(selectors.filter(is_specific).collect())
     }
 
+    /// Returns the estimated memory of the regex matchers in bytes.
+    pub(super) fn regex_memory(&self) -> usize {
+        let is_regex = |m: &&Matcher| matches!(m.op(), MatchOp::Regex | MatchOp::NotRegex);
+        self.0.iter().flatten().filter(is_regex).map(Matcher::memory).sum()
+    }
+
     pub(crate) fn contains(&self, metric: &str) -> bool {
         self.0.iter().any(|matchers| matchers.iter().all(|matcher| matcher.matches(metric)))
     }

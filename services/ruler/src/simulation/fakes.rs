@@ -15,8 +15,8 @@ use varve_runtime::Clock;
 use varve_service::{
     Admission, Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
     LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, Querier, QueryLimits,
-    QueryResponse, RangeQuery, ReadLimits, RequestMemory, SamplesQuery, SeriesExemplars,
-    SeriesQuery, SeriesStream, StorageUsage, UsageQuery, WriteFailure, WriteResult, Writer,
+    QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
+    SeriesStream, StorageUsage, UsageQuery, WriteResult, Writer,
 };
 use varve_wire::remote_write::RawRequest;
 
@@ -212,19 +212,10 @@ impl Querier for FakeStorage {
     }
 }
 
-struct UnlimitedMemory;
-
-impl RequestMemory for UnlimitedMemory {
-    fn grow(&mut self, _: u64) -> Result<(), WriteFailure> {
-        Ok(())
-    }
-}
-
 #[async_trait]
 impl Writer for FakeStorage {
     fn admit(&self, _: &TenantId) -> Admission {
-        let memory = Box::new(UnlimitedMemory);
-        Admission { max_body: u64::MAX, max_decompressed: usize::MAX, memory }
+        Admission::default()
     }
 
     async fn write(&self, _: TenantId, _: RawRequest) -> WriteResult {

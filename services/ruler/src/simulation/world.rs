@@ -17,6 +17,7 @@ use varve_disk::SimDisk;
 use varve_model::{Error, ErrorKind, Labels, TenantId};
 use varve_promql::parse::Options;
 use varve_ruler_state::{Peers, StateStore};
+use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::{Progress, TenantProgress};
 use varve_testkit::FaultyStore;
@@ -25,7 +26,8 @@ use varve_wire::v1::{StateRequest, StateResponse};
 use super::fakes::{Alertmanager, Data, FakeStorage, SimClock};
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
-use crate::group::{Shared, Wait};
+use crate::group::{AlertQuota, Shared, Wait};
+use crate::limits::RuleLimits;
 use crate::metrics::Metrics;
 use crate::rules::{ForEachValue, Group, GroupKey, RuleFile};
 use crate::storage::Storage;
@@ -169,6 +171,9 @@ impl World {
             progress: self.progress.subscribe(),
             progress_wanted: Arc::default(),
             tenants: Arc::default(),
+            limits: Arc::new(|_| RuleLimits::default()),
+            alert_quota: AlertQuota::new(MemoryPool::new(config.max_alert_memory.0)),
+            output_memory: MemoryPool::new(config.max_output_memory.0),
             groups: Mutex::new(Arc::clone(&self.groups)),
             is_ready: watch::Sender::new(true),
             state_cache: Mutex::default(),

@@ -5,6 +5,7 @@
 //! sample of its series, and `servers` combines the senders of a tenant.
 //! `docs/decisions/0056-rules-follow-senders.md` gives the reasons. All times are in milliseconds.
 
+mod limit;
 mod replica;
 mod servers;
 #[cfg(test)]
@@ -84,10 +85,12 @@ impl SenderMonitor {
     pub(crate) async fn poll_progress(&self) -> u64 {
         let distributors: Vec<_> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, true, POLL_TIMEOUT);
-        let reports = reports.await.reports.into_iter().map(|(_, report)| report.senders).collect();
+        let reports = reports.await.reports.into_iter().map(|(_, report)| report.senders);
+        let mut reports: Vec<_> = reports.collect();
         let (now, timing) = (self.deps.clock.now_ms(), Timing::from(&self.options));
         let mut servers = self.servers.lock();
         let Some(servers) = &mut *servers else { return 0 };
+        servers.limit_reports(&mut reports, |tenant| self.max_senders(tenant));
         servers.record(reports, now, timing);
         servers.retain_tenants(|tenant| !self.deps.tenants.deleted.is_purged(tenant));
         self.progress.send_replace(Some(Arc::new(servers.progress(timing))));
@@ -107,7 +110,9 @@ impl SenderMonitor {
     /// Applies the owner's list of senders to the progress.
     pub(crate) fn adopt_status(&self, status: &varve_wire::v1::SendersResponse) {
         if let Some(servers) = &mut *self.servers.lock() {
-            servers.adopt_status(status, Timing::from(&self.options));
+            let timing = Timing::from(&self.options);
+            servers.adopt_status(status, timing);
+            servers.prefer_listed(&status.senders, timing, |tenant| self.max_senders(tenant));
         }
     }
 }

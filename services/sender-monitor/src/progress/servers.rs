@@ -37,7 +37,7 @@ pub(crate) struct Servers {
     #[serde(skip)]
     is_running: bool,
     /// The servers by tenant, `cluster` label and `prometheus` label.
-    tenants: BTreeMap<String, BTreeMap<String, BTreeMap<String, Server>>>,
+    pub(super) tenants: BTreeMap<String, BTreeMap<String, BTreeMap<String, Server>>>,
     /// The time at which each sender was forgotten on request. Distributors still report them.
     #[serde(skip)]
     forgotten: BTreeMap<[String; 4], i64>,
@@ -48,8 +48,8 @@ pub(crate) struct Servers {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Server {
-    replicas: BTreeMap<String, Replica>,
+pub(super) struct Server {
+    pub(super) replicas: BTreeMap<String, Replica>,
     /// The time for which the server has been behind while another of its cluster was up to date.
     straggling_ms: i64,
     recovery: Option<Recovery>,
@@ -90,7 +90,7 @@ struct Poll {
     has_reports: bool,
 }
 
-fn key(sender: &v1::Sender) -> [String; 4] {
+pub(super) fn key(sender: &v1::Sender) -> [String; 4] {
     [&sender.tenant, &sender.cluster, &sender.prometheus, &sender.replica].map(String::clone)
 }
 
@@ -176,7 +176,7 @@ impl Servers {
         }
     }
 
-    fn server(&mut self, [tenant, cluster, prometheus, _]: [String; 4]) -> &mut Server {
+    pub(super) fn server(&mut self, [tenant, cluster, prometheus, _]: [String; 4]) -> &mut Server {
         self.tenants
             .entry(tenant)
             .or_default()

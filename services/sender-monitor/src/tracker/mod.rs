@@ -3,6 +3,8 @@
 //!
 //! All times are in milliseconds since the epoch.
 
+pub(crate) mod limit;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
@@ -22,11 +24,13 @@ use crate::{collision, growth, liveness};
 pub(crate) const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
 /// Maximum interval between checks of the origin of a sender's `cluster` label.
 const ORIGIN_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
+/// Time for which the counters of a distributor are kept after its last report.
+const COUNTER_RETENTION_MS: i64 = 3_600_000;
 /// The name of the saved state.
 const OBJECT: &str = "senders.json";
 
 /// The tenant and external labels that identify a sender.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct SenderId {
     pub(crate) tenant: String,
     pub(crate) cluster: String,
@@ -38,6 +42,11 @@ impl SenderId {
     fn new(sender: &v1::Sender) -> Self {
         let v1::Sender { tenant, cluster, prometheus, replica, .. } = sender.clone();
         Self { tenant, cluster, prometheus, replica }
+    }
+
+    /// Returns the labels that the replicas of one server share.
+    fn server(&self) -> (&str, &str) {
+        (&self.cluster, &self.prometheus)
     }
 
     fn to_proto(&self) -> v1::Sender {
@@ -56,6 +65,9 @@ impl SenderId {
 struct SenderStats {
     /// Timestamp of the newest sample.
     newest_ms: i64,
+    /// Time of the first reported write request, or 0 if release 0.1.0 has saved the sender.
+    #[serde(default)]
+    first_ms: i64,
     /// Time of the last write request.
     seen_ms: i64,
     /// The time since `seen_ms` in which the sender could not have been observed.
@@ -102,6 +114,9 @@ impl SenderStats {
     }
 }
 
+/// The sample and refusal counters of each sender in one report.
+type Counters = HashMap<SenderId, (u64, BTreeMap<String, u64>)>;
+
 /// Alert conditions that currently hold, by tenant.
 pub(crate) type ConditionsByTenant = BTreeMap<String, Conditions>;
 
@@ -139,8 +154,8 @@ pub(crate) struct Tracker {
     collisions: ConditionsByTenant,
     /// The result of each tenant's last series growth check.
     spikes: ConditionsByTenant,
-    /// The last reported sample and refusal counters, by distributor address and sender.
-    counters: HashMap<(String, SenderId), (u64, BTreeMap<String, u64>)>,
+    /// The time and the counters of each distributor's last report, by distributor address.
+    counters: HashMap<String, (i64, Counters)>,
     metrics: Metrics,
 }
 
@@ -201,7 +216,8 @@ impl Tracker {
     /// Returns whether `interval_ms` has passed since the last poll, or no distributor has
     /// reported a sender yet.
     pub(crate) fn is_poll_due(&self, now: i64, interval_ms: i64) -> bool {
-        self.counters.is_empty() || now >= self.polled_ms + interval_ms
+        self.counters.values().all(|(_, counters)| counters.is_empty())
+            || now >= self.polled_ms + interval_ms
     }
 
     /// Records the result of a poll. Silence counts only if all distributors have responded, and only
@@ -228,19 +244,22 @@ impl Tracker {
         let increase = |now: u64, before: u64| if now < before { now } else { now - before };
         let mut recent_samples = HashMap::<SenderId, u64>::new();
         for (distributor, report) in reports {
+            let (_, mut before) = self.counters.remove(&distributor).unwrap_or_default();
+            let mut counters = Counters::new();
             for sender in report.senders {
                 let id = SenderId::new(&sender);
                 let refused: BTreeMap<String, u64> = sender.refused.into_iter().collect();
-                let key = (distributor.clone(), id.clone());
-                let previous = self.counters.insert(key, (sender.samples, refused.clone()));
+                counters.insert(id.clone(), (sender.samples, refused.clone()));
+                let previous = before.remove(&id);
                 let is_first_report = previous.is_none();
                 let (samples_before, refused_before) = previous.unwrap_or_default();
-                if self.forgotten.get(&id).is_some_and(|at| sender.seen_ms <= *at) {
+                if self.is_forgotten(&id, sender.seen_ms) {
                     continue;
                 }
                 let values = id.label_values();
                 self.has_other_senders |= !self.senders.contains_key(&id);
-                let stats = self.senders.entry(id.clone()).or_default();
+                let first = || SenderStats { first_ms: sender.seen_ms, ..SenderStats::default() };
+                let stats = self.senders.entry(id.clone()).or_insert_with(first);
                 let new = increase(sender.samples, samples_before);
                 stats.samples += new;
                 if stats.is_sender() {
@@ -269,7 +288,9 @@ impl Tracker {
                     (stats.seen_ms, stats.unmonitored_ms) = (sender.seen_ms, 0);
                 }
             }
+            self.counters.insert(distributor, (now, counters));
         }
+        self.counters.retain(|_, (at, _)| now - *at < COUNTER_RETENTION_MS);
         self.forgotten.retain(|_, at| now - *at < FORGET_AFTER_MS);
         self.senders.retain(|id, stats| {
             let is_recent = now - stats.seen_ms < FORGET_AFTER_MS;
@@ -286,6 +307,25 @@ impl Tracker {
             );
             let lag = (now - stats.newest_ms) as f64 / 1_000.0;
             self.metrics.lag.with_label_values(&id.label_values()).set(lag);
+        }
+    }
+
+    /// Returns whether a sender was forgotten and has not written since.
+    fn is_forgotten(&self, id: &SenderId, seen_ms: i64) -> bool {
+        self.forgotten.get(id).is_some_and(|at| seen_ms <= *at)
+    }
+
+    fn senders_of(&self, tenant: &str) -> impl Iterator<Item = (&SenderId, &SenderStats)> {
+        let first = SenderId { tenant: tenant.to_owned(), ..SenderId::default() };
+        self.senders.range(first..).take_while(move |(id, _)| id.tenant == tenant)
+    }
+
+    /// Removes the conditions of servers that are not tracked, so that `max_senders` bounds them.
+    fn retain_tracked(&self, tenant: &TenantId, conditions: &mut Conditions) {
+        if !conditions.is_empty() {
+            let ids = self.senders_of(tenant.as_str()).map(|(id, _)| id.server());
+            let servers: BTreeSet<_> = ids.collect();
+            conditions.retain(|at, _| servers.contains(&(at.get("cluster"), at.get("prometheus"))));
         }
     }
 
@@ -324,12 +364,14 @@ impl Tracker {
     }
 
     /// Replaces the tenant's label collisions and logs the new ones.
-    pub(crate) fn set_collisions(&mut self, tenant: &TenantId, collisions: Conditions) {
+    pub(crate) fn set_collisions(&mut self, tenant: &TenantId, mut collisions: Conditions) {
+        self.retain_tracked(tenant, &mut collisions);
         let current = self.collisions.entry(tenant.to_string()).or_default();
         for (_, new) in collisions.iter().filter(|(labels, _)| !current.contains_key(*labels)) {
             tracing::warn!(%tenant, "{}", new.annotations.values().next().map_or("", |text| text));
         }
         *current = collisions;
+        self.collisions.retain(|_, collisions| !collisions.is_empty());
         let total: usize = self.collisions.values().map(BTreeMap::len).sum();
         self.metrics.collisions.set(total as i64);
     }
@@ -345,7 +387,8 @@ impl Tracker {
     }
 
     /// Replaces the tenant's cardinality spikes.
-    pub(crate) fn set_spikes(&mut self, tenant: &TenantId, spikes: Conditions) {
+    pub(crate) fn set_spikes(&mut self, tenant: &TenantId, mut spikes: Conditions) {
+        self.retain_tracked(tenant, &mut spikes);
         let gauge = &self.metrics.growth;
         for labels in self.spikes.remove(tenant.as_str()).unwrap_or_default().keys() {
             let values = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
@@ -443,6 +486,7 @@ impl Tracker {
             let tenant_alerts = self.alerts.entry(tenant).or_default();
             alerts::update(tenant_alerts, &conditions, now, Durations::default());
         }
+        self.alerts.retain(|_, alerts| !alerts.is_empty());
         &mut self.alerts
     }
 

@@ -99,3 +99,48 @@ fn ha_pair_alerts_only_when_both_replicas_are_down() {
     tracker.record_poll(poll(1, &[sender("a", 30, 17)]), 17 * MINUTE);
     assert_eq!(tracker.senders()[0].samples, 10);
 }
+
+#[test]
+fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
+    let named = |tenant: &str, cluster: &str, minute| v1::Sender {
+        tenant: tenant.to_owned(),
+        cluster: cluster.to_owned(),
+        ..sender("", 1, minute)
+    };
+    let mut current = tracker(SavedState::default(), 0);
+    for minute in 0..200 {
+        // The long-lived sender goes down, and distributors report idle senders for a while.
+        let mut senders = vec![named("t", "old", minute.min(90)), named("quiet", "brief", 0)];
+        senders
+            .extend((minute.max(70) - 60..=minute).map(|at| named("t", &format!("new{at}"), at)));
+        let mut poll = poll(0, &senders);
+        current.apply_limit(&mut poll, minute * MINUTE, |_| 4);
+        current.record_poll(poll, minute * MINUTE);
+        let alerts: usize =
+            current.update_alerts(minute * MINUTE).values().map(BTreeMap::len).sum();
+        assert!(current.senders().len() <= 5 && alerts <= 15, "minute {minute}");
+        if minute % 50 == 49 {
+            current = tracker(current.to_saved(), minute);
+        }
+    }
+    let senders = current.senders();
+    assert_eq!(
+        (&*senders[0].cluster, &*senders[4].cluster, senders[4].down),
+        ("brief", "old", true)
+    );
+    assert!(senders[1..4].iter().all(|sender| sender.seen_ms > 180 * MINUTE), "{senders:?}");
+}
+
+#[test]
+fn new_replica_replaces_its_predecessor_at_the_limit() {
+    let mut tracker = tracker(SavedState::default(), 0);
+    for (replica, minute) in [("a", 0), ("a", 100), ("b", 101), ("b", 103), ("b", 104), ("b", 107)]
+    {
+        let mut poll = poll(0, &[sender(replica, 1, minute)]);
+        tracker.apply_limit(&mut poll, minute * MINUTE, |_| 1);
+        tracker.record_poll(poll, minute * MINUTE);
+        let alerts = tracker.update_alerts(minute * MINUTE).len();
+        assert_eq!((tracker.senders().len(), alerts), (1, 0), "minute {minute}");
+    }
+    assert_eq!(tracker.senders()[0].replica, "b");
+}

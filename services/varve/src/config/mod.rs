@@ -1,5 +1,6 @@
 //! The process configuration: one strict YAML file, which flags and environment variables override.
 
+mod memory;
 mod settings;
 
 use std::path::{Path, PathBuf};

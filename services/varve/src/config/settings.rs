@@ -119,6 +119,10 @@ pub(crate) struct ServerConfig {
     /// Maximum size of a write request body before decompression. The per-tenant limit
     /// `max_request_bytes` may be lower.
     pub max_write_body: ByteSize,
+    /// Maximum memory for the bodies, parameters, syntax trees and regular expressions of in-flight
+    /// requests other than writes. The first 128KiB of each request do not count. Requests over the
+    /// limit fail with 503. A request that needs more than three quarters of it fails with 413.
+    pub max_inflight_request_bytes: ByteSize,
     /// Name of the HTTP header that specifies the tenant. `X-Scope-OrgID` and `THANOS-TENANT` are
     /// always accepted too. A request fails with 400 if these headers or its path specify different
     /// tenants.
@@ -239,6 +243,7 @@ impl Default for ServerConfig {
             advertise_address: String::new(),
             web_config_file: None,
             max_write_body: ByteSize(64 << 20),
+            max_inflight_request_bytes: varve_service::RequestPool::default_size(),
             tenant_header: varve_api::TenantHeader::default(),
             tenant_from_basic_auth: false,
             path_prefix: String::new(),

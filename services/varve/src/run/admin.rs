@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -57,6 +57,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) ruler: OnceLock<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
     pub(crate) ingester: OnceLock<Ingester>,
+    /// Set once the tenant manager, which owns this value, has been created.
+    pub(crate) tenant_manager: OnceLock<Weak<varve_tenants::TenantManager>>,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -252,6 +254,7 @@ impl ProcessAdmin {
             .chain(tasks)
             .chain(compactor)
             .chain(limited)
+            .chain(self.tenant_manager.get().and_then(|manager| manager.upgrade()?.problem()))
             .chain(rule_problems)
             .collect()
     }

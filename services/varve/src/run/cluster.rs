@@ -1,14 +1,11 @@
 //! Cluster membership of this process, and its metrics.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{Gauge, Registry};
 use tokio::sync::watch;
-use varve_bucket::{Bucket, paths};
+use varve_bucket::Bucket;
 use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
 use varve_disk::RealDisk;
 use varve_model::format;
@@ -44,20 +41,6 @@ pub(super) async fn open(
         clock: Arc::clone(clock),
     };
     Ok(Cluster::open(node, deps).await?)
-}
-
-/// Denies other users access to the cluster table if the bucket is a local directory, because the
-/// table contains the cluster secret. The directory's group keeps its access.
-pub(super) fn protect_local_table(config: &Config) {
-    let url = config.bucket_url();
-    let root = url.strip_prefix("file://").unwrap_or(&url);
-    let dir = Path::new(root).join(paths::cluster().to_string());
-    let mode = fs::metadata(&dir).map_or(0, |metadata| metadata.permissions().mode());
-    if mode & 0o007 != 0
-        && let Err(error) = fs::set_permissions(&dir, Permissions::from_mode(mode & !0o007))
-    {
-        tracing::warn!(%error, dir = %dir.display(), "failed to restrict access to the cluster table");
-    }
 }
 
 /// Runs the cluster membership protocol until shutdown. Stops the process if the node leaves the

@@ -18,6 +18,7 @@ mod diagnostics;
 mod limits;
 mod listen;
 mod memory;
+mod pacer;
 mod roles;
 mod ruler;
 mod store;
@@ -39,7 +40,7 @@ use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tc
 use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
 use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing, watch_files};
-use varve_service::{ServiceSlot, TenantRegistry, Tenants, UsageMeter};
+use varve_service::{ServiceSlot, TenantRegistry, Tenants};
 use varve_telemetry::{ExportSettings, ExportStatus, ProcessCollector, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
@@ -112,6 +113,7 @@ pub(crate) async fn serve(
     let registry = Registry::new();
     registry.register(Box::new(ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;
+    pacer::spawn(&registry)?;
     let trace_export = ExportStatus::new(&registry)?;
     let instance = listeners.address.to_string();
     let _traces = ExportSettings::from_environment()?
@@ -126,6 +128,7 @@ pub(crate) async fn serve(
 
     let slots = roles::ServiceSlots::new(&config);
     let http_address = listeners.http_address()?;
+    let _fixed_memory = memory::set_aside_fixed_sizes(&config);
     let limits_config = config.clone();
     let overrides =
         watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
@@ -146,11 +149,12 @@ pub(crate) async fn serve(
         querier: OnceLock::new(),
         ruler: OnceLock::new(),
         ingester: OnceLock::new(),
+        tenant_manager: OnceLock::new(),
         shutdown: shutdown.clone(),
     });
-    let usage = UsageMeter::new(config.tenants.max_tracked);
-    let tenants = Arc::new(TenantRegistry { usage, ..TenantRegistry::default() });
+    let tenants = tenants::registry(&config, overrides.clone(), authenticator.clone());
     let tenants_slot = ServiceSlot::<dyn Tenants>::default();
+    let requests = varve_service::RequestPool::new(config.server.max_inflight_request_bytes);
     let router = varve_api::router(varve_api::Services {
         writer: slots.writer.clone(),
         querier: slots.querier.clone(),
@@ -168,6 +172,7 @@ pub(crate) async fn serve(
         },
         process: process_info()?,
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
+        requests: requests.clone(),
         stall_timeout: config.querier.timeout.0,
         tenant_header: config.server.tenant_header.clone(),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
@@ -180,12 +185,12 @@ pub(crate) async fn serve(
     let is_encrypted = encryption.http.is_some();
     for listener in listeners.http {
         let token = shutdown.register(STAGE_LISTENERS, "http");
-        let router = router.clone();
+        let (router, requests) = (router.clone(), requests.clone());
         let connections = (Arc::clone(&http_connections), encryption.http.clone());
         tracing::info!(address = %listener.local_addr()?, "HTTP API is listening");
         let max_age = config.server.max_connection_age.0;
         tokio::spawn(async move {
-            varve_api::serve(listener, router, connections, max_age, token.token()).await;
+            varve_api::serve(listener, router, connections, requests, max_age, token.token()).await;
         });
     }
 
@@ -205,6 +210,8 @@ pub(crate) async fn serve(
     let mut unsuitable = tokio::spawn(bucket.clone().wait_until_unsuitable());
     let catalog =
         Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
+    let known = Arc::clone(&tenants);
+    catalog.set_tenant_filter(move |tenant| known.exists(tenant));
     if config.has(Role::Querier) || config.has(Role::StoreGateway) {
         catalog.keep_leaves_in(config.catalog_dir());
     }
@@ -253,7 +260,6 @@ pub(crate) async fn serve(
         }
     };
     let _ = admin.topology.set(topology.clone());
-    cluster::protect_local_table(&config);
     cluster::export_metrics(&registry, cluster.clone(), topology.clone())?;
 
     let timeout = config.server.shutdown_timeout.0;
@@ -271,16 +277,19 @@ pub(crate) async fn serve(
         overrides,
         tenants,
     };
+    let tenant_manager = tenants::manager(&shared, Arc::clone(&admin))?;
+    let _ = admin.tenant_manager.set(Arc::downgrade(&tenant_manager));
     // Deleted tenants must be known before the roles accept requests.
-    let tenant_manager = tenants::start(&shared, Arc::clone(&admin)).await?;
+    let is_loaded = tenant_manager.load().await;
     let started = roles::start(&shared, &slots, &admin).await?;
+    tenants::spawn(&shared, Arc::clone(&tenant_manager), is_loaded);
     let services = started.routes.add_service(Arc::clone(&tenant_manager).grpc());
     routes.complete(services.add_service(diagnostics::service(Arc::clone(&admin))));
     let _ = tenants_slot.set(tenant_manager);
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
-        store_api::start(listener, roles, grpc_connections, &shared)?;
+        store_api::start(listener, roles, grpc_connections, requests, &shared)?;
     }
     // The process can be stopped while it waits for the warm-up.
     let become_ready = async {

@@ -205,7 +205,8 @@ fn start_querier(
     let federation = Federation::new(shared.config.federation.clone(), &shared.registry)?;
     let reads = (reader, federation);
     let bucket = shared.catalog.bucket().clone();
-    let querier = varve_querier::start(config, limits, reads, bucket, clock, &shared.registry)?;
+    let (tenants, registry) = (Arc::clone(&shared.tenants), &shared.registry);
+    let querier = varve_querier::start(config, limits, tenants, reads, bucket, clock, registry)?;
     let tenants = Arc::clone(&shared.tenants);
     querier.set_cost_observer(move |tenant, cost| {
         tenants.usage.record_query(tenant, cost.cpu, cost.bytes);

@@ -11,7 +11,7 @@ use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
-use varve_ruler::{BuiltinGroup, Ruler, UploadLimits, UploadLimitsFn};
+use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler};
 use varve_ruler_state::StateStore;
 use varve_sender_monitor::SenderMonitor;
 use varve_service::{Querier, Writer};
@@ -60,6 +60,7 @@ impl RulerServices {
         };
         let deps = varve_pushgateway::Deps {
             writer: Arc::clone(&writer),
+            tenants: Arc::clone(&shared.tenants),
             bucket: shared.bucket.clone(),
             rulers: Arc::clone(&rulers),
             clock: Arc::clone(&shared.clock),
@@ -73,7 +74,9 @@ impl RulerServices {
             series_growth_threshold: config.series_growth_threshold,
             resend_delay: config.resend_delay,
         };
+        let overrides = shared.overrides.clone();
         let deps = varve_sender_monitor::Deps {
+            max_senders: Box::new(move |tenant| overrides.borrow().tenant(tenant).max_senders),
             querier: varve_service::builtin_querier(&querier),
             notifier: Arc::clone(&notifier),
             store: Arc::clone(&store),
@@ -98,7 +101,7 @@ impl RulerServices {
             inactive_clusters: sender_monitor.inactive_clusters(),
             progress: sender_monitor.progress(),
             tenants: Arc::clone(&shared.tenants),
-            upload_limits: upload_limits(shared),
+            limits: rule_limits(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
             metadata_features: varve_ruler::MetadataFeatures {
@@ -155,15 +158,17 @@ pub(super) fn members(shared: &SharedDeps, role: Role) -> RoleMembersFn {
     })
 }
 
-fn upload_limits(shared: &SharedDeps) -> UploadLimitsFn {
+fn rule_limits(shared: &SharedDeps) -> RuleLimitsFn {
     let overrides = shared.overrides.clone();
     Arc::new(move |tenant| {
         let overrides = overrides.borrow();
         let limits = overrides.tenant(tenant);
-        UploadLimits {
+        RuleLimits {
             max_groups: limits.max_rule_groups,
-            max_rules: limits.max_rules_per_group,
+            max_rules_per_group: limits.max_rules_per_group,
             min_interval: limits.min_rule_interval,
+            max_rules: limits.max_rules,
+            max_alerts: limits.max_alerts,
         }
     })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use varve_cluster::serve_tcp;
 use varve_runtime::Connections;
-use varve_service::{Querier, Rules};
+use varve_service::{Querier, RequestPool, Rules};
 use varve_thanos_api::Endpoint;
 use varve_tls::Acceptor;
 
@@ -30,10 +30,11 @@ pub(super) fn start(
     listener: TcpListener,
     (querier, rules): (Arc<dyn Querier>, Arc<dyn Rules>),
     connections: Arc<Connections>,
+    requests: RequestPool,
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
     let tenants = Arc::clone(&shared.tenants);
-    let endpoint = Endpoint::new(querier, rules, tenants, &shared.config.federation)?;
+    let endpoint = Endpoint::new(querier, rules, tenants, requests, &shared.config.federation)?;
     let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");

@@ -1,11 +1,17 @@
-//! Starts the tenant manager, and gives it access to the roles of this process.
+//! Creates the tenant registry and the tenant manager, and gives them access to the configuration and
+//! the roles of this process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use tokio::sync::watch;
+use varve_auth::Authenticator;
 use varve_bucket::ObjectPath;
+use varve_distributor::Overrides;
+use varve_ingester::Ingester;
 use varve_model::{Error, TenantId};
+use varve_service::{KnownTenants, TenantRegistry, UsageMeter};
 use varve_tenants::{Deps, Roles, StoredSize, TenantManager};
 use varve_wire::v1;
 
@@ -13,10 +19,32 @@ use super::admin::ProcessAdmin;
 use super::ruler::members;
 use super::{STAGE_LISTENERS, SharedDeps};
 use crate::cli::Failure;
-use crate::config::Role;
+use crate::config::{Config, Role};
 
-/// Reads the deleted tenants and starts the manager's periodic work.
-pub(super) async fn start(
+/// Creates the registry of this process's tenants. The limits and the users can change at run time.
+pub(super) fn registry(
+    config: &Config,
+    overrides: watch::Receiver<Arc<Overrides>>,
+    authenticator: Option<Arc<Authenticator>>,
+) -> Arc<TenantRegistry> {
+    let files = config.ruler.rule_files.iter().filter_map(|files| files.tenant.as_ref());
+    let objects = config.ruler.kubernetes.prometheus_rules.iter();
+    let named: HashSet<String> = files
+        .chain(objects.filter_map(|selector| selector.tenant.as_ref()))
+        .chain(config.federation.store_api.tenants.values())
+        .cloned()
+        .collect();
+    let known = KnownTenants::new(move |tenant| {
+        named.contains(tenant.as_str())
+            || overrides.borrow().all().1.contains_key(tenant)
+            || authenticator.as_ref().is_some_and(|users| users.lists_tenant(tenant))
+    });
+    let usage = UsageMeter::new(config.tenants.max_tracked);
+    Arc::new(TenantRegistry { usage, known, ..TenantRegistry::default() })
+}
+
+/// Creates the tenant manager.
+pub(super) fn manager(
     shared: &SharedDeps,
     admin: Arc<ProcessAdmin>,
 ) -> Result<Arc<TenantManager>, Failure> {
@@ -27,15 +55,17 @@ pub(super) async fn start(
         cluster: shared.cluster.clone(),
         ingesters: members(shared, Role::Ingester),
         write_timeout: shared.config.distributor.request_timeout.0,
+        names_file: shared.config.data_dir.join("known-tenants"),
         clock: Arc::clone(&shared.clock),
         registry: shared.registry.clone(),
     };
-    let manager = Arc::new(TenantManager::new(shared.config.tenants.clone(), deps)?);
-    let is_loaded = manager.load_deletions().await;
-    let (token, running) =
-        (shared.shutdown.register(STAGE_LISTENERS, "tenants"), Arc::clone(&manager));
-    tokio::spawn(async move { running.run(is_loaded, token).await });
-    Ok(manager)
+    Ok(TenantManager::new(shared.config.tenants.clone(), deps)?)
+}
+
+/// Starts the periodic work of the tenant manager.
+pub(super) fn spawn(shared: &SharedDeps, manager: Arc<TenantManager>, is_loaded: bool) {
+    let token = shared.shutdown.register(STAGE_LISTENERS, "tenants");
+    tokio::spawn(async move { manager.run(is_loaded, token).await });
 }
 
 #[async_trait]
@@ -44,6 +74,26 @@ impl Roles for ProcessAdmin {
         let Some(ingester) = self.ingester.get() else { return BTreeMap::new() };
         let overrides = Arc::clone(&self.overrides.borrow());
         ingester.series_by_tenant(|tenant| overrides.tenant(tenant).partitions)
+    }
+
+    fn tenants_with_series(&self) -> Vec<TenantId> {
+        self.ingester.get().map(Ingester::tenants_with_series).unwrap_or_default()
+    }
+
+    fn active_series_by_group(
+        &self,
+        tenant: &TenantId,
+        limit: usize,
+    ) -> BTreeMap<String, BTreeMap<String, u64>> {
+        let Some(ingester) = self.ingester.get() else { return BTreeMap::new() };
+        let overrides = Arc::clone(&self.overrides.borrow());
+        let limits = overrides.tenant(tenant);
+        let groupings = limits.series_groups.iter().map(|grouping| &grouping.by);
+        groupings
+            .map(|by| {
+                (by.join(","), ingester.series_by_group(tenant, limits.partitions, by, limit))
+            })
+            .collect()
     }
 
     fn stored_sizes(&self) -> BTreeMap<TenantId, StoredSize> {

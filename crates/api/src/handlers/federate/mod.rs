@@ -60,7 +60,7 @@ async fn respond(
     let (state, Tenant(tenant), form) = (state?, tenant?, form?);
     form.check_syntax()?;
     let options = state.querier.parse_options();
-    let mut selectors = form.any_selectors(&options).map_err(ApiError::bad_data)?;
+    let mut selectors = form.any_selectors(&options).await?.map_err(ApiError::bad_data)?;
     // As in Prometheus, an empty selector `{}` selects nothing.
     selectors.retain(|matchers| !matchers.is_empty());
     let accept = headers.get(ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();

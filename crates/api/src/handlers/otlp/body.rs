@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::io::Read;
 
 use flate2::read::MultiGzDecoder;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_otlp::{Encoding, decode, decoded_size, messages::ExportRequest};
-use varve_service::{Admission, WriteFailure};
+use varve_service::Admission;
 
 use super::response::ExportError;
+use crate::request::body::read_decompressed;
 use crate::response::envelope::ApiError;
 
 /// Maximum size of a decoded message, as a multiple of `max_decompressed_bytes`.
@@ -16,8 +17,6 @@ const DECODED_FACTOR: usize = 4;
 /// Base-2 logarithm of the maximum zstd window size. The zstd format recommends that every decoder
 /// support this size.
 const ZSTD_WINDOW_LOG: u32 = 23;
-/// Number of bytes decompressed between memory reservations.
-const CHUNK_SIZE: u64 = 64 << 10;
 
 /// The encoding, compression and framing of a request body.
 pub(super) struct BodyFormat<'a> {
@@ -28,11 +27,12 @@ pub(super) struct BodyFormat<'a> {
     pub(super) is_framed: bool,
 }
 
-/// Decodes the export request in `body`.
+/// Decodes the export request in `body`, and charges it to `memory`.
 pub(super) fn read(
     body: &[u8],
     format: &BodyFormat<'_>,
-    admission: &mut Admission,
+    admission: &Admission,
+    memory: &RequestMemory,
 ) -> Result<ExportRequest, ExportError> {
     let (got, limit) = (body.len(), admission.max_body);
     if got as u64 > limit {
@@ -46,11 +46,11 @@ pub(super) fn read(
     };
     let message = match compression {
         "" | "identity" => Cow::Borrowed(message),
-        "gzip" => Cow::Owned(decompress(MultiGzDecoder::new(message), admission)?),
+        "gzip" => Cow::Owned(decompress(MultiGzDecoder::new(message), admission, memory)?),
         "zstd" => {
             let mut reader = zstd::Decoder::with_buffer(message).map_err(decompression_error)?;
             reader.window_log_max(ZSTD_WINDOW_LOG).map_err(decompression_error)?;
-            Cow::Owned(decompress(reader, admission)?)
+            Cow::Owned(decompress(reader, admission, memory)?)
         }
         other => {
             let text = format!("content encoding {other:?} is not supported, use gzip or zstd");
@@ -64,8 +64,7 @@ pub(super) fn read(
             "decoded request is {size} bytes, the limit is {limit} (four times max_decompressed_bytes)"
         )));
     }
-    // Reserve twice the size, because the converted series are about as large as the message.
-    admission.memory.grow(2 * size as u64)?;
+    memory.charge(size)?;
     decode(&message, format.encoding).map_err(invalid)
 }
 
@@ -83,26 +82,21 @@ fn strip_frame<'a>(
     Err(ApiError::bad_data("request body must be exactly one gRPC message").into())
 }
 
-fn decompress(mut from: impl Read, admission: &mut Admission) -> Result<Vec<u8>, ExportError> {
+fn decompress(
+    from: impl Read,
+    admission: &Admission,
+    memory: &RequestMemory,
+) -> Result<Vec<u8>, ExportError> {
     let limit = admission.max_decompressed;
-    let mut out = Vec::new();
-    loop {
-        let read =
-            from.by_ref().take(CHUNK_SIZE).read_to_end(&mut out).map_err(decompression_error)?;
-        if read == 0 {
-            return Ok(out);
-        }
-        if out.len() > limit {
-            return Err(too_large(format!(
-                "body decompresses to more than the limit of {limit} bytes (max_decompressed_bytes)"
-            )));
-        }
-        admission.memory.grow(read as u64)?;
-    }
+    read_decompressed(from, limit, memory).map_err(decompression_error)?.ok_or_else(|| {
+        too_large(format!(
+            "body decompresses to more than the limit of {limit} bytes (max_decompressed_bytes)"
+        ))
+    })
 }
 
 fn too_large(message: String) -> ExportError {
-    WriteFailure::from(Error::new(ErrorKind::TooLarge, message)).into()
+    Error::new(ErrorKind::TooLarge, message).into()
 }
 
 fn decompression_error(e: std::io::Error) -> ExportError {

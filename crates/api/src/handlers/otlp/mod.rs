@@ -18,9 +18,9 @@ use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use prost::Message;
+use varve_model::RequestMemory;
 use varve_otlp::{ConvertedRequest, Encoding, convert, messages};
-use varve_service::{WriteFailure, WriteResult};
-use varve_wire::prompb::v2;
+use varve_service::{WriteFailure, WriteResult, parse_request};
 use varve_wire::remote_write::{Protocol, RawRequest};
 
 use self::body::BodyFormat;
@@ -73,19 +73,32 @@ async fn export(
         let (error, retry_after) = (not_started("distributor"), Some(Duration::from_secs(1)));
         return Err(WriteFailure { error, retry_after }.into());
     };
-    let mut admission = writer.admit(&tenant);
-    let body =
-        receive_body(&parts.headers, body, state.body_limit(), &mut *admission.memory).await??;
-    let request = body::read(&body, &format, &mut admission)?;
+    let admission = writer.admit(&tenant);
+    let body = receive_body(&parts.headers, body, state.body_limit(), &admission.memory).await?;
+    let body = body.map_err(|error| admission.failure(error))?;
     let labels = identity(parts).map(|caller| Arc::clone(&caller.labels)).unwrap_or_default();
     let deltas = writer.otlp_deltas(&tenant).with_added_labels(&labels);
-    let converted = convert(&request, &writer.otlp_options(&tenant), &deltas);
-    drop(request);
-    let ConvertedRequest { series, targets, rejected, points } = converted;
-    let limit = admission.max_decompressed;
-    let raw = |part: v2::Request| {
-        let request = RawRequest::new(Protocol::V2, part.encode_to_vec(), limit);
-        request.with_labels(Arc::clone(&labels))
+    let options = writer.otlp_options(&tenant);
+    let translate = |memory: &RequestMemory| {
+        let before = memory.used();
+        let request = body::read(&body, &format, &admission, memory)?;
+        let ConvertedRequest { series, targets, rejected, points } =
+            convert(&request, &options, &deltas, memory)?;
+        drop(request);
+        let messages = [series, targets].map(|part| part.encode_to_vec());
+        // Only the encoded messages remain.
+        memory.refund(memory.used() - before);
+        memory.charge(messages.iter().map(Vec::len).sum())?;
+        Ok::<_, ExportError>((messages, rejected, points))
+    };
+    let translated = parse_request(tenant.as_str(), &admission.memory, translate).await;
+    let ([series, targets], rejected, points) =
+        translated.map_err(|error| admission.failure(error))??;
+    admission.memory.refund(body.len());
+    drop(body);
+    let raw = |message| {
+        let request = RawRequest::new(Protocol::V2, message, admission.max_decompressed);
+        request.with_labels(Arc::clone(&labels)).with_memory(admission.memory.clone())
     };
     let (series, targets) = (raw(series), raw(targets));
     let written = join(writer.write(tenant.clone(), series), writer.write(tenant, targets));

@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Full};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 use serde::Serialize;
+use varve_model::Error;
 use varve_otlp::{Encoding, messages};
 use varve_service::WriteFailure;
 
@@ -28,6 +29,12 @@ pub(super) struct ExportError {
 impl From<ApiError> for ExportError {
     fn from(error: ApiError) -> Self {
         Self { error, retry_after: None }
+    }
+}
+
+impl From<Error> for ExportError {
+    fn from(error: Error) -> Self {
+        ApiError::from(error).into()
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) async fn instant(
 ) -> Reply {
     let params = QueryParams { state: &state, tenant: &tenant, headers: &headers, form: &form };
     check(&params)?;
-    let query = params.instant()?;
+    let query = params.instant().await?;
     respond(state.querier.cost(tenant, query).await, &form)
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn range(
 ) -> Reply {
     let params = QueryParams { state: &state, tenant: &tenant, headers: &headers, form: &form };
     check(&params)?;
-    let query = params.range()?;
+    let query = params.range().await?;
     respond(state.querier.cost(tenant, query).await, &form)
 }
 

@@ -41,7 +41,8 @@ pub(crate) async fn execute(
         return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, "language", text));
     }
     let params = QueryParams { state: &state, tenant: &tenant, headers: &headers, form: &form };
-    let query = if form.get("step").is_empty() { params.instant()? } else { params.range()? };
+    let query =
+        if form.get("step").is_empty() { params.instant().await? } else { params.range().await? };
     let span = form
         .get("part")
         .split_once('-')

@@ -8,14 +8,12 @@ mod plan;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use varve_model::{TenantId, TimeRange};
-use varve_promql::ast::Expr;
-use varve_promql::parse::parse_expr;
 use varve_promql::print::{json, pretty};
 use varve_promql::value::QueryValue;
 use varve_service::{InstantQuery, QueryResponse, RangeQuery, SeriesExemplars, Stats};
 
 use self::cost::Comparison;
-use self::params::{QueryParams, deprecated_stats_warning, query_error};
+use self::params::{QueryParams, deprecated_stats_warning, expression, query_error};
 use self::plan::render;
 use crate::request::form::Form;
 use crate::request::tenant::Tenant;
@@ -38,7 +36,7 @@ pub(crate) async fn instant(
 ) -> Reply {
     let limit = form.limit()?;
     let params = QueryParams { state: &state, tenant: &tenant, headers: &headers, form: &form };
-    let query = params.instant()?;
+    let query = params.instant().await?;
     run(params, query, limit).await
 }
 
@@ -50,7 +48,7 @@ pub(crate) async fn range(
 ) -> Reply {
     let limit = form.limit()?;
     let params = QueryParams { state: &state, tenant: &tenant, headers: &headers, form: &form };
-    let query = params.range()?;
+    let query = params.range().await?;
     run(params, query, limit).await
 }
 
@@ -58,7 +56,7 @@ pub(crate) async fn range(
 async fn run(params: QueryParams<'_>, mut query: RangeQuery, limit: usize) -> Reply {
     let (form, querier, tenant) = (params.form, &params.state.querier, params.tenant.clone());
     if form.flag("explain")? && !query.query.analyze {
-        return explain(params.state, tenant, query).await;
+        return explain(params.state, tenant, query, form).await;
     }
     let comparison = match params.cost()? {
         true => Some(Comparison::begin(&params, &query).await),
@@ -75,13 +73,10 @@ async fn run(params: QueryParams<'_>, mut query: RangeQuery, limit: usize) -> Re
 }
 
 /// Returns the query plan without evaluating the query.
-async fn explain(state: &QueryState, tenant: TenantId, query: RangeQuery) -> Reply {
+async fn explain(state: &QueryState, tenant: TenantId, query: RangeQuery, form: &Form) -> Reply {
     let plan = state.querier.explain(tenant, query).await.map_err(query_error)?;
-    Ok(query_success(plan, |out, plan| {
-        out.push_str("{\"explain\":");
-        out.push_str(&render(&plan).to_string());
-        out.push('}');
-    }))
+    let rendered = form.scope.render(|| render(&plan.value).to_string()).await?;
+    Ok(query_success(plan, |out, _| out.extend(["{\"explain\":", &rendered, "}"])))
 }
 
 async fn respond(
@@ -106,7 +101,10 @@ async fn respond(
     let kind = result.value.value_type();
     let open = format!("{{\"resultType\":\"{}\",\"result\":", kind.as_str());
     let mut close = String::new();
-    let analysis = result.analysis.take().map(|plan| render(&plan));
+    let analysis = match result.analysis.take() {
+        Some(plan) => Some(form.scope.render(|| render(&plan)).await?),
+        None => None,
+    };
     for (name, value) in [("stats", stats), ("cost", cost), ("analysis", analysis)] {
         if let Some(value) = value {
             close.push_str(&format!(",\"{name}\":{value}"));
@@ -141,8 +139,8 @@ pub(crate) async fn exemplars(state: QueryState, Tenant(tenant): Tenant, form: F
     if range.end < range.start.saturating_add(1) {
         return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
     }
-    let expr = parse_expr(form.get("query"), &state.querier.parse_options())
-        .map_err(|e| ApiError::bad_data(e.to_string()))?;
+    let expr = form.expression(&state.querier.parse_options()).await?;
+    let expr = expr.map_err(|e| ApiError::bad_data(e.to_string()))?;
     let selectors: Vec<_> = expr.selectors().iter().map(|s| s.matchers.clone()).collect();
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -150,7 +148,7 @@ pub(crate) async fn exemplars(state: QueryState, Tenant(tenant): Tenant, form: F
     let result = state.querier.exemplars(tenant, selectors, range, form.clusters()?).await?;
     let render =
         async move { query_success(result, |out, all| push_list(out, &all, push_exemplars)) };
-    Ok(offload(render).await)
+    Ok(offload(&form.scope.cpu_share(), render).await)
 }
 
 fn push_exemplars(out: &mut String, series: &SeriesExemplars) {
@@ -170,16 +168,11 @@ fn push_exemplars(out: &mut String, series: &SeriesExemplars) {
 }
 
 pub(crate) async fn format(state: QueryState, form: Form) -> Reply {
-    let expr = expression(&state, &form)?;
-    Ok(success(|out| push_string(out, &pretty(&expr))))
+    let expr = expression(&state, &form).await?;
+    Ok(form.scope.render(|| success(|out| push_string(out, &pretty(&expr)))).await?)
 }
 
 pub(crate) async fn parse(state: QueryState, form: Form) -> Reply {
-    let expr = expression(&state, &form)?;
-    Ok(success(|out| out.push_str(&json(&expr).to_string())))
-}
-
-fn expression(state: &QueryState, form: &Form) -> Result<Expr, ApiError> {
-    parse_expr(form.get("query"), &state.querier.parse_options())
-        .map_err(|e| ApiError::parameter("query", e))
+    let expr = expression(&state, &form).await?;
+    Ok(form.scope.render(|| success(|out| out.push_str(&json(&expr).to_string()))).await?)
 }

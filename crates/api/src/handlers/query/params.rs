@@ -7,7 +7,8 @@ use std::time::Duration;
 use http::HeaderMap;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, TenantId};
-use varve_promql::parse::{parse_expr, quote};
+use varve_promql::ast::Expr;
+use varve_promql::parse::quote;
 use varve_service::{Query, QueryLimits, RangeQuery, Stats};
 
 use crate::request::form::Form;
@@ -32,13 +33,13 @@ pub(crate) struct QueryParams<'a> {
 
 impl QueryParams<'_> {
     /// Parses an instant query, represented as a range query with a step of 0.
-    pub(crate) fn instant(&self) -> Result<RangeQuery, ApiError> {
+    pub(crate) async fn instant(&self) -> Result<RangeQuery, ApiError> {
         let time = self.form.time("time")?.unwrap_or_else(|| self.state.clock.now_ms());
-        Ok(RangeQuery { query: self.query()?, start: time, end: time, step: 0 })
+        Ok(RangeQuery { query: self.query().await?, start: time, end: time, step: 0 })
     }
 
     /// Parses a range query.
-    pub(crate) fn range(&self) -> Result<RangeQuery, ApiError> {
+    pub(crate) async fn range(&self) -> Result<RangeQuery, ApiError> {
         let form = self.form;
         let time =
             |name: &str| parse_time(form.get(name)).map_err(|e| ApiError::parameter(name, e));
@@ -67,7 +68,7 @@ impl QueryParams<'_> {
         if step == 0 {
             return Err(too_small());
         }
-        Ok(RangeQuery { query: self.query()?, start, end, step })
+        Ok(RangeQuery { query: self.query().await?, start, end, step })
     }
 
     /// Returns whether the request enables a cost comparison. Always false if the `query-cost`
@@ -81,7 +82,7 @@ impl QueryParams<'_> {
     }
 
     /// Parses the expression and the options common to instant and range queries.
-    fn query(&self) -> Result<Query, ApiError> {
+    async fn query(&self) -> Result<Query, ApiError> {
         let form = self.form;
         let timeout = self.timeout()?;
         let lookback = match form.get("lookback_delta") {
@@ -98,9 +99,7 @@ impl QueryParams<'_> {
         let max_source_resolution = self.max_source_resolution()?;
         let limits = request_limits(self.state.querier.query_limits(self.tenant), form)?;
         self.cost()?;
-        let text = form.get("query").to_owned();
-        let expr = parse_expr(&text, &self.state.querier.parse_options())
-            .map_err(|e| ApiError::parameter("query", e))?;
+        let expr = expression(self.state, form).await?;
         let stats = match form.get("stats") {
             "" => Stats::None,
             "all" => Stats::All,
@@ -108,7 +107,7 @@ impl QueryParams<'_> {
         };
         let analyze = form.flag("analyze")?;
         Ok(Query {
-            text,
+            text: form.get("query").to_owned(),
             expr,
             timeout,
             lookback,
@@ -158,6 +157,12 @@ impl QueryParams<'_> {
             ApiError::bad_data(format!("error parsing {USE_START_TIMESTAMPS} header: {e}"))
         })
     }
+}
+
+/// Parses the `query` parameter.
+pub(super) async fn expression(state: &QueryState, form: &Form) -> Result<Expr, ApiError> {
+    let expr = form.expression(&state.querier.parse_options()).await?;
+    expr.map_err(|e| ApiError::parameter("query", e))
 }
 
 /// Returns the server's limits, lowered by the limits in the request.

@@ -13,19 +13,23 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue};
+use varve_model::RequestMemory;
 use varve_tsdb::StartTimestamps;
 use varve_wire::OWN_DATA_HEADER;
 use varve_wire::prompb::v1::read_request::ResponseType;
 use varve_wire::remote_read::ReadRequest;
-use varve_wire::remote_write::decompress;
+use varve_wire::remote_write::{DecodeError, decompress, decompressed_len};
 
-use crate::request::form::read_body;
+use crate::request::body::receive_body;
+use crate::request::scope::RequestScope;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::ApiError;
 use crate::state::QueryState;
 
 /// Maximum request size in bytes, before and after decompression. Same as in Prometheus.
 const MAX_REQUEST: usize = 32 << 20;
+/// Number of copies of the matchers that a read holds, including the decompressed request.
+const COPIES: usize = 4;
 
 pub(crate) async fn read(
     state: Result<QueryState, ApiError>,
@@ -45,7 +49,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let (state, Tenant(tenant)) = (state?, tenant?);
     let (parts, body) = request.into_parts();
-    let decoded = decode(&parts.headers, body).await?;
+    let decoded = decode(&parts.headers, body, &RequestScope::of(&parts.extensions)).await?;
     // Only a federating Varve cluster is known to decode chunks with start timestamps.
     let starts = match parts.headers.contains_key(OWN_DATA_HEADER) {
         true => StartTimestamps::Kept,
@@ -59,7 +63,11 @@ async fn respond(
     }
 }
 
-async fn decode(headers: &HeaderMap, body: Body) -> Result<ReadRequest, ApiError> {
+async fn decode(
+    headers: &HeaderMap,
+    body: Body,
+    scope: &RequestScope,
+) -> Result<ReadRequest, ApiError> {
     match headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"" | b"snappy") => {}
         Some(other) => {
@@ -69,10 +77,15 @@ async fn decode(headers: &HeaderMap, body: Body) -> Result<ReadRequest, ApiError
             )));
         }
     }
-    let bytes = read_body(headers, body, MAX_REQUEST).await?;
-    let plain = decompress(&bytes, MAX_REQUEST).map_err(|e| match e.is_too_large() {
+    let bytes = receive_body(headers, body, (MAX_REQUEST, ""), scope.memory()).await??;
+    let invalid = |e: DecodeError| match e.is_too_large() {
         true => ApiError::too_large(MAX_REQUEST, " after decompression"),
         false => ApiError::bad_data(e.to_string()),
-    })?;
-    ReadRequest::decode(&plain).map_err(|e| ApiError::bad_data(e.to_string()))
+    };
+    let parse = |memory: &RequestMemory| {
+        memory.charge(COPIES * decompressed_len(&bytes, MAX_REQUEST).map_err(invalid)?)?;
+        let plain = decompress(&bytes, MAX_REQUEST).map_err(invalid)?;
+        ReadRequest::decode(&plain, memory).map_err(|e| ApiError::bad_data(e.to_string()))
+    };
+    scope.parse(parse).await?
 }

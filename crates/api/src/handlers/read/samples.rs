@@ -12,6 +12,7 @@ use http::HeaderValue;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::source::{MemoryBudget, Reservation};
+use varve_runtime::cpu::CpuShare;
 use varve_service::{SamplesQuery, SeriesStream};
 use varve_wire::remote_read::{self, ReadQuery, Samples};
 
@@ -43,7 +44,7 @@ pub(super) async fn respond(
             is_complete = series.is_complete;
         }
         let budget = Arc::clone(&series.budget);
-        let result = offload(result(series, limit)).await?;
+        let result = offload(&CpuShare::of(tenant.as_str()), result(series, limit)).await?;
         let (response, _) = match &mut all {
             Some(all) => all,
             None => all.insert((Buffer::new(&budget)?, budget)),

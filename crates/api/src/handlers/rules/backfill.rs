@@ -18,9 +18,10 @@ use tokio::task::JoinHandle;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_service::{BackfillProgress, BackfillReport, BackfillRequest, Rules};
 
-use super::upload::MAX_BODY;
+use super::upload::receive_yaml;
 use crate::handlers::deletions::require_admin_api;
-use crate::request::form::{Form, has_form_body, read_body};
+use crate::request::form::{Form, has_form_body};
+use crate::request::scope::RequestScope;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, success_json};
 use crate::state::ProcessState;
@@ -47,7 +48,8 @@ pub(crate) async fn backfill(
     }
     let groups = form.all("rule_group[]").map(str::to_owned).collect();
     let for_each = Some(form.get("for_each").to_owned()).filter(|label| !label.is_empty());
-    let request = BackfillRequest { range, groups, rules, for_each, replace };
+    let memory = form.scope.memory().clone();
+    let request = BackfillRequest { range, groups, rules, for_each, replace, memory };
     let mut task = BackfillTask::spawn(Arc::clone(state.rules()?), tenant, request);
     // An invalid request ends without any progress, so it gets an error status in both modes.
     if reports_progress && task.progress.changed().await.is_ok() {
@@ -69,9 +71,7 @@ async fn read_request(request: Request) -> Result<(Form, Option<String>), ApiErr
         return Ok((form, None));
     }
     let (parts, body) = request.into_parts();
-    let body = read_body(&parts.headers, body, MAX_BODY).await?;
-    let rules = String::from_utf8(body.into())
-        .map_err(|_| ApiError::bad_data("request body is not valid UTF-8"))?;
+    let rules = receive_yaml(&parts.headers, body, &RequestScope::of(&parts.extensions)).await?;
     let form = Form::from_request(Request::from_parts(parts, Body::empty()), &()).await?;
     Ok((form, Some(rules).filter(|rules| !rules.is_empty())))
 }

@@ -66,7 +66,7 @@ pub(crate) async fn rules(
     form: Form,
 ) -> Reply {
     form.check_syntax()?;
-    let selectors = form.selectors(&state.parse_options()).map_err(ApiError::bad_data)?;
+    let selectors = form.selectors(&state.parse_options()).await?.map_err(ApiError::bad_data)?;
     let kind = form.get("type").to_lowercase();
     if !matches!(&*kind, "" | "alert" | "record") {
         let message = format!("not supported value {}", quote(&kind));

@@ -4,19 +4,24 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::body::to_bytes;
+use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use varve_model::ErrorKind;
+use varve_runtime::config::expanded_size;
 
+use crate::request::body::receive_body;
+use crate::request::scope::RequestScope;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{ApiError, json};
 use crate::state::ProcessState;
 
 /// Maximum size of a request body with rules, in bytes.
-pub(super) const MAX_BODY: usize = 4 << 20;
+const MAX_BODY: usize = 4 << 20;
+/// Number of copies of a YAML document that exist while it is deserialized.
+const YAML_COPIES: usize = 2;
 
 type Reply = Result<Response, ApiError>;
 /// Path parameters by name. A map is needed because the path may also contain the tenant.
@@ -55,12 +60,25 @@ pub(crate) async fn upload(
     request: Request,
 ) -> Reply {
     let namespace = params.remove("namespace").unwrap_or_default();
-    let body = to_bytes(request.into_body(), MAX_BODY).await;
-    let body = body.map_err(|_| ApiError::too_large(MAX_BODY, ""))?;
-    let text =
-        str::from_utf8(&body).map_err(|_| ApiError::bad_data("request body is not valid UTF-8"))?;
-    state.rules()?.upload(tenant, namespace, text).await?;
+    let (parts, body) = request.into_parts();
+    let scope = RequestScope::of(&parts.extensions);
+    let yaml = receive_yaml(&parts.headers, body, &scope).await?;
+    state.rules()?.upload(tenant, namespace, &yaml, scope.memory()).await?;
     Ok(accepted())
+}
+
+/// Reads a body with rules, and charges the memory for deserializing it.
+pub(super) async fn receive_yaml(
+    headers: &HeaderMap,
+    body: Body,
+    scope: &RequestScope,
+) -> Result<String, ApiError> {
+    let body = receive_body(headers, body, (MAX_BODY, ""), scope.memory()).await??;
+    let yaml = String::from_utf8(body.into())
+        .map_err(|_| ApiError::bad_data("request body is not valid UTF-8"))?;
+    let limit = scope.limit() / YAML_COPIES;
+    scope.parse(|memory| memory.charge(YAML_COPIES * expanded_size(&yaml, limit))).await??;
+    Ok(yaml)
 }
 
 pub(crate) async fn remove(

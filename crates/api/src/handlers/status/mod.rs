@@ -14,7 +14,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use varve_promql::parse::{parse_metric_selector, quote};
+use varve_promql::parse::{parse_metric_selector_within, quote};
 
 use crate::request::form::Form;
 use crate::request::params::integer;
@@ -162,8 +162,9 @@ pub(crate) async fn target_metadata(State(state): State<Arc<ProcessState>>, form
     }
     let target = form.get("match_target");
     if !target.is_empty() {
-        parse_metric_selector(target, &state.parse_options())
-            .map_err(|e| ApiError::parameter("match_target", e))?;
+        let options = state.parse_options();
+        let parse = |memory: &_| parse_metric_selector_within(target, &options, memory);
+        form.scope.parse(parse).await?.map_err(|e| ApiError::parameter("match_target", e))?;
     }
     // The result is always empty, so `metric` is accepted and ignored.
     let _ = form.get("metric");

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use serde_json::{Value, json};
-use varve_model::compile_regex;
+use varve_model::compile_regex_within;
 
 use crate::request::form::Form;
 use crate::response::envelope::{ApiError, success};
@@ -21,7 +21,9 @@ pub(crate) async fn self_metrics(
     let regex = match form.get("metric_name_pattern") {
         "" => None,
         pattern => Some(
-            compile_regex(pattern)
+            form.scope
+                .parse(|memory| compile_regex_within(pattern, memory))
+                .await?
                 .map_err(|e| ApiError::bad_data(format!("invalid metric_name_pattern: {e}")))?,
         ),
     };

@@ -22,12 +22,12 @@ pub(crate) async fn usage(
     form: Form,
 ) -> Result<Response, ApiError> {
     form.check_syntax()?;
-    let query = parse_query(&state, &form)?;
+    let query = parse_query(&state, &form).await?;
     let result = state.querier.usage(tenant, query).await?;
     Ok(query_success(result, |out, usage| out.push_str(&usage_json(usage).to_string())))
 }
 
-fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiError> {
+async fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiError> {
     let limit = tsdb::limit(form)?;
     let end = form.time("end")?.unwrap_or_else(|| state.clock.now_ms());
     let start = form.time("start")?.unwrap_or_else(|| end.saturating_sub(DEFAULT_RANGE_MS));
@@ -46,7 +46,7 @@ fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiError> 
         "" => METRIC_NAME.to_owned(),
         name => label_name(name),
     };
-    let mut selectors = form.any_selectors(&state.querier.parse_options());
+    let mut selectors = form.any_selectors(&state.querier.parse_options()).await?;
     let matchers = match &mut selectors {
         Ok(all) if all.len() > 1 => {
             return Err(ApiError::parameter("match[]", "at most one selector is allowed"));

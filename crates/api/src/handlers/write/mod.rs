@@ -8,11 +8,12 @@ mod negotiation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue, StatusCode};
-use varve_model::{Error, ErrorKind};
-use varve_service::{Admission, WriteFailure, WriteResult};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_service::{Admission, WriteFailure, WriteResult, decode_message};
 use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
 
 use crate::request::body::{drain, receive_body};
@@ -20,10 +21,6 @@ use crate::request::identity::identity;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::{self, ApiError};
 use crate::state::{WriteState, not_started};
-
-/// Memory reserved in addition to the body, as a multiple of the decompressed size. It covers the
-/// decompressed bytes and the decoded series.
-const MEMORY_FACTOR: u64 = 2;
 
 const SAMPLES: HeaderName = HeaderName::from_static("x-prometheus-remote-write-samples-written");
 const HISTOGRAMS: HeaderName =
@@ -58,10 +55,11 @@ async fn accept(
         let (error, retry_after) = (not_started("distributor"), Some(Duration::from_secs(1)));
         return Ok(respond(protocol, WriteFailure { error, retry_after }.into()));
     };
-    let mut admission = writer.admit(&tenant);
+    let admission = writer.admit(&tenant);
     let received =
-        receive_body(&parts.headers, body, state.body_limit(), &mut *admission.memory).await?;
-    let written = match received.and_then(|body| decompress(protocol, &body, &mut admission)) {
+        receive_body(&parts.headers, body, state.body_limit(), &admission.memory).await?;
+    let request = async { decompress(&tenant, protocol, received?, &admission).await };
+    let written = match request.await.map_err(|error| admission.failure(error)) {
         Ok(request) => {
             let labels = identity(&parts).map(|caller| Arc::clone(&caller.labels));
             writer.write(tenant, request.with_labels(labels.unwrap_or_default())).await
@@ -77,26 +75,30 @@ async fn accept(
 }
 
 /// Decompresses the body within the tenant's size limits and the process's memory limit.
-fn decompress(
+async fn decompress(
+    tenant: &TenantId,
     protocol: Protocol,
-    body: &[u8],
-    admission: &mut Admission,
-) -> Result<RawRequest, WriteFailure> {
+    body: Bytes,
+    admission: &Admission,
+) -> Result<RawRequest, Error> {
     let (got, limit) = (body.len(), admission.max_body);
     if got as u64 > limit {
         let message =
             format!("request body is {got} bytes long, the limit is {limit} (max_request_bytes)");
-        return Err(Error::new(ErrorKind::TooLarge, message).into());
+        return Err(Error::new(ErrorKind::TooLarge, message));
     }
     let limit = admission.max_decompressed;
     let to_error = |e: DecodeError| match e.is_too_large() {
         true => Error::new(ErrorKind::TooLarge, format!("{e} (max_decompressed_bytes)")),
         false => Error::invalid(e.to_string()),
     };
-    let length = decompressed_len(body, limit).map_err(to_error)?;
-    admission.memory.grow((length as u64).saturating_mul(MEMORY_FACTOR))?;
-    let message = remote_write::decompress(body, limit).map_err(to_error)?;
-    Ok(RawRequest::new(protocol, message, limit))
+    let length = decompressed_len(&body, limit).map_err(to_error)?;
+    admission.memory.charge(length)?;
+    let message =
+        decode_message(tenant.as_str(), length, move || remote_write::decompress(&body, limit));
+    let message = message.await.map_err(to_error)?;
+    admission.memory.refund(got);
+    Ok(RawRequest::new(protocol, message, limit).with_memory(admission.memory.clone()))
 }
 
 fn respond(protocol: Protocol, written: WriteResult) -> Response {

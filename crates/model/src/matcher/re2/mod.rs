@@ -25,12 +25,27 @@ const MAX_REPEAT: u32 = 1000;
 /// captures, concatenations and repetitions each add a level.
 pub(super) const MAX_NESTING: usize = 1000;
 
+/// Whether a translation keeps capture groups. Without them, an expression needs less memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Captures {
+    Kept,
+    Dropped,
+}
+
+/// A pattern in the syntax of the `regex` crate.
+pub(super) struct Translation {
+    pub(super) text: String,
+    pub(super) capture_groups: usize,
+}
+
 /// Translates a Go pattern to the syntax of the `regex` crate.
 ///
 /// On failure, returns Go's error message without the `error parsing regexp: ` prefix.
-pub(super) fn translate(pattern: &str) -> Result<String, String> {
+pub(super) fn translate(pattern: &str, captures: Captures) -> Result<Translation, String> {
     let mut t = Translator {
         pattern,
+        captures,
+        capture_groups: 0,
         pos: 0,
         out: String::with_capacity(pattern.len() + 8),
         has_operand: false,
@@ -42,11 +57,13 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
         no_more_names: false,
     };
     t.run()?;
-    Ok(t.out)
+    Ok(Translation { text: t.out, capture_groups: t.capture_groups })
 }
 
 struct Translator<'a> {
     pattern: &'a str,
+    captures: Captures,
+    capture_groups: usize,
     pos: usize,
     out: String,
     /// Whether a repetition operator at this position would have an operand.
@@ -239,8 +256,7 @@ impl<'a> Translator<'a> {
         let start = self.pos;
         self.pos += 1;
         if !self.eat("?") {
-            self.out.push('(');
-            return self.open();
+            return self.open_capture(None);
         }
         if self.eat("P<") || self.eat("<") {
             let Some(end) = self.rest().find('>') else {
@@ -251,15 +267,7 @@ impl<'a> Translator<'a> {
             if name.is_empty() || !name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) {
                 return fail("invalid named capture", &self.pattern[start..self.pos]);
             }
-            // The `regex` crate rejects duplicate names and names that start with a digit.
-            let before = self.names.entry(name).or_default();
-            let _ = match *before {
-                // Writing to a String cannot fail.
-                0 => write!(self.out, "(?P<_{name}>"),
-                n => write!(self.out, "(?P<_{name}[{n}]>"),
-            };
-            *before += 1;
-            return self.open();
+            return self.open_capture(Some(name));
         }
         let mut minus = false;
         let mut any = false;
@@ -287,6 +295,26 @@ impl<'a> Translator<'a> {
                 }
             }
         }
+    }
+
+    fn open_capture(&mut self, name: Option<&'a str>) -> ParseResult<()> {
+        if self.captures == Captures::Dropped {
+            self.out.push_str("(?:");
+            return self.open();
+        }
+        self.capture_groups += 1;
+        self.out.push('(');
+        if let Some(name) = name {
+            // The `regex` crate rejects duplicate names and names that start with a digit.
+            let before = self.names.entry(name).or_default();
+            let _ = match *before {
+                // Writing to a String cannot fail.
+                0 => write!(self.out, "?P<_{name}>"),
+                n => write!(self.out, "?P<_{name}[{n}]>"),
+            };
+            *before += 1;
+        }
+        self.open()
     }
 
     fn open(&mut self) -> ParseResult<()> {

@@ -22,6 +22,7 @@ pub(super) use deserializer::deserialize;
 pub(super) use rewrite::replace_values;
 pub(super) use scalar::integer;
 pub(super) use tree::Document;
+pub use tree::expanded_size;
 
 /// A position in the input. Lines and columns start at 1.
 #[derive(Clone, Copy, Debug)]

@@ -58,13 +58,24 @@ impl Node {
     }
 }
 
+/// Returns the approximate memory of a YAML stream with all aliases expanded, in bytes. Counting
+/// stops at the first syntax error, and as soon as the result exceeds `limit`.
+pub fn expanded_size(yaml: &str, limit: usize) -> usize {
+    let input = normalize(without_bom(yaml.as_bytes()));
+    let mut builder = TreeBuilder::new(&input, limit);
+    while let Ok(Some(_)) = builder.next_node(0) {}
+    builder.size
+}
+
+fn without_bom(input: &[u8]) -> &[u8] {
+    input.strip_prefix("\u{feff}".as_bytes()).unwrap_or(input)
+}
+
 impl Document {
     /// Parses the first document of `input`, which is UTF-8, or UTF-16 with a byte order mark.
     pub(in crate::config) fn parse(input: &[u8]) -> Result<Self, ParseFailure> {
-        let input = input.strip_prefix("\u{feff}".as_bytes()).unwrap_or(input);
-        let input = normalize(input);
-        let mut builder =
-            TreeBuilder { parser: EventParser::new(&input), anchors: HashMap::new(), size: 0 };
+        let input = normalize(without_bom(input));
+        let mut builder = TreeBuilder::new(&input, MAX_EXPANDED_SIZE);
         let root = builder.next_node(0)?.map(|subtree| subtree.node);
         let trailing_content = loop {
             match builder.next_node(0) {
@@ -92,9 +103,14 @@ struct TreeBuilder<'a> {
     anchors: HashMap<String, Subtree>,
     /// The expanded size of the nodes read so far.
     size: usize,
+    max_size: usize,
 }
 
-impl TreeBuilder<'_> {
+impl<'a> TreeBuilder<'a> {
+    fn new(input: &'a [u8], max_size: usize) -> Self {
+        Self { parser: EventParser::new(input), anchors: HashMap::new(), size: 0, max_size }
+    }
+
     /// Reads the next node. Returns `None` at the end of the enclosing collection or the stream.
     fn next_node(&mut self, depth: usize) -> Result<Option<Subtree>, ParseFailure> {
         let size_before = self.size;
@@ -137,8 +153,8 @@ impl TreeBuilder<'_> {
         self.size += size;
         let cause = if depth > MAX_DEPTH {
             format!("the document is nested more than {MAX_DEPTH} levels deep")
-        } else if self.size > MAX_EXPANDED_SIZE {
-            let limit = MAX_EXPANDED_SIZE >> 20;
+        } else if self.size > self.max_size {
+            let limit = self.max_size >> 20;
             format!("the document needs more than {limit} MiB of memory with its aliases expanded")
         } else {
             return Ok(());

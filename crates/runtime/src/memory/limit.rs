@@ -1,16 +1,14 @@
 //! Detection of the memory available to this process: the container limit, or else the machine's
 //! memory.
 
-use std::path::Path;
 use std::sync::LazyLock;
 
-use crate::config::ByteSize;
-use crate::os::total_memory;
+use crate::os::{cgroup, total_memory};
 
 /// Maximum memory that default sizes assume without a container limit. A larger machine probably
 /// runs other workloads too.
 const MAX_WITHOUT_LIMIT: u64 = 8 << 30;
-/// Memory that an idle process with a few series uses.
+/// Memory that no pool counts: code, stacks, connections and the buffers of background tasks.
 const BASELINE: u64 = 192 << 20;
 
 /// The memory of this process, in bytes.
@@ -30,58 +28,30 @@ pub fn memory_limit() -> u64 {
     MEMORY.limit
 }
 
-#[cfg(feature = "schema")]
-thread_local! {
-    static ASSUMED_BUDGET: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+/// Returns the part of [`memory_limit`] that the pool of the process divides, in bytes. It is at
+/// least two fifths, because a small process also has fewer connections and smaller buffers.
+pub fn usable_memory() -> u64 {
+    without_baseline(MEMORY.limit).max(MEMORY.limit / 5 * 2)
 }
 
-/// Calls `f` with the default sizes of a process that has the given memory. This makes the
-/// configuration reference independent of the machine that generates it.
-#[cfg(feature = "schema")]
-pub fn with_assumed_memory<T>(memory: ByteSize, f: impl FnOnce() -> T) -> T {
-    let previous = ASSUMED_BUDGET.replace(Some(memory.0));
-    let result = f();
-    ASSUMED_BUDGET.set(previous);
-    result
+/// Returns the memory from which default sizes are derived, in bytes.
+pub(super) fn assumed_memory() -> u64 {
+    MEMORY.budget
 }
 
-impl ByteSize {
-    /// Returns the fraction `parts / 125` of the usable memory, which is the memory limit minus the
-    /// memory of an idle process, but at least a quarter of the limit.
-    ///
-    /// Default sizes use this function so that they scale with the container. With a memory limit
-    /// of 8 GiB, one part is 64 MiB. Without a container limit, at most 8 GiB are assumed.
-    pub fn memory_share(parts: u64) -> Self {
-        let budget = MEMORY.budget;
-        #[cfg(feature = "schema")]
-        let budget = ASSUMED_BUDGET.get().unwrap_or(budget);
-        Self(budget.saturating_sub(BASELINE).max(budget / 4) / 125 * parts)
-    }
+/// Subtracts the memory of an idle process, but leaves at least a quarter.
+pub(super) fn without_baseline(memory: u64) -> u64 {
+    memory.saturating_sub(BASELINE).max(memory / 4)
 }
 
-/// Combines the machine's `total` memory with the cgroup limits. Only Linux has cgroup files.
+/// Combines the machine's `total` memory with the cgroup limits.
 fn detect(total: Option<u64>, read: impl Fn(&str) -> Option<String>) -> Memory {
     let total = total.unwrap_or(MAX_WITHOUT_LIMIT);
-    let groups = read("/proc/self/cgroup").unwrap_or_default();
-    // Each line is ID:CONTROLLERS:PATH. The controller list is empty in cgroup v2.
-    let files = groups.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        match controllers {
-            "" => Some(("/sys/fs/cgroup", path, "memory.max")),
-            "memory" => Some(("/sys/fs/cgroup/memory", path, "memory.limit_in_bytes")),
-            _ => None,
-        }
-    });
-    // Check all ancestor cgroups, because any of them may set a lower limit. This also covers
-    // containers, where the listed path may be the host's path although only the container's own
-    // cgroup is mounted.
-    let allowed = files.flat_map(|(root, path, file)| {
-        let groups = Path::new(path).ancestors();
-        groups.map(move |group| {
-            format!("{root}{}/{file}", group.display().to_string().trim_end_matches('/'))
-        })
-    });
-    let allowed = allowed.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min();
+    let of_group = |directory: &String| {
+        let file = |name: &str| read(&format!("{directory}/{name}"));
+        file("memory.max").or_else(|| file("memory.limit_in_bytes"))?.trim().parse::<u64>().ok()
+    };
+    let allowed = cgroup::directories("memory", &read).iter().filter_map(of_group).min();
     match allowed {
         Some(limit) if limit < total => Memory { limit, budget: limit },
         _ => Memory { limit: total, budget: total.min(MAX_WITHOUT_LIMIT) },

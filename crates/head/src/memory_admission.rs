@@ -1,0 +1,184 @@
+//! Reserves memory for the new series and metadata of a batch before the batch is proposed, and
+//! removes those that do not fit. Samples of existing series always stay in the batch.
+
+use std::collections::HashSet;
+
+use varve_model::{Labels, TenantId};
+use varve_runtime::memory::Lease;
+use varve_wire::batch::{SeriesId, WriteBatch};
+
+use crate::footprint::{self, PAIR_SLOT_BYTES};
+use crate::ha_dedup::{ShippedQuery, ShippedSamples};
+use crate::partition::Inner;
+use crate::skipped::{SkipReason, SkippedSeries};
+use crate::{RefusalReason, Result};
+
+/// Divisor for the share of the series memory that one tenant's metadata may use in a head.
+/// Metadata does not expire, so it must not be able to displace series.
+const METADATA_SHARE_DIVISOR: u64 = 16;
+
+/// The origin of new series, which determines how much of the series memory they may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeriesOrigin {
+    /// A sender has started the series.
+    Sender,
+    /// A rule has recorded the series.
+    Rule,
+    /// A split or a move has brought the series from another head, or a deletion of other
+    /// series has released it.
+    Moved,
+}
+
+/// Memory that is set aside for new series until their batch is applied.
+pub struct MemoryGrant {
+    /// The granted bytes.
+    pub lease: Lease,
+    /// The description of the limit, if the grant is smaller than the request.
+    pub shortage: Option<String>,
+}
+
+/// The authority that decides whether all replicas of a partition have memory for new series.
+pub trait SeriesMemory: Send + Sync {
+    /// Grants up to `bytes` to a tenant.
+    ///
+    /// # Errors
+    /// [`crate::HeadError::MemoryInUse`] if a retry may be granted more.
+    fn grant(&self, tenant: &TenantId, origin: SeriesOrigin, bytes: u64) -> Result<MemoryGrant>;
+}
+
+/// The result of [`admit`]. It must be kept until the batch is applied.
+#[derive(Default)]
+pub(crate) struct AdmittedSeries {
+    leases: Vec<Lease>,
+    /// The description of the limit, if series or metadata were removed.
+    pub(crate) shortage: Option<String>,
+    pub(crate) has_removed_metadata: bool,
+}
+
+impl AdmittedSeries {
+    /// Requests memory for the items in `costs`, and returns the positions that do not fit.
+    fn request(
+        &mut self,
+        memory: &dyn SeriesMemory,
+        (tenant, origin): (&TenantId, SeriesOrigin),
+        costs: Vec<(usize, u64)>,
+    ) -> Result<Vec<usize>> {
+        if costs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let grant = memory.grant(tenant, origin, costs.iter().map(|(_, cost)| cost).sum())?;
+        let (granted, mut used) = (grant.lease.bytes(), 0u64);
+        self.shortage = self.shortage.take().or(grant.shortage);
+        // Only a prefix can fit, because a series does not pay for the labels of earlier series.
+        let refused = costs.into_iter().skip_while(|(_, cost)| {
+            let fits = used + cost <= granted;
+            if fits {
+                used += cost;
+            }
+            fits
+        });
+        let refused = refused.map(|(position, _)| position).collect();
+        // An unused remainder would make concurrent appends fail with `MemoryInUse`.
+        grant.lease.set(used);
+        self.leases.push(grant.lease);
+        Ok(refused)
+    }
+}
+
+/// Adds the new series that do not fit to `skipped`, and removes the metadata that does not fit.
+pub(crate) async fn admit(
+    inner: &Inner,
+    (batch, skipped): (&mut WriteBatch, &mut SkippedSeries),
+    origin: SeriesOrigin,
+    (memory, shipped): (&dyn SeriesMemory, &dyn ShippedSamples),
+) -> Result<AdmittedSeries> {
+    let mut admitted = AdmittedSeries::default();
+    let costs = series_costs(inner, batch, |position, _, _| skipped.get(position).is_none());
+    let mut refused = admitted.request(memory, (&batch.tenant, origin), costs)?;
+    if !refused.is_empty() {
+        let is_refused = |position| refused.binary_search(&position).is_ok();
+        let moved = shipped.find_moved(ShippedQuery::for_moved(batch, is_refused)).await;
+        let costs = series_costs(inner, batch, |position, labels, is_released| {
+            is_refused(position) && (is_released || moved.contains(labels))
+        });
+        let candidates: HashSet<usize> = costs.iter().map(|(position, _)| *position).collect();
+        refused.retain(|position| !candidates.contains(position));
+        refused.extend(admitted.request(memory, (&batch.tenant, SeriesOrigin::Moved), costs)?);
+    }
+    for position in refused {
+        skipped.insert(position, SkipReason::Refused(RefusalReason::MemoryLimit));
+    }
+    let (costs, mut dropped) = metadata_costs(inner, batch);
+    dropped.extend(admitted.request(memory, (&batch.tenant, origin), costs)?);
+    if !dropped.is_empty() {
+        let mut positions = 0..;
+        batch.metadata.retain(|_| positions.next().is_some_and(|at| !dropped.contains(&at)));
+        admitted.has_removed_metadata = true;
+    }
+    Ok(admitted)
+}
+
+/// Returns the position and the additional footprint of each included series that the head lacks.
+/// The last argument of `is_included` is whether a deletion of other series has released the series.
+fn series_costs(
+    inner: &Inner,
+    batch: &WriteBatch,
+    is_included: impl Fn(usize, &Labels, bool) -> bool,
+) -> Vec<(usize, u64)> {
+    if batch.series.iter().all(|series| matches!(series.id, SeriesId::Known(_))) {
+        return Vec::new();
+    }
+    let state = inner.shared.state.read();
+    let tenant = state.tenants.get(&batch.tenant);
+    let index = tenant.map(|tenant| &tenant.index);
+    let (mut names, mut pairs) = (hashbrown::HashSet::new(), hashbrown::HashSet::new());
+    let mut costs = Vec::new();
+    for (position, series) in batch.series.iter().enumerate() {
+        let SeriesId::New(labels) = &series.id else { continue };
+        let charged = tenant.map_or(0, |tenant| tenant.active.released_footprint_of(labels));
+        if !is_included(position, labels, charged > 0)
+            || tenant.is_some_and(|t| t.find(labels).is_some())
+        {
+            continue;
+        }
+        let mut cost = footprint::of_series(labels.len());
+        for (name, value) in labels {
+            if index.is_some_and(|i| i.contains(name, value)) || !pairs.insert((name, value)) {
+                continue;
+            }
+            cost += PAIR_SLOT_BYTES + footprint::of_pair(value);
+            if !index.is_some_and(|i| i.has_name(name)) && names.insert(name) {
+                cost += footprint::of_name(name);
+            }
+        }
+        costs.push((position, cost.saturating_sub(charged)));
+    }
+    costs
+}
+
+/// Returns the position and footprint of each metadata entry that the head lacks. The entries that
+/// exceed the tenant's share are returned separately.
+fn metadata_costs(inner: &Inner, batch: &WriteBatch) -> (Vec<(usize, u64)>, HashSet<usize>) {
+    let (mut costs, mut excess) = (Vec::new(), HashSet::new());
+    if batch.metadata.is_empty() {
+        return (costs, excess);
+    }
+    let state = inner.shared.state.read();
+    let tenant = state.tenants.get(&batch.tenant);
+    let share = inner.config.series_memory.limit() / METADATA_SHARE_DIVISOR;
+    let mut total = tenant.map_or(0, |tenant| tenant.metadata_footprint);
+    for (position, (metric, metadata)) in batch.metadata.iter().enumerate() {
+        let stored = tenant.and_then(|tenant| tenant.metadata.get(&**metric));
+        if stored.is_some_and(|versions| versions.contains(metadata)) {
+            continue;
+        }
+        let cost = footprint::of_metadata(metric, metadata);
+        total += cost;
+        if total <= share {
+            costs.push((position, cost));
+        } else {
+            excess.insert(position);
+        }
+    }
+    (costs, excess)
+}

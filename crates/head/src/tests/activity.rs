@@ -1,0 +1,198 @@
+//! Tests which series count toward the series limits. Each test covers every kind of limit.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use varve_disk::Crash;
+use varve_model::{HashRange, MatchOp, Matcher, TimeRange, stale_nan};
+use varve_runtime::Clock;
+use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+
+use super::group_limit::{self, by, metric};
+use super::harness::{Fixture, HOUR, T0, tenant};
+use crate::{AppendContext, AppendLimits, AppendOutcome};
+
+/// A partition whose series all belong to one metric and group, with a limit of ten series.
+struct LimitedHead {
+    fixture: Fixture,
+    limits: AppendLimits,
+}
+
+async fn limited_heads() -> Vec<LimitedHead> {
+    let mut heads = Vec::new();
+    for limits in [
+        AppendLimits { max_series: 10, ..AppendLimits::default() },
+        group_limit::limits(10, &[]),
+        AppendLimits { groups: vec![by(&["cluster"], 10, &[])], ..AppendLimits::default() },
+    ] {
+        heads.push(LimitedHead { fixture: Fixture::new(1).await, limits });
+    }
+    heads
+}
+
+impl LimitedHead {
+    async fn append(&self, ids: Vec<SeriesId>, time: i64, value: f64) -> AppendOutcome {
+        let mut batch = WriteBatch::new(tenant("t"));
+        for id in ids {
+            let mut series = BatchSeries::new(id);
+            series.floats.push(time, value, 0);
+            batch.series.push(series);
+        }
+        let (limits, context) = (self.limits.clone(), AppendContext::default());
+        self.fixture.partition.append(batch.encode(), limits, context).await.unwrap()
+    }
+
+    /// Writes one sample to each series, and returns the number of accepted samples.
+    async fn write_at(&self, ids: Range<u32>, time: i64, value: f64) -> u64 {
+        let ids = metric("m", ids).into_iter().map(SeriesId::New).collect();
+        self.append(ids, time, value).await.samples
+    }
+
+    async fn write(&self, ids: Range<u32>) -> u64 {
+        self.write_at(ids, self.next_time(), 1.0).await
+    }
+
+    async fn end(&self, ids: Range<u32>) {
+        self.write_at(ids, self.next_time(), stale_nan()).await;
+    }
+
+    fn next_time(&self) -> i64 {
+        self.fixture.clock.advance(Duration::from_millis(1));
+        self.fixture.clock.now_ms()
+    }
+
+    async fn wait_minutes(&self, minutes: u64) {
+        self.fixture.clock.advance(Duration::from_secs(minutes * 60));
+        self.fixture.partition.deactivate_idle_series().await.unwrap();
+    }
+
+    /// Ships and releases all samples, like a deletion of the series whose ID matches `pattern`.
+    async fn delete(&self, pattern: &str) {
+        let (partition, id) = (&self.fixture.partition, tenant("t"));
+        for key in partition.uncut() {
+            let cut = partition.cut(key.window_end, true).await.unwrap().unwrap();
+            partition.shipped(&cut, BTreeMap::from([(id.clone(), 7)])).await.unwrap();
+        }
+        let selectors = [vec![Matcher::new(MatchOp::Regex, "id", pattern).unwrap()]];
+        partition.deactivate_deleted_series(&id, &selectors, TimeRange::ALL).await.unwrap();
+        partition.release().await.unwrap();
+        assert_eq!(partition.stats().tenants[&id].series, 0);
+    }
+
+    async fn restart(self) -> Self {
+        Self { fixture: self.fixture.crash(Crash::Power).await, limits: self.limits }
+    }
+
+    fn active(&self) -> u64 {
+        self.fixture.partition.series_count(&tenant("t"), HashRange::ALL)
+    }
+}
+
+#[tokio::test]
+async fn stale_marker_frees_a_place_at_once_and_after_a_restart() {
+    for mut head in limited_heads().await {
+        assert_eq!(head.write(0..12).await, 10);
+        head.end(0..3).await;
+        head.fixture.partition.seal().await.unwrap();
+        head.end(3..5).await;
+        assert_eq!(head.write(20..21).await, 1);
+        head = head.restart().await;
+        assert_eq!(head.write(30..40).await, 4);
+    }
+}
+
+#[tokio::test]
+async fn late_stale_marker_does_not_end_a_series() {
+    for head in limited_heads().await {
+        head.write(0..10).await;
+        assert_eq!(head.write_at(0..10, T0 - 1, stale_nan()).await, 10);
+        assert_eq!(head.write(10..20).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn stopped_series_count_for_15_to_20_minutes() {
+    for restarts in [false, true] {
+        for mut head in limited_heads().await {
+            head.write(0..10).await;
+            head.wait_minutes(15).await;
+            assert_eq!(head.write(6..20).await, 4);
+            if restarts {
+                head = head.restart().await;
+            }
+            assert_eq!(head.write(10..20).await, 0);
+            head.wait_minutes(5).await;
+            assert_eq!(head.write(10..20).await, 6);
+        }
+    }
+}
+
+#[tokio::test]
+async fn backlog_counts_while_it_arrives() {
+    for head in limited_heads().await {
+        for minute in 0..30 {
+            assert_eq!(head.write_at(0..20, T0 - 5 * HOUR + minute, 1.0).await, 10);
+            head.wait_minutes(1).await;
+            assert_eq!(head.active(), 10);
+        }
+    }
+}
+
+#[tokio::test]
+async fn returning_series_can_only_double_the_limit() {
+    for head in limited_heads().await {
+        let first = metric("m", 0..1).into_iter().map(SeriesId::New).collect();
+        let reference = head.append(first, T0, 1.0).await.references[0];
+        for first in [0, 10, 20] {
+            assert_eq!(head.write(first..first + 10).await, 10);
+            head.end(first..first + 10).await;
+        }
+        assert_eq!(head.write(30..50).await, 10);
+        assert_eq!(head.write(10..30).await, 10);
+        let known = head.append(vec![SeriesId::Known(reference)], head.next_time(), 1.0).await;
+        assert_eq!(known.unknown, [0], "a reference does not bypass the limit");
+        assert_eq!(head.write(0..50).await, 20);
+        assert_eq!(head.active(), 20);
+    }
+}
+
+#[tokio::test]
+async fn deletion_frees_only_the_places_of_deleted_series() {
+    for head in limited_heads().await {
+        assert_eq!((head.write(0..10).await, head.write(10..20).await), (10, 0));
+        head.delete("[0-5]").await;
+        assert_eq!(head.write(20..40).await, 6);
+        assert_eq!(head.write(6..10).await, 4);
+        assert_eq!(head.active(), 10);
+        assert_eq!(head.write(40..50).await, 0);
+        assert_eq!(head.write(0..6).await, 6, "deleted series that are still live can return");
+    }
+}
+
+#[tokio::test]
+async fn released_series_keep_their_places_after_a_restart() {
+    for mut head in limited_heads().await {
+        // The series exceed even twice the limit, because the limit was set later.
+        let limits = std::mem::take(&mut head.limits);
+        head.write(0..30).await;
+        head.limits = limits;
+        head.delete("0").await;
+        head = head.restart().await;
+        head.write(100..200).await;
+        assert_eq!(head.write(1..30).await, 29);
+    }
+}
+
+#[tokio::test]
+async fn released_series_that_do_not_return_lose_their_places() {
+    for head in limited_heads().await {
+        head.write(0..5).await;
+        head.write(5..10).await;
+        head.wait_minutes(10).await;
+        head.delete("none").await;
+        assert_eq!(head.write(20..40).await, 0);
+        head.wait_minutes(10).await;
+        assert_eq!(head.write(20..40).await, 10);
+    }
+}

@@ -1,0 +1,121 @@
+//! Tests which series a head accepts when its series memory is short.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use varve_model::{METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_runtime::Clock;
+use varve_runtime::memory::MemoryPool;
+use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+
+use super::group_limit::metric;
+use super::harness::{Fixture, tenant};
+use crate::{
+    AppendContext, AppendLimits, HeadError, MemoryGrant, Partition, RefusalReason, Result,
+    SeriesMemory, SeriesOrigin,
+};
+
+/// The memory for the new series of senders, in bytes. It holds about 70 series.
+const THRESHOLD: u64 = 50_000;
+
+/// The series memory of a node that hosts one partition.
+struct NodeMemory {
+    partition: Arc<Partition>,
+    pending: MemoryPool,
+}
+
+impl SeriesMemory for NodeMemory {
+    fn grant(&self, _: &TenantId, origin: SeriesOrigin, bytes: u64) -> Result<MemoryGrant> {
+        let limit = if origin == SeriesOrigin::Moved { THRESHOLD / 2 * 3 } else { THRESHOLD };
+        let free = limit.saturating_sub(self.partition.series_memory());
+        let granted = bytes.min(free);
+        if granted > 0 && granted + self.pending.used() > free {
+            return Err(HeadError::MemoryInUse);
+        }
+        let lease = self.pending.lease();
+        lease.force(granted);
+        Ok(MemoryGrant { lease, shortage: (granted < bytes).then(|| "too little".to_owned()) })
+    }
+}
+
+/// A partition whose memory is full of 50 series of the metric `healthy` and some of `flood`.
+struct FullHead {
+    fixture: Fixture,
+    memory: NodeMemory,
+}
+
+impl FullHead {
+    async fn new() -> Self {
+        let fixture = Fixture::new(1).await;
+        let partition = Arc::clone(&fixture.partition);
+        let memory = NodeMemory { partition, pending: MemoryPool::new(u64::MAX) };
+        let head = Self { fixture, memory };
+        assert_eq!(head.write("healthy", 100..150).await, 50);
+        assert!((1..50).contains(&head.write("flood", 1000..1500).await));
+        assert!(head.fixture.partition.series_memory() <= THRESHOLD);
+        head
+    }
+
+    /// Writes one sample to each series, and returns the number of accepted samples.
+    async fn write(&self, name: &str, ids: Range<u32>) -> u64 {
+        self.fixture.clock.advance(Duration::from_millis(1));
+        let mut batch = WriteBatch::new(tenant("t"));
+        for labels in metric(name, ids) {
+            let mut series = BatchSeries::new(SeriesId::New(labels));
+            series.floats.push(self.fixture.clock.now_ms(), 1.0, 0);
+            batch.series.push(series);
+        }
+        let context = AppendContext { memory: Some(&self.memory), ..AppendContext::default() };
+        let append =
+            self.fixture.partition.append(batch.encode(), AppendLimits::default(), context);
+        let outcome = append.await.unwrap();
+        assert!(outcome.refusals.iter().all(|r| r.reason == RefusalReason::MemoryLimit));
+        outcome.samples
+    }
+
+    /// Ships and releases all samples, like a deletion of the metric `flood`.
+    async fn delete_flood(&self) {
+        let (partition, id) = (&self.fixture.partition, tenant("t"));
+        for key in partition.uncut() {
+            let cut = partition.cut(key.window_end, true).await.unwrap().unwrap();
+            partition.shipped(&cut, BTreeMap::from([(id.clone(), 7)])).await.unwrap();
+        }
+        let selectors = [vec![Matcher::new(MatchOp::Equal, METRIC_NAME, "flood").unwrap()]];
+        partition.deactivate_deleted_series(&id, &selectors, TimeRange::ALL).await.unwrap();
+        partition.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn concurrent_batches_with_refused_series_need_no_retry() {
+    let head = FullHead::new().await;
+    let accepted = tokio::join!(head.write("healthy", 100..200), head.write("healthy", 100..200));
+    assert_eq!(accepted, (50, 50));
+}
+
+#[tokio::test]
+async fn deletion_frees_only_the_memory_of_deleted_series() {
+    let head = FullHead::new().await;
+    head.delete_flood().await;
+    assert!((1..50).contains(&head.write("flood", 2000..2500).await));
+    assert_eq!(head.write("healthy", 100..150).await, 50);
+}
+
+#[tokio::test]
+async fn released_series_that_do_not_return_free_their_memory() {
+    let head = FullHead::new().await;
+    head.delete_flood().await;
+    head.fixture.clock.advance(Duration::from_secs(20 * 60));
+    head.fixture.partition.deactivate_idle_series().await.unwrap();
+    assert_eq!(head.fixture.partition.series_memory(), 0);
+}
+
+#[tokio::test]
+async fn ended_head_keeps_no_memory_for_released_series() {
+    let head = FullHead::new().await;
+    head.fixture.partition.end().await.unwrap();
+    head.delete_flood().await;
+    assert_eq!(head.fixture.partition.series_memory(), 0);
+}

@@ -1,0 +1,128 @@
+//! The CPU time of one tenant, and the work that waits for it.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::may_block;
+use crate::os::thread_cpu_time;
+
+/// Maximum number of recently active tenants. Further tenants are never paced.
+const MAX_TENANTS: usize = 10_000;
+
+/// The shares of the recently active tenants.
+pub(super) static SHARES: LazyLock<Mutex<HashMap<Box<str>, CpuShare>>> =
+    LazyLock::new(Mutex::default);
+/// The number of ticks of the pacer. A running computation reports its CPU time once per tick.
+pub(super) static TICK: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static RUNNING: RefCell<Option<Computation>> = const { RefCell::new(None) };
+}
+
+/// A handle through which a tenant's work reports CPU time and waits for turns.
+#[derive(Clone, Default)]
+pub struct CpuShare(pub(super) Arc<Mutex<Account>>);
+
+#[derive(Default)]
+pub(super) struct Account {
+    /// The CPU time that the pacer has not collected yet.
+    pub(super) used: Duration,
+    /// Whether new work must wait.
+    pub(super) is_paused: bool,
+    /// The waiting work, oldest first. Dropping an entry resumes its work.
+    pub(super) waiting: VecDeque<Box<dyn Send>>,
+}
+
+/// The work that a thread is doing inside [`CpuShare::run`].
+struct Computation {
+    share: CpuShare,
+    /// The tick and the thread's CPU time at the last report.
+    reported: (u64, Duration),
+}
+
+impl CpuShare {
+    /// Returns the share of a tenant. Work without a tenant has an empty name, and never waits.
+    pub fn of(tenant: &str) -> Self {
+        let mut shares = SHARES.lock();
+        if let Some(share) = shares.get(tenant) {
+            return share.clone();
+        }
+        let share = Self::default();
+        if !tenant.is_empty() && shares.len() < MAX_TENANTS {
+            shares.insert(tenant.into(), share.clone());
+        }
+        share
+    }
+
+    /// Waits until the tenant may use some milliseconds of CPU time. This method is cancel safe.
+    pub async fn turn(&self) {
+        if let Some(granted) = self.enqueue(oneshot::channel::<()>) {
+            let _ = granted.await;
+        }
+    }
+
+    /// Runs `work` and charges its CPU time to the tenant. Long work should call [`checkpoint`].
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        /// Ends the thread's computation on drop, including after a panic.
+        struct Guard;
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                RUNNING.take().iter_mut().for_each(Computation::report);
+            }
+        }
+        if RUNNING.with_borrow(Option::is_some) {
+            return work();
+        }
+        let reported = (TICK.load(Ordering::Relaxed), thread_cpu_time());
+        RUNNING.set(Some(Computation { share: self.clone(), reported }));
+        let _guard = Guard;
+        work()
+    }
+
+    /// Runs each poll of `work` with [`Self::run`].
+    pub async fn measure<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| self.run(|| work.as_mut().poll(context))).await
+    }
+
+    /// If the tenant is paused, creates a channel and returns its receiver. The turn begins when the
+    /// channel closes.
+    fn enqueue<S: Send + 'static, R>(&self, channel: impl FnOnce() -> (S, R)) -> Option<R> {
+        let mut account = self.0.lock();
+        let (sender, receiver) = account.is_paused.then(channel)?;
+        account.waiting.push_back(Box::new(sender));
+        Some(receiver)
+    }
+}
+
+impl Computation {
+    fn report(&mut self) {
+        let now = thread_cpu_time();
+        self.share.0.lock().used += now.saturating_sub(self.reported.1);
+        self.reported = (TICK.load(Ordering::Relaxed), now);
+    }
+}
+
+/// Reports the CPU time of the enclosing [`CpuShare::run`], and waits for the tenant's next turn if
+/// the thread [may block](may_block). Most calls only compare two numbers.
+pub fn checkpoint() {
+    RUNNING.with_borrow_mut(|running| {
+        let tick = TICK.load(Ordering::Relaxed);
+        let Some(running) = running.as_mut().filter(|r| r.reported.0 != tick) else { return };
+        running.report();
+        if may_block()
+            && let Some(granted) = running.share.enqueue(mpsc::channel::<()>)
+        {
+            let _ = granted.recv();
+            running.reported.0 = TICK.load(Ordering::Relaxed);
+        }
+    });
+}

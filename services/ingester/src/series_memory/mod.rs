@@ -1,0 +1,86 @@
+//! Keeps the series of every replica within its node's `ingester.max_series_memory` (decision 61).
+//!
+//! A follower must apply all entries, so the leader decides for all replicas. Each ingester reports
+//! its limit and the size of its replicas to its peers. For the groups that both nodes host, a leader
+//! uses its own sizes, which a lagging or stopped follower will reach later.
+
+mod baselines;
+mod grant;
+mod monitor;
+mod policy;
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use prometheus::{Gauge, Registry};
+use tokio::time::Instant;
+use varve_cluster::Address;
+use varve_model::TenantId;
+use varve_runtime::memory::{MemoryPool, MemoryUse};
+use varve_wire::v1::SeriesMemoryReport;
+
+use self::baselines::TenantSizes;
+pub(crate) use self::grant::ReplicaMemory;
+use crate::Config;
+
+/// The state of an ingester's series memory.
+pub(crate) struct SeriesMemoryState {
+    /// The pool to which the heads charge their series.
+    pub(crate) pool: MemoryPool,
+    /// The grants whose batches are not applied yet, by tenant. Locked while a grant is decided.
+    pending: Mutex<MemoryPool>,
+    /// The latest report of each peer, by address.
+    peers: Mutex<HashMap<Address, SeriesMemoryReport>>,
+    baselines: Mutex<TenantSizes>,
+    baselines_path: PathBuf,
+    /// The time and the description of each tenant's last refusal.
+    refusals: Mutex<BTreeMap<TenantId, (Instant, String)>>,
+    used: Gauge,
+    threshold: Gauge,
+}
+
+impl SeriesMemoryState {
+    pub(crate) fn new(
+        config: &Config,
+        dir: &Path,
+        registry: &Registry,
+    ) -> prometheus::Result<Self> {
+        let used = Gauge::new(
+            "varve_ingester_series_memory_bytes",
+            "Estimated peak memory of the series in the replicas that accept appends, in bytes.",
+        )?;
+        let threshold = Gauge::new(
+            "varve_ingester_series_memory_threshold_bytes",
+            "Series memory from which new series of the tenants that have grown are refused, in bytes.",
+        )?;
+        registry.register(Box::new(used.clone()))?;
+        registry.register(Box::new(threshold.clone()))?;
+        let limit = match config.max_series_memory.0 {
+            0 => MemoryPool::process().limit(),
+            limit => limit,
+        };
+        Ok(Self {
+            pool: MemoryPool::of_process(MemoryUse::Series, limit),
+            pending: Mutex::new(MemoryPool::new(u64::MAX)),
+            peers: Mutex::default(),
+            baselines: Mutex::default(),
+            baselines_path: dir.join("series-baselines"),
+            refusals: Mutex::default(),
+            used,
+            threshold,
+        })
+    }
+
+    /// Stores the report of a peer.
+    pub(crate) fn receive(&self, report: SeriesMemoryReport) {
+        if let Ok(address) = report.address.parse() {
+            self.peers.lock().insert(address, report);
+        }
+    }
+
+    /// Returns by how much a tenant of the given size exceeds its baseline.
+    fn growth(&self, tenant: &TenantId, size: u64) -> u64 {
+        size.saturating_sub(self.baselines.lock().get(tenant).copied().unwrap_or(0))
+    }
+}

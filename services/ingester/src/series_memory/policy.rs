@@ -1,0 +1,75 @@
+//! The rule that decides how much of one node's series memory a tenant may add.
+//!
+//! All tenants may fill the first two thirds. The rest is a reserve for the tenants that have not
+//! grown, for the results of rules, and for series that a split or a move brings to the node.
+
+use varve_head::SeriesOrigin;
+
+/// The series memory of one node, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NodeMemory {
+    pub limit: u64,
+    /// The memory of the replicas that accept appends.
+    pub current: u64,
+    /// The memory of the replicas of moved partitions, which is freed after they have shipped.
+    pub retiring: u64,
+}
+
+/// Ratio of the free memory to the growth that a tenant may have within the reserve.
+const FREE_PER_GROWTH: u64 = 2;
+
+impl NodeMemory {
+    /// Returns the usage from which the tenants that have grown are refused.
+    pub(super) fn threshold(&self) -> u64 {
+        self.limit / 3 * 2
+    }
+
+    /// Returns whether the usage has reached 80% of the threshold.
+    pub(super) fn is_high(&self) -> bool {
+        self.current >= self.threshold() / 5 * 4
+    }
+
+    /// Returns the bytes that a tenant may add, if it has recently grown by `growth` bytes.
+    pub(super) fn allowance(&self, origin: SeriesOrigin, growth: u64) -> u64 {
+        let open_until = match origin {
+            SeriesOrigin::Sender => self.threshold(),
+            SeriesOrigin::Rule => self.limit / 4 * 3,
+            SeriesOrigin::Moved => self.limit,
+        };
+        let free = self.limit.saturating_sub(self.current);
+        let in_reserve = free.saturating_sub(growth.saturating_mul(FREE_PER_GROWTH));
+        open_until.saturating_sub(self.current).max(in_reserve / (FREE_PER_GROWTH + 1))
+    }
+
+    /// Returns the bytes that are free until the retiring replicas have shipped.
+    pub(super) fn free_now(&self) -> u64 {
+        self.limit.saturating_sub(self.current + self.retiring)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lets a tenant add all that it may, and returns its growth.
+    fn fill(node: &mut NodeMemory, origin: SeriesOrigin) -> u64 {
+        let mut growth = 0;
+        while let more @ 1.. = node.allowance(origin, growth) {
+            (growth, node.current) = (growth + more, node.current + more);
+        }
+        growth
+    }
+
+    #[test]
+    fn each_flood_leaves_memory_for_later_tenants_rules_and_moves() {
+        let mut node = NodeMemory { limit: 9_000, current: 3_000, retiring: 0 };
+        assert!(!node.is_high());
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 3_000);
+        assert!(node.is_high());
+        assert_eq!(node.allowance(SeriesOrigin::Rule, 3_000), 750);
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 1_000);
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 666);
+        assert_eq!(fill(&mut node, SeriesOrigin::Moved), 1_334);
+        assert_eq!(node.allowance(SeriesOrigin::Sender, 0), 0);
+    }
+}

@@ -1,0 +1,108 @@
+//! Limits the senders that the tracker keeps for each tenant (`max_senders`).
+//!
+//! At the limit, a new sender can replace a sender that wrote only briefly and is down, or a silent
+//! replica whose server has another replica. Other senders stay, and so do their alerts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use varve_wire::v1;
+
+use super::{SenderId, SenderStats, Tracker};
+use crate::rpc::Poll;
+
+/// Time for which a sender must have written to keep its entry while it is down.
+const LONG_LIVED_MS: i64 = 3_600_000;
+
+/// Returns the problem of a tenant that has more than `limit` senders.
+pub(crate) fn problem(tenant: &str, limit: usize) -> v1::ClusterProblem {
+    v1::ClusterProblem {
+        summary: format!(
+            "tenant {tenant} has had more than {limit} senders (max_senders) in the last seven days"
+        ),
+        impact: "the newest senders are not monitored".to_owned(),
+        remedy:
+            "check the Senders page for changing cluster, prometheus or replica labels, remove \
+                 decommissioned senders, or raise the limit"
+                .to_owned(),
+        group: "tenants have too many senders".to_owned(),
+        ..v1::ClusterProblem::default()
+    }
+}
+
+impl Tracker {
+    /// Makes space for the new senders of a poll, and removes those that do not fit from the poll.
+    /// Returns the tenants that have active senders that do not fit.
+    pub(crate) fn apply_limit(
+        &mut self,
+        poll: &mut Poll,
+        now: i64,
+        limit_of: impl Fn(&str) -> usize,
+    ) -> Vec<String> {
+        // The new senders by tenant, each with whether it is still writing.
+        let mut new = BTreeMap::<String, BTreeMap<SenderId, bool>>::new();
+        for sender in poll.reports.iter().flat_map(|(_, report)| &report.senders) {
+            let id = SenderId::new(sender);
+            if !self.senders.contains_key(&id) && !self.is_forgotten(&id, sender.seen_ms) {
+                let is_active = new.entry(id.tenant.clone()).or_default().entry(id).or_default();
+                *is_active |= now - sender.seen_ms <= self.down_after_ms;
+            }
+        }
+        let (mut refused, mut full) = (BTreeSet::new(), Vec::new());
+        for (tenant, new) in new {
+            let (left_over, replaced) = self.admit(&tenant, &new, limit_of(&tenant));
+            if left_over.iter().any(|id| new[*id]) {
+                full.push(tenant);
+            }
+            refused.extend(left_over.into_iter().cloned().chain(replaced));
+        }
+        if !refused.is_empty() {
+            for (_, report) in &mut poll.reports {
+                report.senders.retain(|sender| !refused.contains(&SenderId::new(sender)));
+            }
+        }
+        full
+    }
+
+    /// Makes space for the `new` senders of one tenant. Returns the new senders that do not fit, and
+    /// the senders that were replaced.
+    fn admit<'a>(
+        &mut self,
+        tenant: &str,
+        new: &'a BTreeMap<SenderId, bool>,
+        limit: usize,
+    ) -> (Vec<&'a SenderId>, Vec<SenderId>) {
+        let tracked: Vec<_> = self.senders_of(tenant).collect();
+        let free = limit.saturating_sub(tracked.len());
+        if new.len() <= free {
+            return (Vec::new(), Vec::new());
+        }
+        // A successor must replace a replica before that replica raises `SenderDown`.
+        let is_silent =
+            |stats: &SenderStats| self.observed_ms - stats.seen_ms > self.down_after_ms / 2;
+        let servers: BTreeSet<_> = tracked.iter().map(|(id, _)| id.server()).collect();
+        let running = tracked.iter().filter(|(_, stats)| !is_silent(stats));
+        let running: BTreeSet<_> = running.map(|(id, _)| id.server()).collect();
+        // A new replica of a tracked server comes first, because the server would appear to be down.
+        let mut queue: Vec<&SenderId> = new.keys().collect();
+        queue.sort_by_key(|id| (!new[*id], !servers.contains(&id.server())));
+        let active = queue.iter().take_while(|id| new[**id]).count();
+        let restarted = queue[..active].iter().map(|id| id.server());
+        let restarted: BTreeSet<_> = restarted.filter(|server| servers.contains(server)).collect();
+
+        let mut replaceable = tracked;
+        replaceable.retain(|(id, stats)| {
+            let has_successor = running.contains(&id.server()) || restarted.contains(&id.server());
+            let is_short_lived = stats.seen_ms - stats.first_ms < LONG_LIVED_MS;
+            (has_successor && is_silent(stats)) || (is_short_lived && self.is_down(stats))
+        });
+        replaceable.sort_by_key(|(id, stats)| (!restarted.contains(&id.server()), stats.seen_ms));
+        replaceable.truncate(active.saturating_sub(free));
+        let replaced: Vec<SenderId> = replaceable.into_iter().map(|(id, _)| id.clone()).collect();
+        for id in &replaced {
+            if let Some(stats) = self.senders.remove(id) {
+                self.metrics.remove(id.label_values(), stats.refused.keys());
+            }
+        }
+        (queue.split_off(free + replaced.len()), replaced)
+    }
+}
