@@ -68,6 +68,11 @@ fleet: ## Compare alerts and series with real Prometheus servers during faults (
 	VARVE_FLEET_MINUTES=$(or $(MINUTES),60) VARVE_REQUIRE_DEPENDENCIES=1 \
 		cargo test --test measured fleet_agrees_with_prometheus -- --ignored --nocapture
 
+.PHONY: noisy-tenant
+noisy-tenant: ## Run the fleet test while one tenant overloads small nodes (MINUTES=15; needs root)
+	VARVE_FLOOD_MINUTES=$(or $(MINUTES),15) VARVE_REQUIRE_DEPENDENCIES=1 \
+		cargo test --test measured noisy_tenant_does_not_affect -- --ignored --nocapture
+
 explore: ## Run the randomized tests with new seeds until one fails
 	bash tests/explore.sh
 

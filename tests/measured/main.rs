@@ -12,6 +12,7 @@ mod label_scale;
 mod lists;
 mod overload;
 mod query_limits;
+mod series_floods;
 
 /// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");

@@ -14,10 +14,11 @@ use varve_tests::process::wait_for;
 
 use super::incidents::Incident;
 use super::link::{Link, Route};
-use super::nodes::Nodes;
+use super::nodes::{self, Nodes};
+use super::noisy_tenant::flood::{self, Flood};
 use super::options::Options;
 use super::scale::Scale;
-use super::schedule::{Fault, NODES};
+use super::schedule::{Fault, NODES, Schedule};
 use super::senders::{Sender, SenderSetup};
 use super::sites::{HA_PAIR, SITES, Site};
 use super::targets::Targets;
@@ -47,12 +48,17 @@ pub(super) struct Environment {
     pub(super) expected: Receiver,
     /// The notifications that Varve causes.
     pub(super) actual: Receiver,
+    pub(super) flood: Flood,
     pub(super) nodes: Nodes,
+    /// A load balancer for the test's own requests.
+    pub(super) client_link: Link,
+    /// The Alertmanager of Varve.
+    pub(super) alertmanager: Alertmanager,
     senders: Vec<Sender>,
     bucket_link: Link,
     bucket: Server,
     _alertmanager_link: Link,
-    _alertmanagers: [Alertmanager; 2],
+    _senders_alertmanager: Alertmanager,
 }
 
 impl Environment {
@@ -65,9 +71,11 @@ impl Environment {
         dir: &Path,
     ) -> Option<Self> {
         let (scale, network) = (options.scale, Network::new(NODES)?);
+        let containers = if options.has_limits { nodes::containers()? } else { Vec::new() };
         let (expected, actual) = (Receiver::start(), Receiver::start());
         let of_senders = Alertmanager::start("alertmanager-expected", dir, &expected, &[])?;
-        let of_varve = Alertmanager::start("alertmanager-actual", dir, &actual, &[])?;
+        let of_varve =
+            Alertmanager::start_muting("alertmanager-actual", dir, &actual, flood::TENANT)?;
         let bucket = servers::seaweedfs(chart::BUCKET)?.expect("start SeaweedFS");
 
         let (mut all_targets, mut senders) = (Vec::new(), Vec::new());
@@ -86,16 +94,20 @@ impl Environment {
         let alertmanager_link = Link::start(host, Route::To(vec![address]));
         let values = chart::values(scale, bucket_link.address, alertmanager_link.address);
         let pod = chart::render(programs.helm, dir, &values);
+        let nodes = Nodes::new(&options.binary, dir, network, &containers, &pod);
         let mut fleet = Self {
             origin_ms: 0,
             expected,
             actual,
-            nodes: Nodes::new(&options.binary, dir, network, &pod),
+            flood: Flood::new(nodes.tenant_urls(flood::TENANT)),
+            nodes,
+            client_link: Link::start("127.0.0.1", Route::To(Vec::new())),
+            alertmanager: of_varve,
             senders,
             bucket_link,
             bucket,
             _alertmanager_link: alertmanager_link,
-            _alertmanagers: [of_senders, of_varve],
+            _senders_alertmanager: of_senders,
         };
         // Each site also has a Watchdog alert.
         let initial_alerts = incidents.iter().filter(|i| i.is_initial()).count() + SITES.len();
@@ -116,11 +128,21 @@ impl Environment {
         own.map(|sender| sender.prometheus.url("")).collect()
     }
 
+    /// Applies the scheduled faults until the scenario time `until_ms`.
+    pub(super) fn follow(&mut self, schedule: &Schedule, until_ms: i64) {
+        while self.elapsed_ms() < until_ms {
+            self.apply(&schedule.active_at(self.elapsed_ms()));
+            std::thread::sleep(TICK);
+        }
+    }
+
     /// Puts exactly the given faults into effect, and routes the senders to the available nodes.
-    pub(super) fn apply(&mut self, faults: &[Fault]) {
+    fn apply(&mut self, faults: &[Fault]) {
         let is_hanging = faults.contains(&Fault::HangingBucket);
         self.bucket_link.set_route(if is_hanging { Route::Hang } else { route_to(&self.bucket) });
         self.nodes.apply(faults);
+        self.flood.set_active(faults.contains(&Fault::Flood));
+        self.client_link.set_route(Route::To(self.nodes.endpoints()));
         for Sender { site, replica, link, .. } in &self.senders {
             let is_cut_off = faults.contains(&Fault::SiteCutOff(site))
                 || (*site == HA_PAIR && faults.contains(&Fault::ReplicaCutOff(*replica)));

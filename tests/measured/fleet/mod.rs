@@ -12,7 +12,7 @@
 //!
 //! | Part | Modules |
 //! |---|---|
-//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`] |
+//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`] |
 //! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
 //! | The comparison | [`checks`], [`report`] |
 //!
@@ -24,6 +24,7 @@ mod environment;
 mod incidents;
 mod link;
 mod nodes;
+mod noisy_tenant;
 mod options;
 mod report;
 mod rules;
@@ -41,6 +42,7 @@ use varve_tests::report::report;
 
 use crate::exclusive_machine;
 use environment::{Environment, Programs};
+use incidents::Incident;
 use options::Options;
 use report::Report;
 use schedule::Schedule;
@@ -53,21 +55,31 @@ const TICK: Duration = Duration::from_millis(200);
 fn fleet_agrees_with_prometheus_through_faults() {
     let _guard = exclusive_machine();
     let Some(programs) = Programs::require() else { return };
-    let options = Options::from_env();
+    let options = Options::for_faults();
     let mut random = StdRng::seed_from_u64(options.seed);
     let mut schedule = Schedule::generate(options.scale, options.minutes, &mut random);
     let incidents = incidents::generate(&schedule, &mut random);
     if options.is_control_run {
         schedule.faults.clear();
     }
+    with_fleet(&programs, &options, &schedule, incidents, run_until_clean);
+}
 
+/// Starts the fleet, calls `run`, and asserts that the report has no differences.
+fn with_fleet(
+    programs: &Programs,
+    options: &Options,
+    schedule: &Schedule,
+    incidents: Vec<Incident>,
+    run: fn(&mut Environment, &Schedule) -> Report,
+) {
     let dir = tempfile::tempdir().expect("create a directory").keep();
     report(format!("logs are in {}", dir.display()));
-    let Some(mut fleet) = Environment::start(&programs, &options, incidents, &dir) else {
+    let Some(mut fleet) = Environment::start(programs, options, incidents, &dir) else {
         return std::fs::remove_dir_all(&dir).expect("remove the logs");
     };
     report(format!("the scenario starts at {} ms since the epoch\n{schedule}", fleet.origin_ms));
-    let outcome = run(&mut fleet, &schedule);
+    let outcome = run(&mut fleet, schedule);
     drop(fleet);
 
     outcome.save(&dir);
@@ -77,13 +89,10 @@ fn fleet_agrees_with_prometheus_through_faults() {
 }
 
 /// Injects the faults, and compares the results until they agree or Varve is too late.
-fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
+fn run_until_clean(fleet: &mut Environment, schedule: &Schedule) -> Report {
     let mut until_ms = schedule.length_ms;
     loop {
-        while fleet.elapsed_ms() < until_ms {
-            fleet.apply(&schedule.active_at(fleet.elapsed_ms()));
-            std::thread::sleep(TICK);
-        }
+        fleet.follow(schedule, until_ms);
         let outcome = checks::compare(fleet, schedule);
         if outcome.is_clean() || until_ms >= schedule.length_ms + schedule.scale.max_delay_ms() {
             return outcome;

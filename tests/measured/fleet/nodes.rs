@@ -2,21 +2,37 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use varve_testkit::Container;
 use varve_tests::http;
 use varve_tests::network::Network;
 use varve_tests::varve::{Varve, status};
 
 use super::chart::Pod;
-use super::schedule::Fault;
+use super::schedule::{Fault, NODES};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Memory limit of a node in a container, in MiB.
+const MEMORY_LIMIT_MIB: u64 = 512;
+/// CPU limit of a node in a container. Three nodes leave half a core of a two-core machine.
+const CPU_LIMIT_MILLICORES: u64 = 500;
+
+/// Returns one container for each node. Reports a skipped test and returns `None` without cgroups.
+pub(super) fn containers() -> Option<Vec<Arc<Container>>> {
+    let container = |index| {
+        let container = Container::new(&format!("fleet-{index}"), MEMORY_LIMIT_MIB)?;
+        container.with_cpu_limit(CPU_LIMIT_MILLICORES).map(Arc::new)
+    };
+    (0..NODES).map(container).collect()
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Stopped,
-    Starting,
+    /// The process was launched at this time and is not ready yet.
+    Starting(Instant),
     Ready,
     Terminating,
 }
@@ -24,6 +40,10 @@ enum State {
 struct Node {
     varve: Varve,
     state: State,
+    /// The highest resident memory of the processes that the test has killed, in bytes.
+    killed_peak_memory: u64,
+    /// The time from the last launch until the node was ready.
+    startup: Duration,
 }
 
 pub(super) struct Nodes {
@@ -35,11 +55,18 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Configures one node on each machine. [`Self::apply`] starts them.
-    pub(super) fn new(binary: &str, dir: &Path, network: Network, pod: &Pod) -> Self {
-        let node = |(index, machine)| {
+    /// Configures one node on each machine, in the container with the same index if there is one.
+    /// [`Self::apply`] starts the nodes.
+    pub(super) fn new(
+        binary: &str,
+        dir: &Path,
+        network: Network,
+        containers: &[Arc<Container>],
+        pod: &Pod,
+    ) -> Self {
+        let node = |(index, machine): (usize, _)| {
             let name = format!("varve-{index}");
-            let varve = Varve::new(binary, &name, dir)
+            let mut varve = Varve::new(binary, &name, dir)
                 .on_machine(machine)
                 .config(&pod.config)
                 .bucket(&pod.bucket_url)
@@ -47,7 +74,10 @@ impl Nodes {
                 .env("VARVE_ZONE", &format!("zone-{index}"))
                 .env("AWS_ACCESS_KEY_ID", "test")
                 .env("AWS_SECRET_ACCESS_KEY", "test");
-            Node { varve, state: State::Stopped }
+            if let Some(container) = containers.get(index) {
+                varve = varve.in_container(container);
+            }
+            Node { varve, state: State::Stopped, killed_peak_memory: 0, startup: Duration::ZERO }
         };
         let nodes = network.machines().iter().enumerate().map(node).collect();
         Self { nodes, isolated: Vec::new(), unexpected_exits: Vec::new(), network }
@@ -102,26 +132,63 @@ impl Nodes {
             })
     }
 
+    /// Returns the names of the nodes that are not ready.
+    pub(super) fn unready(&self) -> impl Iterator<Item = String> {
+        let unready = self.nodes.iter().enumerate().filter(|(_, node)| node.state != State::Ready);
+        unready.map(|(index, _)| format!("varve-{index}"))
+    }
+
+    /// Returns the output of `varve cluster status` for the first node, or `None` if it fails.
+    pub(super) fn status_text(&self) -> Option<String> {
+        self.nodes[0].varve.cluster(&["status"]).ok()
+    }
+
+    /// Returns a Markdown table of each node's peak memory and last startup time.
+    pub(super) fn usage(&mut self) -> String {
+        let row = |(index, node): (usize, &mut Node)| {
+            let (peak, startup) = (node.peak_memory() >> 20, node.startup.as_secs_f64());
+            format!("| varve-{index} | {peak} | {startup:.1} |\n")
+        };
+        let rows: String = self.nodes.iter_mut().enumerate().map(row).collect();
+        format!("| Node | Peak RSS (MiB) | Last startup (s) |\n|---|---|---|\n{rows}")
+    }
+
     /// Returns the base URL of a tenant's API on the first node.
     pub(super) fn tenant_url(&self, tenant: &str) -> String {
-        self.nodes[0].varve.url(&format!("/tenant/{tenant}"))
+        self.tenant_urls(tenant).swap_remove(0)
+    }
+
+    /// Returns the base URL of a tenant's API on each node.
+    pub(super) fn tenant_urls(&self, tenant: &str) -> Vec<String> {
+        self.nodes.iter().map(|node| node.varve.url(&format!("/tenant/{tenant}"))).collect()
     }
 }
 
 impl Node {
     /// Returns the exit status of a process that should be running.
     fn exit_status(&mut self) -> Option<std::process::ExitStatus> {
-        let should_run = matches!(self.state, State::Starting | State::Ready);
-        should_run.then(|| self.varve.process().status()).flatten()
+        self.should_run().then(|| self.varve.process().status()).flatten()
+    }
+
+    fn should_run(&self) -> bool {
+        matches!(self.state, State::Starting(_) | State::Ready)
+    }
+
+    /// Returns the highest resident memory across restarts, in bytes.
+    fn peak_memory(&mut self) -> u64 {
+        let is_running = self.should_run() && self.exit_status().is_none();
+        let current = if is_running { self.varve.process().peak_memory() } else { 0 };
+        current.max(self.killed_peak_memory)
     }
 
     fn kill(&mut self) {
+        self.killed_peak_memory = self.peak_memory();
         self.varve.kill();
         self.state = State::Stopped;
     }
 
     fn terminate(&mut self) {
-        if matches!(self.state, State::Starting | State::Ready) {
+        if self.should_run() {
             self.varve.process().signal("TERM");
             self.state = State::Terminating;
         }
@@ -133,12 +200,12 @@ impl Node {
             State::Stopped | State::Terminating => {
                 self.varve.kill();
                 self.varve.launch();
-                self.state = State::Starting;
+                self.state = State::Starting(Instant::now());
             }
-            State::Starting => {
+            State::Starting(launched) => {
                 let probe = http::client().get(self.varve.url("/-/ready"));
                 if http::send_within(probe, PROBE_TIMEOUT).status == 200 {
-                    self.state = State::Ready;
+                    (self.state, self.startup) = (State::Ready, launched.elapsed());
                 }
             }
             State::Ready => {}

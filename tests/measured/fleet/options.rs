@@ -9,12 +9,16 @@ use crate::BINARY;
 const SHORT_MINUTES: f64 = 30.0;
 /// The part of a real-time run that is reserved for the setup and the comparison, in minutes.
 const SETUP_MINUTES: f64 = 4.5;
+/// Length of the short variant's flood, in scaled minutes.
+const SHORT_FLOOD_MINUTES: f64 = 20.0;
 
 pub(super) struct Options {
     pub(super) seed: u64,
     pub(super) scale: Scale,
-    /// Length of the scenario, in scaled minutes.
+    /// Length of the scenario, or of its flood, in scaled minutes.
     pub(super) minutes: f64,
+    /// Whether each node has CPU and memory limits.
+    pub(super) has_limits: bool,
     /// Path of the Varve binary.
     pub(super) binary: String,
     /// Whether the incidents happen without the faults.
@@ -22,7 +26,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn from_env() -> Self {
+    /// Returns the options of the scenario with faults.
+    pub(super) fn for_faults() -> Self {
         let (scale, minutes) = match variable("VARVE_FLEET_MINUTES") {
             Some(total) => {
                 let total: f64 = total.parse().expect("parse VARVE_FLEET_MINUTES");
@@ -30,12 +35,27 @@ impl Options {
             }
             None => (Scale::TENTH, SHORT_MINUTES),
         };
+        let is_control_run = variable("VARVE_FLEET_CONTROL").is_some();
+        Self { is_control_run, ..Self::new(scale, minutes) }
+    }
+
+    /// Returns the options of the noisy tenant scenario.
+    pub(super) fn for_flood() -> Self {
+        let (scale, minutes) = match variable("VARVE_FLOOD_MINUTES") {
+            Some(text) => (Scale::REAL_TIME, text.parse().expect("parse VARVE_FLOOD_MINUTES")),
+            None => (Scale::TENTH, SHORT_FLOOD_MINUTES),
+        };
+        Self { has_limits: true, ..Self::new(scale, minutes) }
+    }
+
+    fn new(scale: Scale, minutes: f64) -> Self {
         Self {
             seed: seed("fleet"),
             scale,
             minutes,
+            has_limits: false,
             binary: variable("VARVE_FLEET_BINARY").unwrap_or_else(|| BINARY.to_owned()),
-            is_control_run: variable("VARVE_FLEET_CONTROL").is_some(),
+            is_control_run: false,
         }
     }
 }

@@ -24,6 +24,9 @@ pub(super) fn compare(fleet: &Environment, schedule: &Schedule) -> Report {
     for exit in &fleet.nodes.unexpected_exits {
         report.section("processes").differences.push(exit.clone());
     }
+    for node in fleet.nodes.unready() {
+        report.section("processes").differences.push(format!("{node} is not ready"));
+    }
     notifications::compare(fleet, schedule, &mut report);
 
     // The newest samples and results may still be in flight.

@@ -1,0 +1,91 @@
+//! The noisy tenant scenario: one tenant overloads nodes with little memory and CPU time, and a
+//! node crashes during the overload.
+//!
+//! The sites are the quiet tenants, and must pass the same checks as in the scenario with faults.
+//! [`flood`] sends the [`requests`] of the noisy tenant, and [`probe`] measures the latency of a
+//! quiet tenant.
+
+pub(super) mod flood;
+mod probe;
+mod requests;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use varve_tests::report::report;
+
+use super::environment::{Environment, Programs};
+use super::options::Options;
+use super::report::Report;
+use super::scale::FAILOVER_MS;
+use super::schedule::{Fault, Schedule};
+use super::{incidents, run_until_clean, with_fleet};
+use crate::exclusive_machine;
+use probe::Probe;
+
+/// Maximum time from the start of the flood until the status reports the noisy tenant.
+const STATUS_DEADLINE_MS: i64 = 60_000;
+const STATUS_POLL_INTERVAL_MS: i64 = 2_000;
+/// Minimum number of alerts that Alertmanager must receive. The quiet tenants send a few hundred.
+const MIN_FLOOD_ALERTS: u64 = 2000;
+
+#[test]
+#[ignore = "long tier"]
+fn noisy_tenant_does_not_affect_quiet_tenants() {
+    let _guard = exclusive_machine();
+    let Some(programs) = Programs::require() else { return };
+    let options = Options::for_flood();
+    let mut random = StdRng::seed_from_u64(options.seed);
+    let schedule = Schedule::with_flood(options.scale, options.minutes, &mut random);
+    let incidents = incidents::generate(&schedule, &mut random);
+    with_fleet(&programs, &options, &schedule, incidents, run);
+}
+
+fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
+    let flood = schedule.spans(Fault::Flood).next().expect("the schedule has a flood").clone();
+    let probe = Probe::start(fleet.client_link.address, fleet.origin_ms);
+    fleet.follow(schedule, flood.start);
+    let status_ms = wait_for_cause(fleet, schedule, flood.end).map(|time| time - flood.start);
+    fleet.follow(schedule, flood.end);
+    let alerts = fleet.alertmanager.received_alerts();
+    let mut outcome = run_until_clean(fleet, schedule);
+
+    let section = outcome.section("cluster status");
+    section.compared += 1;
+    match status_ms {
+        Some(ms) if ms <= STATUS_DEADLINE_MS => report(format!("status: reported after {ms} ms")),
+        Some(ms) => section.differences.push(format!("the cause was reported after {ms} ms")),
+        None => section.differences.push("the cause was not reported".to_owned()),
+    }
+
+    // These checks fail if Varve passed only because the flood had no effect.
+    let section = outcome.section("flood");
+    fleet.flood.check(section);
+    report(format!("Alertmanager received {alerts} alerts"));
+    if alerts < MIN_FLOOD_ALERTS {
+        section.differences.push(format!("only {alerts} alerts reached Alertmanager"));
+    }
+
+    // The time before the flood has no failover either.
+    let crashes = schedule.faults.iter().filter(|(fault, _)| matches!(fault, Fault::Crash(_)));
+    let failovers: Vec<_> = crashes.map(|(_, span)| span.start..span.start + FAILOVER_MS).collect();
+    let history = probe.stop();
+    history.check(&mut outcome);
+    report(history.latencies(&flood, &failovers));
+    report(fleet.nodes.usage());
+    outcome
+}
+
+/// Follows the schedule until `varve cluster status` reports that the noisy tenant uses too much
+/// memory, or until `end_ms`. Returns the scenario time of the report.
+fn wait_for_cause(fleet: &mut Environment, schedule: &Schedule, end_ms: i64) -> Option<i64> {
+    while fleet.elapsed_ms() < end_ms {
+        fleet.follow(schedule, fleet.elapsed_ms() + STATUS_POLL_INTERVAL_MS);
+        let status = fleet.nodes.status_text().unwrap_or_default();
+        let mut problems = status.split("\n! ").skip(1);
+        if let Some(cause) = problems.find(|p| p.contains("memory") && p.contains(flood::TENANT)) {
+            report(format!("status: {cause}"));
+            return Some(fleet.elapsed_ms());
+        }
+    }
+    None
+}
