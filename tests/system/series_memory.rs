@@ -11,6 +11,8 @@ use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::series_flood::{MEMORY_REFUSAL, Shape};
 use varve_tests::varve::{Varve, status};
+use varve_wire::prompb::compress;
+use varve_wire::prompb::v1::{MetricMetadata, WriteRequest};
 
 use crate::BINARY;
 use crate::cluster::Cluster;
@@ -83,6 +85,25 @@ fn only_new_series_of_the_tenant_that_grew_are_refused() {
     let url = varve.url("/config/v1/rules/ns");
     assert_eq!(Client::new("noisy", TIMEOUT).write(&url, "application/yaml", rule).status, 202);
     wait_for("the rule records a new series", TIMEOUT, || count(&varve, "noisy", "total"));
+}
+
+#[test]
+fn metadata_of_many_tenants_leaves_memory_for_series() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(LOW_LIMIT).started();
+    let entry = |id| MetricMetadata {
+        metric_family_name: format!("m{id}"),
+        help: "x".repeat(80),
+        ..MetricMetadata::default()
+    };
+    let request = WriteRequest { metadata: (0..500).map(entry).collect(), ..Default::default() };
+    for tenant in 0..20 {
+        let body = compress(&request);
+        assert_eq!(send(&varve.write_url(), &format!("t{tenant}"), body).status, 204);
+    }
+    let stored = Client::new("t0", TIMEOUT).get(&varve.url("/api/v1/metadata"), &[]).json();
+    assert!(stored["data"]["m300"].is_array(), "{stored}");
+    assert_eq!(write(&varve, "quiet", 0..1500).status, 204);
 }
 
 #[test]

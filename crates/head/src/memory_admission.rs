@@ -2,8 +2,10 @@
 //! removes those that do not fit. Samples of existing series always stay in the batch.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use varve_model::{Labels, TenantId};
+use varve_runtime::RateLimitedLog;
 use varve_runtime::memory::Lease;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
@@ -13,9 +15,7 @@ use crate::partition::Inner;
 use crate::skipped::{SkipReason, SkippedSeries};
 use crate::{RefusalReason, Result};
 
-/// Divisor for the share of the series memory that one tenant's metadata may use in a head.
-/// Metadata does not expire, so it must not be able to displace series.
-const METADATA_SHARE_DIVISOR: u64 = 16;
+static METADATA_LOG: RateLimitedLog = RateLimitedLog::new(Duration::from_secs(60));
 
 /// The origin of new series, which determines how much of the series memory they may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub enum SeriesOrigin {
     /// A split or a move has brought the series from another head, or a deletion of other
     /// series has released it.
     Moved,
+    /// The memory is for metadata, which does not expire.
+    Metadata,
 }
 
 /// Memory that is set aside for new series until their batch is applied.
@@ -108,11 +110,19 @@ pub(crate) async fn admit(
     for position in refused {
         skipped.insert(position, SkipReason::Refused(RefusalReason::MemoryLimit));
     }
-    let (costs, mut dropped) = metadata_costs(inner, batch);
-    dropped.extend(admitted.request(memory, (&batch.tenant, origin), costs)?);
+    let (tenant, costs) = (&batch.tenant, metadata_costs(inner, batch));
+    let dropped = admitted.request(memory, (tenant, SeriesOrigin::Metadata), costs)?;
     if !dropped.is_empty() {
+        if let Some(suppressed) = METADATA_LOG.pass(inner.clock.monotonic()) {
+            tracing::warn!(
+                %tenant, entries = dropped.len(), suppressed,
+                "not enough memory for new metadata, dropping it (ingester.max_series_memory)"
+            );
+        }
         let mut positions = 0..;
-        batch.metadata.retain(|_| positions.next().is_some_and(|at| !dropped.contains(&at)));
+        batch
+            .metadata
+            .retain(|_| positions.next().is_some_and(|at| dropped.binary_search(&at).is_err()));
         admitted.has_removed_metadata = true;
     }
     Ok(admitted)
@@ -156,29 +166,19 @@ fn series_costs(
     costs
 }
 
-/// Returns the position and footprint of each metadata entry that the head lacks. The entries that
-/// exceed the tenant's share are returned separately.
-fn metadata_costs(inner: &Inner, batch: &WriteBatch) -> (Vec<(usize, u64)>, HashSet<usize>) {
-    let (mut costs, mut excess) = (Vec::new(), HashSet::new());
+/// Returns the position and footprint of each metadata entry that the head lacks.
+fn metadata_costs(inner: &Inner, batch: &WriteBatch) -> Vec<(usize, u64)> {
+    let mut costs = Vec::new();
     if batch.metadata.is_empty() {
-        return (costs, excess);
+        return costs;
     }
     let state = inner.shared.state.read();
     let tenant = state.tenants.get(&batch.tenant);
-    let share = inner.config.series_memory.limit() / METADATA_SHARE_DIVISOR;
-    let mut total = tenant.map_or(0, |tenant| tenant.metadata_footprint);
     for (position, (metric, metadata)) in batch.metadata.iter().enumerate() {
         let stored = tenant.and_then(|tenant| tenant.metadata.get(&**metric));
-        if stored.is_some_and(|versions| versions.contains(metadata)) {
-            continue;
-        }
-        let cost = footprint::of_metadata(metric, metadata);
-        total += cost;
-        if total <= share {
-            costs.push((position, cost));
-        } else {
-            excess.insert(position);
+        if !stored.is_some_and(|versions| versions.contains(metadata)) {
+            costs.push((position, footprint::of_metadata(metric, metadata)));
         }
     }
-    (costs, excess)
+    costs
 }

@@ -536,6 +536,14 @@ impl Partition {
         self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.head_memory().series)
     }
 
+    /// Returns the part of [`Partition::series_memory`] that the metadata of one tenant uses, and
+    /// the part that the metadata of all tenants uses.
+    pub fn metadata_memory(&self, tenant: &TenantId) -> (u64, u64) {
+        let tenants = &self.inner.shared.state.read().tenants;
+        let own = tenants.get(tenant).map_or(0, |one| one.metadata_footprint);
+        (own, tenants.values().map(|one| one.metadata_footprint).sum())
+    }
+
     /// Returns the windows that are due to be cut at `now_ms`, oldest first.
     pub fn due(&self, now_ms: i64) -> Vec<CutKey> {
         let after = millis(self.inner.config.cut_delay) + cut_offset(&self.inner.config);

@@ -46,8 +46,14 @@ impl SeriesMemory for ReplicaMemory {
             bytes * leaders <= node.allowance(origin, growth).min(node.free_now())
         };
         let (mut granted, mut shortage) = (bytes, None);
-        // Measuring the growth locks all heads, so skip it while any growth would be acceptable.
-        if !nodes.iter().all(|(_, node)| fits(node, u64::MAX, bytes)) {
+        if origin == SeriesOrigin::Metadata {
+            let sizes = current.iter().map(|hosted| hosted.partition.metadata_memory(tenant));
+            let (own, total) = sizes.fold((own.used(), 0), |a, b| (a.0 + b.0, a.1 + b.1));
+            let allowances =
+                nodes.iter().map(|(_, node)| later(node).metadata_allowance(own, total));
+            granted = allowances.fold(bytes, u64::min);
+        } else if !nodes.iter().all(|(_, node)| fits(node, u64::MAX, bytes)) {
+            // Measuring the growth locks all heads, so it is skipped while any growth is acceptable.
             let size = current.iter().map(|hosted| hosted.partition.series_memory_of(tenant)).sum();
             let growth = state.growth(tenant, size);
             for (address, node) in &nodes {

@@ -85,14 +85,13 @@ impl Ingester {
     /// Returns a problem for each recently refused tenant, and a warning if the usage is high.
     pub(crate) fn series_memory_problems(&self, node: &str) -> Vec<ClusterProblem> {
         const REMEDY: &str = "find the label that causes the growth on the Series page and drop it, \
-                              or give the ingesters more memory; see the runbook for \
-                              VarveSeriesMemoryHigh";
+                              or give the ingesters more memory; see the runbook for";
         let refusals = self.series_memory.refusals.lock().clone();
         let refused = refusals.iter().map(|(tenant, (_, description))| ClusterProblem {
             summary: format!("tenant {tenant}: {description}"),
             impact: "samples of the tenant's new series are refused".to_owned(),
-            remedy: REMEDY.to_owned(),
-            group: "ingesters refuse new series of a tenant for lack of memory".to_owned(),
+            remedy: format!("{REMEDY} VarveSeriesMemoryFull"),
+            group: "tenants have new series refused for lack of memory".to_owned(),
             ..Default::default()
         });
         let topology = Arc::clone(&self.topology.borrow());
@@ -105,7 +104,7 @@ impl Ingester {
                      {threshold}{}",
                     self.largest_growth().unwrap_or_default()
                 ),
-                remedy: REMEDY.to_owned(),
+                remedy: format!("{REMEDY} VarveSeriesMemoryHigh"),
                 group: "ingesters have little memory for new series".to_owned(),
                 ..Default::default()
             }

@@ -32,6 +32,7 @@ impl NodeMemory {
     /// Returns the bytes that a tenant may add, if it has recently grown by `growth` bytes.
     pub(super) fn allowance(&self, origin: SeriesOrigin, growth: u64) -> u64 {
         let open_until = match origin {
+            SeriesOrigin::Metadata => return self.threshold().saturating_sub(self.current),
             SeriesOrigin::Sender => self.threshold(),
             SeriesOrigin::Rule => self.limit / 4 * 3,
             SeriesOrigin::Moved => self.limit,
@@ -39,6 +40,13 @@ impl NodeMemory {
         let free = self.limit.saturating_sub(self.current);
         let in_reserve = free.saturating_sub(growth.saturating_mul(FREE_PER_GROWTH));
         open_until.saturating_sub(self.current).max(in_reserve / (FREE_PER_GROWTH + 1))
+    }
+
+    /// Returns the bytes of metadata that a tenant may add, if it has `own` of `total` bytes. All
+    /// tenants share a quarter of the limit, and each leaves as much free as it has.
+    pub(super) fn metadata_allowance(&self, own: u64, total: u64) -> u64 {
+        let share = (self.limit / 4).saturating_sub(total + own) / 2;
+        share.min(self.allowance(SeriesOrigin::Metadata, 0))
     }
 
     /// Returns the bytes that are free until the retiring replicas have shipped.

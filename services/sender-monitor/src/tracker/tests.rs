@@ -118,7 +118,8 @@ fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
         current.record_poll(poll, minute * MINUTE);
         let alerts: usize =
             current.update_alerts(minute * MINUTE).values().map(BTreeMap::len).sum();
-        assert!(current.senders().len() <= 5 && alerts <= 15, "minute {minute}");
+        // The resolved alert of a replaced sender is kept for 15 minutes.
+        assert!(current.senders().len() <= 5 && alerts <= 5 + 15, "minute {minute}: {alerts}");
         if minute % 50 == 49 {
             current = tracker(current.to_saved(), minute);
         }
