@@ -119,6 +119,7 @@ fn assert_node_survives(shape: Shape) {
     varve.kill();
     varve.start();
     noisy.scrape(&varve);
+    quiet.scrape(&varve);
     noisy.assert_stored(&varve);
     log_peak(&mut varve, "the replay");
 
