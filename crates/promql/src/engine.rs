@@ -177,18 +177,12 @@ pub struct Cancel(Arc<CancelState>);
 struct CancelState {
     reason: AtomicU8,
     waker: AtomicWaker,
-    checkpoint: Option<fn()>,
 }
 
 const CANCELED: u8 = 1;
 const EXPIRED: u8 = 2;
 
 impl Cancel {
-    /// Creates a token that calls `checkpoint` at each check. The function may pause the query.
-    pub fn with_checkpoint(checkpoint: fn()) -> Self {
-        Self(Arc::new(CancelState { checkpoint: Some(checkpoint), ..CancelState::default() }))
-    }
-
     /// Cancels the query because the caller no longer needs the result.
     pub fn cancel(&self) {
         self.trigger(CANCELED);
@@ -222,10 +216,10 @@ impl Cancel {
     }
 
     /// Returns a `Canceled` or `Timeout` error if the query has been canceled or has timed out.
+    ///
+    /// The call first waits while the query's tenant is [paced](varve_runtime::cpu).
     pub fn check(&self) -> Result<(), Error> {
-        if let Some(checkpoint) = self.0.checkpoint {
-            checkpoint();
-        }
+        varve_runtime::cpu::checkpoint();
         match self.0.reason.load(Ordering::Acquire) {
             0 => Ok(()),
             EXPIRED => {

@@ -7,7 +7,6 @@ pub mod annotations;
 pub mod ast;
 pub mod classic;
 mod codec;
-pub mod cpu;
 pub mod engine;
 mod eval;
 pub mod explain;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use varve_promql::cpu;
+use varve_runtime::cpu;
 
 thread_local! {
     /// Whether this thread is polling a measured future.

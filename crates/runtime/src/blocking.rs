@@ -1,7 +1,7 @@
 //! Helpers for blocking work, such as file I/O and CPU-intensive encoding.
 
 use std::cell::Cell;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
@@ -15,9 +15,32 @@ static CORES: LazyLock<Arc<FairSemaphore>> = LazyLock::new(|| {
     FairSemaphore::new(std::thread::available_parallelism().map_or(1, usize::from), usize::MAX)
 });
 
+/// The function that [`set_idle_hook`] has set.
+static IDLE_HOOK: OnceLock<fn()> = OnceLock::new();
+
 thread_local! {
     /// Whether this thread is running a future spawned by [`spawn_on_own_thread`].
     static HAS_OWN_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Sets a function that a thread calls after its blocking work, and before it waits for a
+/// [turn](crate::cpu). Only the first call has an effect.
+pub fn set_idle_hook(hook: fn()) {
+    IDLE_HOOK.get_or_init(|| hook);
+}
+
+/// Signals that the calling thread may be idle for a long time.
+pub(crate) fn before_idle() {
+    if let Some(hook) = IDLE_HOOK.get() {
+        hook();
+    }
+}
+
+/// Runs `work` as the last work of the calling thread before it may become idle.
+fn then_idle<T>(work: impl FnOnce() -> T) -> T {
+    let result = work();
+    before_idle();
+    result
 }
 
 /// Runs `work` on a thread where blocking is acceptable, like [`tokio::task::spawn_blocking`].
@@ -33,7 +56,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     if let Some(scheduler) = crate::simulation::SimScheduler::current() {
         return scheduler.spawn_blocking(work);
     }
-    tokio::task::spawn_blocking(work)
+    tokio::task::spawn_blocking(|| then_idle(work))
 }
 
 /// Runs `work` for a request of `tenant` without delaying the other tasks of the runtime.
@@ -51,7 +74,7 @@ pub async fn run_cpu_intensive<T>(tenant: &str, work: impl FnOnce() -> T) -> T {
 /// Runs `work` like [`run_cpu_intensive`], but immediately. The caller must limit the number of
 /// concurrent calls.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    if needs_handover() { tokio::task::block_in_place(work) } else { work() }
+    if needs_handover() { tokio::task::block_in_place(|| then_idle(work)) } else { work() }
 }
 
 /// Returns whether another thread must and can take over the tasks of this thread before it blocks.
@@ -74,7 +97,7 @@ pub fn spawn_on_own_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(move || {
         let _guard = FlagGuard;
         HAS_OWN_THREAD.set(true);
-        span.in_scope(|| Handle::current().block_on(work()))
+        then_idle(|| span.in_scope(|| Handle::current().block_on(work())))
     })
 }
 

@@ -25,7 +25,8 @@ mod watchdog;
 
 pub use backoff::Backoff;
 pub use blocking::{
-    block_in_place, may_block, run_cpu_intensive, spawn_blocking, spawn_on_own_thread,
+    block_in_place, may_block, run_cpu_intensive, set_idle_hook, spawn_blocking,
+    spawn_on_own_thread,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use connections::Connections;

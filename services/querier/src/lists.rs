@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind};
 use varve_query::{ResultSender, Session};
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace;
 use varve_service::{Batches, QueryResponse};
 
@@ -34,9 +35,10 @@ impl Service {
         let (send, receiver) = mpsc::channel(BATCHES_AHEAD);
         let client = send.clone();
         let read = read(Arc::clone(&session), send);
+        let share = CpuShare::of(tenant.as_str());
         let reading = tokio::spawn(trace::inherit(self.instrumented(call, &tenant, async move {
             tokio::select! {
-                result = read => result,
+                result = share.measure(read) => result,
                 () = client.closed() => {
                     Err(Error::new(ErrorKind::Canceled, "the client disconnected"))
                 }

@@ -12,7 +12,7 @@ use varve_promql::engine::{Cancel, Query};
 use varve_promql::source::{MemoryBudget, SeriesSource, Sharder};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
 use varve_query::Session;
-use varve_runtime::cpu::{CpuShare, checkpoint};
+use varve_runtime::cpu::CpuShare;
 use varve_service::{ClusterOptions, QueryResponse, Stats};
 
 use crate::cache::ResultsCache;
@@ -162,8 +162,7 @@ impl Service {
         query: Query,
         limit: Duration,
     ) -> Result<QueryOutput, Error> {
-        let (cancel, share) =
-            (Cancel::with_checkpoint(checkpoint), CpuShare::of(session.tenant().as_str()));
+        let (cancel, share) = (Cancel::default(), CpuShare::of(session.tenant().as_str()));
         let _guard = CancelOnDrop(cancel.clone());
         let engine = self.engine.clone();
         let budget: Arc<dyn MemoryBudget> = session.budget();

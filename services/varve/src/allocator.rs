@@ -4,17 +4,18 @@
 //! that other threads have emptied, and releases pages that have been free for a second. An idle
 //! process does not allocate, so hundreds of MiB would stay resident after a burst of queries.
 //!
-//! To prevent that, each worker thread triggers this cleanup (a *collection*) before it parks, at
+//! To prevent that, each thread triggers this cleanup (a *collection*) before it becomes idle, at
 //! most once per second. These collections keep recently freed memory available for reuse.
 //!
 //! Idle blocking threads exit, which releases their memory. Periodic tasks keep one or two of them
 //! alive, so these threads run a forced collection every few seconds.
 //!
-//! A busy process frees hundreds of MiB per second, which can fill a small container before the
-//! memory is released. Near the memory limit, a dedicated thread therefore forces collections.
+//! A busy process frees hundreds of MiB per second, and each of its threads retains several MiB of
+//! empty pages. That can fill a small container. Near the memory limit, collections are therefore
+//! more frequent, and forced.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
@@ -35,7 +36,7 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Number of collection intervals between collections on a blocking thread. The period exceeds
 /// [`BLOCKING_THREAD_KEEP_ALIVE`], so that collections keep no thread alive.
-const BLOCKING_COLLECT_EPOCHS: u64 = 3;
+const BLOCKING_COLLECT_TICKS: u64 = 3;
 /// Interval between checks of the resident memory against the memory limit. Only Linux has
 /// container limits, and a check costs more on other systems.
 const PRESSURE_CHECK_INTERVAL: Duration =
@@ -43,8 +44,10 @@ const PRESSURE_CHECK_INTERVAL: Duration =
 /// Percentage of the memory limit above which each check releases all free memory.
 const PRESSURE_PERCENT: u64 = 60;
 
-/// The number of collection intervals that have elapsed.
+/// A counter that makes a collection due on every thread when it advances.
 static EPOCH: AtomicU64 = AtomicU64::new(0);
+/// Whether the resident memory exceeded [`PRESSURE_PERCENT`] at the last check.
+static IS_NEAR_LIMIT: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     /// The value of `EPOCH` at this thread's last collection.
@@ -68,7 +71,10 @@ pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
     let monitor = move || {
         loop {
             std::thread::sleep(PRESSURE_CHECK_INTERVAL);
-            if resident_bytes() > threshold {
+            let is_near_limit = resident_bytes() > threshold;
+            IS_NEAR_LIMIT.store(is_near_limit, Ordering::Relaxed);
+            if is_near_limit {
+                EPOCH.fetch_add(1, Ordering::Relaxed);
                 collect(true);
             }
         }
@@ -76,10 +82,15 @@ pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
     std::thread::Builder::new().name("memory-pressure".into()).spawn(monitor).map(drop)
 }
 
-/// Builds a runtime whose worker threads collect free memory before they park. The caller must also
+/// Builds a runtime whose threads collect free memory before they become idle. The caller must also
 /// spawn [`collect_periodically`].
 pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    varve_runtime::set_idle_hook(collect_if_due);
     let mut builder = Builder::new_multi_thread();
+    // Even with one core, a task that computes for milliseconds must not delay all other tasks.
+    if std::thread::available_parallelism().is_ok_and(|cores| cores.get() == 1) {
+        builder.worker_threads(2);
+    }
     builder
         .enable_all()
         .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
@@ -93,9 +104,10 @@ pub(crate) async fn collect_periodically() {
     let workers = Handle::current().metrics().num_workers();
     let mut ticks = tokio::time::interval(COLLECT_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
+    for tick in 0_u64.. {
         ticks.tick().await;
-        if EPOCH.fetch_add(1, Ordering::Relaxed).is_multiple_of(BLOCKING_COLLECT_EPOCHS) {
+        EPOCH.fetch_add(1, Ordering::Relaxed);
+        if tick.is_multiple_of(BLOCKING_COLLECT_TICKS) {
             drop(varve_runtime::spawn_blocking(|| collect(true)));
         }
         // Spawn tasks to wake the workers. Each woken worker wakes another idle worker, so all of
@@ -104,12 +116,12 @@ pub(crate) async fn collect_periodically() {
     }
 }
 
-/// Releases this thread's empty pages, and memory that any thread freed over a second ago. Runs at
-/// most once per epoch.
+/// Releases this thread's empty pages, and memory that any thread freed over a second ago. Near the
+/// memory limit, releases all free memory. Runs at most once per epoch.
 fn collect_if_due() {
     let now = EPOCH.load(Ordering::Relaxed);
     if LAST_EPOCH.replace(now) != now {
-        collect(false);
+        collect(IS_NEAR_LIMIT.load(Ordering::Relaxed));
     }
 }
 

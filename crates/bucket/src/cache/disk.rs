@@ -7,6 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use foyer::{BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCacheProperties};
 use varve_disk::{Disk, RealDisk};
+use varve_runtime::memory::default_memory;
 
 /// Configuration for the foyer engine that reads and writes the cache files.
 pub(super) type Engine = BlockEngineConfig<String, Bytes, HybridCacheProperties>;
@@ -21,6 +22,11 @@ const PREFIX: &str = "foyer-storage-direct-fs-";
 const DEFAULT_SIZE_DIVISOR: u64 = 10;
 /// Upper bound of the default cache size.
 const MAX_DEFAULT_BYTES: u64 = 10 << 30;
+/// The size of the write queue and of each of the two write buffers is the process's memory divided
+/// by this number, within the bounds below. Pages that do not fit are not written to the disk.
+const WRITE_BUFFER_DIVISOR: usize = 64;
+const MIN_WRITE_BUFFER_BYTES: usize = 4 << 20;
+const MAX_WRITE_BUFFER_BYTES: usize = 16 << 20;
 
 /// Opens a disk cache of `bytes` bytes in `dir`. If `bytes` is 0, the size is derived from the disk
 /// size. Performs blocking I/O.
@@ -34,7 +40,10 @@ pub(super) fn open(dir: &Path, bytes: usize) -> io::Result<Engine> {
     remove_excess_files(dir, bytes / file)?;
     let device =
         FsDeviceBuilder::new(dir).with_capacity(bytes).build().map_err(io::Error::other)?;
-    Ok(BlockEngineConfig::new(device).with_block_size(file))
+    let buffer = (default_memory().as_usize() / WRITE_BUFFER_DIVISOR).next_multiple_of(4096);
+    let buffer = buffer.clamp(MIN_WRITE_BUFFER_BYTES, MAX_WRITE_BUFFER_BYTES);
+    let engine = BlockEngineConfig::new(device).with_block_size(file);
+    Ok(engine.with_buffer_pool_size(buffer).with_submit_queue_size_threshold(buffer))
 }
 
 /// Removes the cache files numbered `count` and higher. A previous process with a larger cache may

@@ -8,9 +8,9 @@ use varve_model::Error;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
+use varve_runtime::cpu;
 
 use super::context::Context;
-use crate::cpu;
 
 /// Number of batches per thread in one round. A round is a group of batches that are processed in
 /// parallel. The maximum size of a round is never less than `MIN_BATCHES`.

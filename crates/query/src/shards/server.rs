@@ -11,7 +11,7 @@ use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::Cancel;
 use varve_promql::source::{MemoryBudget, Reservation, ShardOutput};
-use varve_runtime::cpu::{CpuShare, checkpoint};
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace::Span;
 use varve_wire::v1::shards_server::{Shards, ShardsServer};
 use varve_wire::{convert, status, v1};
@@ -49,7 +49,7 @@ impl ShardService {
             Span::start("queue").instrument(self.queue.acquire(session.tenant.as_str())).await;
         let permit = permit.map_err(|_| Error::new(ErrorKind::Unavailable, "too many shards"))?;
         let leaders = session.leaders().await?;
-        let cancel = CancelOnDrop(Cancel::with_checkpoint(checkpoint));
+        let cancel = CancelOnDrop(Cancel::default());
         let share = CpuShare::of(session.tenant.as_str());
         let (engine, source, token) = (self.engine.clone(), session.source(), cancel.0.clone());
         let meter = session.reader.meter.clone();

@@ -16,9 +16,12 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 const USAGE_PERIOD: f64 = 2.0;
 /// Time after its last work for which a tenant counts as active, in seconds.
 const ACTIVE_PERIOD: f64 = 120.0;
-/// The part of the capacity that the process may use while a tenant is paced.
-const TARGET: f64 = 7.0 / 8.0;
-/// The part of the capacity that a paced tenant always gets. A tenant is paced only if it uses at
+/// The part of the capacity that stays free while a tenant is paced.
+const HEADROOM: f64 = 1.0 / 8.0;
+/// The cores that stay free in a small container, up to half of its capacity. One turn can take
+/// 20 ms, which must not exhaust the quota for a cgroup's period of 100 ms.
+const MIN_HEADROOM_CORES: f64 = 0.2;
+/// The part of the target that a paced tenant always gets. A tenant is paced only if it uses at
 /// least half as much.
 const GUARANTEED: f64 = 1.0 / 4.0;
 /// The time for which unused CPU time, and overuse, are remembered, in seconds.
@@ -51,15 +54,16 @@ struct Usage {
 }
 
 pub(super) struct Pacer {
-    /// The cores that the process can use.
-    capacity: f64,
+    /// The cores that the process may use while a tenant is paced.
+    target: f64,
     process: Balance,
     tenants: HashMap<Box<str>, Usage>,
 }
 
 impl Pacer {
     pub(super) fn new(capacity: f64) -> Self {
-        Self { capacity, process: Balance::default(), tenants: HashMap::new() }
+        let headroom = (capacity * HEADROOM).max(MIN_HEADROOM_CORES).min(capacity / 2.0);
+        Self { target: capacity - headroom, process: Balance::default(), tenants: HashMap::new() }
     }
 
     /// Adds the new tenants of `shares`, and removes the inactive tenants from it. Marks the tenants
@@ -82,21 +86,21 @@ impl Pacer {
         }
         let total: f64 = self.tenants.values().map(|usage| usage.cores).sum();
         let average = total / self.tenants.len() as f64;
-        let threshold = average.max(self.capacity * GUARANTEED / 2.0);
+        let threshold = average.max(self.target * GUARANTEED / 2.0);
         self.tenants.values_mut().for_each(|usage| usage.is_heavy = usage.cores > threshold);
     }
 
     /// Grants turns after the process has used `used` CPU seconds within `elapsed` seconds. Returns a
     /// tenant that is paused afterward.
     pub(super) fn tick(&mut self, elapsed: f64, used: f64) -> Option<&str> {
-        let has_time = self.process.update(self.capacity * TARGET, elapsed, used);
+        let has_time = self.process.update(self.target, elapsed, used);
         let mut paused = None;
         for (name, usage) in &mut self.tenants {
             let mut account = usage.share.0.lock();
             let own = std::mem::take(&mut account.used).as_secs_f64();
             usage.cores = usage.cores * (-elapsed / USAGE_PERIOD).exp() + own / USAGE_PERIOD;
             usage.idle_seconds = if own > 0.0 { 0.0 } else { usage.idle_seconds + elapsed };
-            let has_guarantee = usage.guaranteed.update(self.capacity * GUARANTEED, elapsed, own);
+            let has_guarantee = usage.guaranteed.update(self.target * GUARANTEED, elapsed, own);
             let may_run = has_time || has_guarantee;
             usage.turns = if may_run { usage.turns.saturating_mul(2).max(1) } else { 0 };
             let turns = if usage.is_heavy { usage.turns } else { usize::MAX };
@@ -122,7 +126,7 @@ pub fn run_pacer(capacity: f64, mut on_pause: impl FnMut(&str, Duration)) -> ! {
         std::thread::sleep(if is_alert { TURN } else { REVIEW_INTERVAL });
         let now = (Instant::now(), process_cpu_time());
         if now.0 - reviewed >= REVIEW_INTERVAL {
-            pacer.review(&mut SHARES.lock());
+            pacer.review(&mut SHARES.write());
             reviewed = now.0;
         }
         TICK.fetch_add(1, Ordering::Relaxed);

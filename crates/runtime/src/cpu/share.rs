@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
-use crate::may_block;
-use crate::os::thread_cpu_time;
+use super::thread_time;
+use crate::blocking::{before_idle, may_block};
 
 /// Maximum number of recently active tenants. Further tenants are never paced.
 const MAX_TENANTS: usize = 10_000;
 
 /// The shares of the recently active tenants.
-pub(super) static SHARES: LazyLock<Mutex<HashMap<Box<str>, CpuShare>>> =
-    LazyLock::new(Mutex::default);
+pub(super) static SHARES: LazyLock<RwLock<HashMap<Box<str>, CpuShare>>> =
+    LazyLock::new(RwLock::default);
 /// The number of ticks of the pacer. A running computation reports its CPU time once per tick.
 pub(super) static TICK: AtomicU64 = AtomicU64::new(0);
 
@@ -51,15 +51,15 @@ struct Computation {
 impl CpuShare {
     /// Returns the share of a tenant. Work without a tenant has an empty name, and never waits.
     pub fn of(tenant: &str) -> Self {
-        let mut shares = SHARES.lock();
-        if let Some(share) = shares.get(tenant) {
+        if let Some(share) = SHARES.read().get(tenant) {
             return share.clone();
         }
-        let share = Self::default();
-        if !tenant.is_empty() && shares.len() < MAX_TENANTS {
-            shares.insert(tenant.into(), share.clone());
+        match (!tenant.is_empty()).then(|| SHARES.write()) {
+            Some(mut shares) if shares.len() < MAX_TENANTS => {
+                shares.entry(tenant.into()).or_default().clone()
+            }
+            _ => Self::default(),
         }
-        share
     }
 
     /// Waits until the tenant may use some milliseconds of CPU time. This method is cancel safe.
@@ -81,7 +81,7 @@ impl CpuShare {
         if RUNNING.with_borrow(Option::is_some) {
             return work();
         }
-        let reported = (TICK.load(Ordering::Relaxed), thread_cpu_time());
+        let reported = (TICK.load(Ordering::Relaxed), thread_time());
         RUNNING.set(Some(Computation { share: self.clone(), reported }));
         let _guard = Guard;
         work()
@@ -105,7 +105,7 @@ impl CpuShare {
 
 impl Computation {
     fn report(&mut self) {
-        let now = thread_cpu_time();
+        let now = thread_time();
         self.share.0.lock().used += now.saturating_sub(self.reported.1);
         self.reported = (TICK.load(Ordering::Relaxed), now);
     }
@@ -121,6 +121,7 @@ pub fn checkpoint() {
         if may_block()
             && let Some(granted) = running.share.enqueue(mpsc::channel::<()>)
         {
+            before_idle();
             let _ = granted.recv();
             running.reported.0 = TICK.load(Ordering::Relaxed);
         }

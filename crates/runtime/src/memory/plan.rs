@@ -47,7 +47,7 @@ pub enum MemoryUse {
 /// How a use shares memory with the other uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// The component enforces its limit itself, and the whole limit is set aside.
+    /// The component enforces its limit itself, and the whole limit is reserved.
     Fixed,
     /// The whole limit is guaranteed. Other uses borrow the unused part.
     Lending,

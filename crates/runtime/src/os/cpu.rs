@@ -6,11 +6,6 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::cgroup;
 
-/// Returns the CPU time that the calling thread has used.
-pub(crate) fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
-}
-
 /// Returns the CPU time that all threads of this process have used.
 pub(crate) fn process_cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)

@@ -11,7 +11,7 @@ mod linux;
 mod portable;
 
 pub use cpu::cpu_capacity;
-pub(crate) use cpu::{process_cpu_time, thread_cpu_time};
+pub(crate) use cpu::process_cpu_time;
 #[cfg(target_os = "linux")]
 pub use linux::{resident_memory, total_memory};
 #[cfg(not(target_os = "linux"))]

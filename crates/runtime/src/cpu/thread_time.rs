@@ -1,4 +1,4 @@
-//! The CPU time of a query's thread, including the work that pool threads do for that thread.
+//! The CPU time of a thread, including the work that other threads do for that thread.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -11,7 +11,7 @@ thread_local! {
 }
 
 /// Returns the CPU time that the calling thread has used, plus the CPU time of the work that it has
-/// delegated to an engine's thread pool. Only the difference between two calls is meaningful.
+/// delegated to other threads. Only the difference between two calls is meaningful.
 pub fn thread_time() -> Duration {
     let own =
         clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from);
@@ -19,6 +19,6 @@ pub fn thread_time() -> Duration {
 }
 
 /// Adds CPU time that other threads have used on behalf of the calling thread.
-pub(crate) fn add_delegated(time: Duration) {
+pub fn add_delegated(time: Duration) {
     DELEGATED.set(DELEGATED.get() + time);
 }
