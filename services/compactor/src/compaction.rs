@@ -52,11 +52,13 @@ pub(crate) struct OutputSpec<'a> {
     pub(crate) filter: &'a SeriesFilter,
     /// The deletions that an earlier check found to affect the source blocks.
     pub(crate) impact: DeletionImpact,
+    /// Whether a rollup depends on the output, so that the job must run even if it adds blocks.
+    pub(crate) is_required: bool,
 }
 
 impl<'a> OutputSpec<'a> {
     pub(crate) fn new(targets: Vec<CompactTarget>, filter: &'a SeriesFilter) -> Self {
-        Self { targets, filter, impact: DeletionImpact::default() }
+        Self { targets, filter, impact: DeletionImpact::default(), is_required: false }
     }
 
     /// Returns whether `job` only reduces the number of blocks. Rollups, deletions and retention
@@ -65,7 +67,7 @@ impl<'a> OutputSpec<'a> {
         let keeps_resolution = |target: &CompactTarget| {
             job.blocks.iter().all(|block| block.resolution == target.resolution.ms())
         };
-        job.blocks.len() > 1 && self.targets.iter().all(keeps_resolution)
+        !self.is_required && job.blocks.len() > 1 && self.targets.iter().all(keeps_resolution)
     }
 }
 

@@ -274,8 +274,8 @@ impl Compactor {
             Ok(true) => rolled = rolled.and(self.erase_and_roll_up(tenant, false, &mut run).await),
             Err(error) => rolled = rolled.and(Err(error)),
         }
+        let expired = self.expire_by_resolution(tenant, &mut run).await;
         self.report_failed_jobs(tenant, run.failed.take());
-        let expired = self.expire_by_resolution(tenant, &mut run.summary).await;
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
         self.count_quarantined(tenant).await?;

@@ -182,8 +182,8 @@ impl Compactor {
                 "{} compaction job(s) of tenant {tenant} failed on {node}: {}",
                 failed.count, failed.first_error
             ),
-            impact: "queries read more blocks, and rollups or deletions may be delayed; other jobs \
-                     continue",
+            impact: "queries read more blocks, and rollups, deletions or raw_retention may be \
+                     delayed; other jobs continue",
             remedy: "fix the cause of the error, for example by enlarging the node's disk; every \
                      run retries the jobs"
                 .to_owned(),

@@ -2,7 +2,8 @@
 //!
 //! The blocks of a cardinality spike have almost no labels in common, so their labels add up. A pass
 //! that reaches the limit is abandoned, and repeated for each half of its hash range. A merge is
-//! divided only while it still reduces the number of blocks. Otherwise, its sources stay unmerged.
+//! divided only while it still reduces the number of blocks. Otherwise, its sources stay unmerged,
+//! unless a rollup requires the merge.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,7 @@ use crate::Compactor;
 use crate::compaction::{LocalBlocks, OutputSpec, is_permanent};
 use crate::plan::{Job, Pass};
 
-/// Maximum number of equal hash ranges into which a rollup job or a rewrite is divided.
+/// Maximum number of equal hash ranges into which a job is divided, unless it can be skipped.
 const MAX_RANGES: u64 = 1024;
 /// A scan outside a compaction is large if it needs over `1 / LARGE_SCAN_SHARE` of the label memory.
 const LARGE_SCAN_SHARE: u64 = 16;

@@ -23,7 +23,7 @@ pub enum CompactError {
     Output(#[source] BlockError),
     /// The labels exceed their memory limit. A narrower hash range may fit.
     #[error(
-        "failed to compact blocks: their labels and metadata need more than {limit} bytes of memory \
+        "failed to compact blocks: their labels need more than {limit} bytes of memory \
          (compactor.max_label_memory)"
     )]
     LabelMemory {

@@ -14,6 +14,7 @@
 
 mod error;
 mod label_memory;
+mod metadata;
 mod outputs;
 mod series;
 mod sources;
@@ -27,6 +28,7 @@ use varve_model::{SeriesFilter, TenantId, TimeRange};
 
 pub use self::error::CompactError;
 pub use self::label_memory::LabelLimits;
+use self::metadata::copy_metadata;
 use self::outputs::Outputs;
 use self::series::SeriesMerger;
 use self::sources::Sources;
@@ -112,7 +114,8 @@ pub struct CompactTarget {
 ///   than that.
 /// * The footers of each source, and the pages that its last batch was read from.
 /// * The write buffers of at most [`MAX_OUTPUTS_PER_PASS`] blocks.
-/// * The labels of the sources and outputs, up to `spec.label_limits`.
+/// * The labels of the sources and outputs, up to `spec.label_limits`. Before the labels are read,
+///   this memory holds a batch of metric metadata, in addition to one row group of a source.
 ///
 /// # Errors
 ///
@@ -139,6 +142,7 @@ pub async fn compact(
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
         let mut merger = SeriesMerger::new(spec, is_active);
         let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
+        copy_metadata(sources, &mut outputs, &spec.label_limits).await?;
         let (mut all, memory) = Sources::open(sources, outputs.hashes(), spec).await?;
         while let Some(series) = all.next().await? {
             if !spec.filter.keeps(&series.labels) {
@@ -146,15 +150,6 @@ pub async fn compact(
             }
             outputs.push(&merger.merge(series)?)?;
             memory.update(outputs.memory())?;
-        }
-        for source in sources {
-            let id = source.entry().id;
-            let metadata = source.metadata().await.map_err(|e| CompactError::source(id, e))?;
-            outputs.add_metadata(&metadata);
-            // Metadata cannot be divided by hash, and the rewrite of one block must stay possible.
-            if sources.len() > 1 {
-                memory.update(outputs.memory())?;
-            }
         }
         blocks.extend(outputs.finish()?);
     }

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use ulid::Ulid;
 use varve_model::rollup::Resolution;
-use varve_model::{ErrorKind, Exemplar, Metadata, TimeRange};
+use varve_model::{ErrorKind, Exemplar, TimeRange};
 
 use super::series::{CompactSeries, Part};
 use super::{CompactError, CompactSpec, CompactTarget};
+use crate::write::MetadataBatch;
 use crate::{BlockError, BlockReader, BlockSpec, BlockWriter, FinishedBlock, Provenance};
 
 /// The output blocks of one pass over the sources.
@@ -129,10 +130,9 @@ impl Outputs {
         Ok(())
     }
 
-    pub(super) fn add_metadata(&mut self, metadata: &[(String, Metadata)]) {
-        for output in &mut self.0 {
-            metadata.iter().for_each(|(metric, metadata)| output.writer.metadata(metric, metadata));
-        }
+    pub(super) fn append_metadata(&mut self, batch: &MetadataBatch) -> Result<(), CompactError> {
+        let append = |output: &mut Output| output.writer.append_metadata(batch);
+        self.0.iter_mut().try_for_each(append).map_err(CompactError::Output)
     }
 
     /// Estimates the peak memory of the writers, in bytes.

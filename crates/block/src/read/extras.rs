@@ -78,9 +78,8 @@ fn parse(
     Ok(())
 }
 
-/// Reads all metadata, sorted by metric name.
-pub(super) async fn metadata(source: &Source) -> Result<Vec<(String, Metadata)>> {
-    let mut out = Vec::new();
+/// Calls `add` for each metadata entry, in order of the metric names.
+pub(super) async fn metadata(source: &Source, mut add: impl FnMut(&str, Metadata)) -> Result<()> {
     let stream =
         ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), source.metadata.clone())
             .with_batch_size(BATCH_ROWS)
@@ -94,8 +93,8 @@ pub(super) async fn metadata(source: &Source) -> Result<Vec<(String, Metadata)>>
         for i in 0..batch.num_rows() {
             let (help, unit) = (Arc::from(help.value(i)), Arc::from(unit.value(i)));
             let kind = MetricType::from_name(kind.value(i));
-            out.push((metric.value(i).to_owned(), Metadata { kind, help, unit }));
+            add(metric.value(i), Metadata { kind, help, unit });
         }
     }
-    Ok(out)
+    Ok(())
 }

@@ -401,9 +401,16 @@ impl BlockReader {
 
     /// Returns all metadata, sorted by metric family name.
     pub async fn metadata(&self) -> Result<Vec<(String, Metadata)>> {
+        let mut all = Vec::new();
+        self.scan_metadata(|metric, metadata| all.push((metric.to_owned(), metadata))).await?;
+        Ok(all)
+    }
+
+    /// Calls `add` for each metadata entry. Only one row group is in memory at a time.
+    pub(crate) async fn scan_metadata(&self, add: impl FnMut(&str, Metadata)) -> Result<()> {
         match self.inner.open(METADATA).await? {
-            Some(source) => extras::metadata(&source).await,
-            None => Ok(Vec::new()),
+            Some(source) => extras::metadata(&source, add).await,
+            None => Ok(()),
         }
     }
 }

@@ -6,9 +6,10 @@
 //! the files described in `docs/formats/block.md`.
 
 mod columns;
-mod extras;
+mod exemplars;
 mod filters;
 mod interner;
+mod metadata;
 mod parquet;
 mod rollup;
 mod rows;
@@ -20,18 +21,17 @@ mod spool;
 mod times;
 mod vocabulary;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use varve_model::format::Data;
 use varve_model::rollup::{Resolution, Rollup};
-use varve_model::{
-    Exemplar, FloatSamples, HashRange, HistogramSamples, Labels, MAX_METADATA, Metadata,
-};
+use varve_model::{Exemplar, FloatSamples, HashRange, HistogramSamples, Labels, Metadata};
 
 use self::columns::SeriesSpool;
-use self::extras::ExemplarWriter;
+use self::exemplars::ExemplarWriter;
 use self::filters::Filters;
+pub(crate) use self::metadata::MetadataBatch;
+use self::metadata::MetadataWriter;
 use self::rollup::RollupSpool;
 use self::samples::SamplesSpool;
 pub(crate) use self::segment::Segment;
@@ -42,9 +42,6 @@ use crate::meta::BLOCK_JSON;
 use crate::rollup::WindowColumns;
 use crate::schema::TIMESTAMPS;
 use crate::{BlockCounts, BlockEntry, BlockError, BlockMeta, Result, block_order};
-
-/// The memory per metadata entry in bytes, without its text.
-const METADATA_BYTES: usize = 700;
 
 /// A complete block in a local directory. Its files have not been fsynced.
 #[derive(Clone, Debug)]
@@ -87,9 +84,9 @@ pub struct BlockWriter {
     /// covers.
     rolled_up: Vec<i64>,
     exemplars: ExemplarWriter,
-    metadata: BTreeMap<String, BTreeSet<Metadata>>,
-    /// The estimated peak memory for `metadata`, in bytes.
-    metadata_memory: usize,
+    /// The metadata that [`BlockWriter::finish`] writes.
+    metadata: MetadataBatch,
+    metadata_file: MetadataWriter,
     encoded: Vec<u8>,
     encoded_starts: Vec<u8>,
 }
@@ -121,8 +118,8 @@ impl BlockWriter {
             windows: WindowColumns::default(),
             rolled_up: Vec::new(),
             exemplars: ExemplarWriter::new(dir, layout),
-            metadata: BTreeMap::new(),
-            metadata_memory: 0,
+            metadata: MetadataBatch::default(),
+            metadata_file: MetadataWriter::new(dir, layout),
             encoded: Vec::new(),
             encoded_starts: Vec::new(),
         })
@@ -207,24 +204,23 @@ impl BlockWriter {
 
     /// Adds metadata for a metric family, ignoring duplicates.
     ///
-    /// At most [`MAX_METADATA`] entries are kept per family. The smallest in sort order are kept,
-    /// so the result does not depend on insertion order.
+    /// At most [`varve_model::MAX_METADATA`] entries are kept per family. The smallest in sort order
+    /// are kept, so the result does not depend on insertion order.
     pub fn metadata(&mut self, metric: &str, metadata: &Metadata) {
-        let entries = self.metadata.entry(metric.to_owned()).or_default();
-        let is_new = entries.insert(metadata.clone());
-        if entries.len() > MAX_METADATA {
-            entries.pop_last();
-        } else if is_new {
-            let text = metric.len() + metadata.help.len() + metadata.unit.len();
-            self.metadata_memory += METADATA_BYTES + 2 * text;
-        }
+        self.metadata.insert(metric, metadata);
     }
 
-    /// Estimates the peak memory in bytes for the labels, timestamp sequences and metadata added so
-    /// far. The writer reaches the peak in [`BlockWriter::finish`].
+    /// Writes a batch of metadata immediately, so that it does not stay in memory. Batches must be in
+    /// order of their family names, and must not be combined with [`BlockWriter::metadata`].
+    pub(crate) fn append_metadata(&mut self, batch: &MetadataBatch) -> Result<()> {
+        self.metadata_file.append(batch)
+    }
+
+    /// Estimates the peak memory in bytes for the labels and timestamp sequences added so far. The
+    /// writer reaches the peak in [`BlockWriter::finish`].
     pub(crate) fn memory(&self) -> u64 {
         let vectors = self.vectors.memory() + self.rollup.as_ref().map_or(0, RollupSpool::memory);
-        (self.vocabulary.memory + vectors + self.metadata_memory) as u64
+        (self.vocabulary.memory + vectors) as u64
     }
 
     /// Narrows the block's hash range to the smallest aligned range that contains the series
@@ -258,7 +254,8 @@ impl BlockWriter {
             written.push(self.vocabulary.write(&self.dir, layout)?);
         }
         written.extend(self.exemplars.finish()?);
-        written.extend(extras::write_metadata(&self.dir, layout, &self.metadata)?);
+        self.metadata_file.append(&self.metadata)?;
+        written.extend(self.metadata_file.finish()?);
         let filters = Filters::write(&self.dir, &self.vocabulary, &self.spec)?;
         written.extend(filters.file);
 

@@ -93,9 +93,14 @@ impl FileWriter {
         self.writer.write(&batch).map_err(|e| encode(self.name, &e))
     }
 
+    /// Writes the buffered rows as a row group, which frees their memory.
+    pub(super) fn end_row_group(&mut self) -> Result<()> {
+        self.writer.flush().map_err(|e| encode(self.name, &e))
+    }
+
     /// Writes the footer and returns the file's name and metadata.
     pub(super) fn finish(mut self) -> Result<(String, FileMeta)> {
-        self.writer.flush().map_err(|e| encode(self.name, &e))?;
+        self.end_row_group()?;
         self.writer.sync().map_err(BlockError::io("write", &self.path))?;
         let pages = self.writer.inner().size;
         let sums = self.writer.inner_mut().take_sums();

@@ -4,10 +4,12 @@
 //! - `merges` selects the raw blocks of a day to merge or split.
 //! - `weeks` selects the raw blocks of a week to merge.
 //! - `joins` divides the joining of rollups into jobs.
+//! - `overlap` selects the raw blocks to merge so that a rollup can read all of its sources.
 //! - `passes` divides a job so that it fits on the local disk.
 
 mod joins;
 mod merges;
+mod overlap;
 mod passes;
 mod weeks;
 
@@ -18,6 +20,7 @@ use varve_model::{DAY_MS, HashRange, TimeRange};
 
 pub(crate) use self::joins::{join_jobs, needs_join};
 pub(crate) use self::merges::MergePlanner;
+pub(crate) use self::overlap::overlap_job;
 pub(crate) use self::passes::{Pass, PassError, passes};
 pub(crate) use self::weeks::WeekPlanner;
 
@@ -41,7 +44,8 @@ pub(crate) struct Job {
     pub(crate) blocks: Vec<BlockEntry>,
     /// The time range of the output. It contains the time ranges of all sources.
     pub(crate) range: TimeRange,
-    /// The hash range of the output. It contains the hash ranges of all sources.
+    /// The hash range of the output. It contains the hash ranges of all sources, unless several jobs
+    /// of a backfill share a raw block.
     pub(crate) hashes: RangeInclusive<u64>,
     /// The minimum number of equal hash ranges into which the output is split.
     pub(crate) parts: u32,
@@ -108,14 +112,19 @@ pub(crate) fn size<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> u64 
 /// Returns the highest number of blocks whose hash ranges have a hash in common. No pass can read
 /// fewer blocks than that.
 pub(crate) fn depth<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> usize {
+    deepest_hash(blocks).map_or(0, |(depth, _)| depth)
+}
+
+/// Returns the [`depth`] of the blocks, and a hash that is in that many of their hash ranges.
+fn deepest_hash<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Option<(usize, u64)> {
     let (mut firsts, mut lasts): (Vec<u64>, Vec<u64>) =
         blocks.into_iter().map(|block| (block.min_hash, block.max_hash)).unzip();
     firsts.sort_unstable();
     lasts.sort_unstable();
     let open = |(at, first): (usize, &u64)| {
-        (at + 1).saturating_sub(lasts.partition_point(|last| last < first))
+        ((at + 1).saturating_sub(lasts.partition_point(|last| last < first)), *first)
     };
-    firsts.iter().enumerate().map(open).max().unwrap_or(0)
+    firsts.iter().enumerate().map(open).max()
 }
 
 /// Returns the smallest time range that contains the time ranges of all blocks.

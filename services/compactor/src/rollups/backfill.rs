@@ -8,8 +8,9 @@
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::Change;
 use varve_bucket::catalog::Cause;
+use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
-use varve_model::{Error, HashRange};
+use varve_model::{Error, ErrorKind, HashRange};
 
 use super::plan::{Backfill, whole_days};
 use super::{ROLLUPS, RollupPass};
@@ -29,10 +30,16 @@ impl RollupPass<'_> {
                 continue;
             }
             let filled = self.fill(&backfill).await;
+            (_, days) = self.days(Resolution::Raw).await?;
+            // After a conflict with another compactor, the next plan differs.
+            let is_repeated = days.backfill(skipped_until).as_ref() == Some(&backfill);
+            let filled = match filled {
+                Ok(true) if is_repeated => Err(overlap_error(backfill.day)),
+                other => other,
+            };
             if self.ok_or_log(filled) != Some(true) {
                 skipped_until = backfill.day;
             }
-            (_, days) = self.days(Resolution::Raw).await?;
         }
         Ok(())
     }
@@ -52,15 +59,16 @@ impl RollupPass<'_> {
             let Some(source_version) = old().map(|block| block.source_version).min() else {
                 continue;
             };
-            let job = Job::new(old().chain(raw).cloned().collect(), HashRange::ALL);
-            let filter = compactor.filter(tenant, job.day());
-            let target = CompactTarget { resolution, source_version, ..CompactTarget::default() };
-            match compactor
-                .build_blocks(tenant, &job, OutputSpec::new(vec![target], &filter))
-                .await?
-            {
-                Ok(blocks) => new_blocks.extend(blocks),
-                Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.run)),
+            let jobs = backfill_jobs(old().cloned().collect(), raw);
+            for job in jobs {
+                let filter = compactor.filter(tenant, job.day());
+                let target =
+                    CompactTarget { resolution, source_version, ..CompactTarget::default() };
+                let output = OutputSpec::new(vec![target], &filter);
+                match compactor.build_blocks(tenant, &job, output).await? {
+                    Ok(blocks) => new_blocks.extend(blocks),
+                    Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.run)),
+                }
             }
         }
         let outcome = compactor
@@ -68,4 +76,30 @@ impl RollupPass<'_> {
             .await?;
         Ok(compactor.record_outcome(outcome, &all.blocks, self.run))
     }
+}
+
+/// Returns the error for a backfill that the catalog has refused. `day` is the end of its first day.
+fn overlap_error(day: i64) -> Error {
+    let end = CivilTime::from_unix(day / 1000);
+    let text = format!(
+        "failed to add raw samples to the rollups of the day before {end}Z: the result overlaps \
+         rollups that are not joined yet, usually because of compactor.max_label_memory"
+    );
+    Error::new(ErrorKind::Unavailable, text)
+}
+
+/// Returns the jobs that add `raw` to a day's `rollups` of one resolution. The jobs cover all hashes.
+///
+/// A join can be complete in only some hash ranges. Adjacent rollups therefore share a job only if
+/// they have the same time range, so that no output overlaps the rollups of other days.
+fn backfill_jobs(mut rollups: Vec<BlockEntry>, raw: &[BlockEntry]) -> Vec<Job> {
+    rollups.sort_by_key(|block| block.min_hash);
+    let (mut jobs, mut first) = (Vec::new(), 0);
+    let mut parts = rollups.chunk_by(|a, b| a.range == b.range).peekable();
+    while let Some(part) = parts.next() {
+        let last = parts.peek().map_or(u64::MAX, |next| next[0].min_hash.saturating_sub(1));
+        jobs.push(Job { hashes: first..=last, ..Job::new([part, raw].concat(), HashRange::ALL) });
+        first = last.saturating_add(1);
+    }
+    jobs
 }

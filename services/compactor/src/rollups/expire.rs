@@ -4,12 +4,14 @@
 use varve_block::BlockEntry;
 use varve_bucket::Change;
 use varve_bucket::catalog::Cause;
+use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, Error, TenantId, TimeRange, TimeRanges};
+use varve_model::{DAY_MS, Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
 use super::plan::{Deadlines, whole_days};
 use super::{ROLLUPS, days};
 use crate::plan::day_end;
+use crate::tenant_run::TenantRun;
 use crate::{CompactionSummary, Compactor, Retention};
 
 /// Extra time for which raw samples are kept after their retention ends. Writes to their time range
@@ -22,19 +24,20 @@ impl Compactor {
     pub(crate) async fn expire_by_resolution(
         &self,
         tenant: &TenantId,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let retention = self.retention(tenant);
-        self.expire_raw(tenant, &retention, summary).await?;
-        self.expire_rollups(tenant, &retention, summary).await
+        self.expire_raw(tenant, &retention, run).await?;
+        self.expire_rollups(tenant, &retention, &mut run.summary).await
     }
 
     /// Removes raw blocks day by day, oldest first, up to the first day that rollups do not cover.
+    /// That day is reported as a failed job if no job is planned to roll it up.
     async fn expire_raw(
         &self,
         tenant: &TenantId,
         retention: &Retention,
-        summary: &mut CompactionSummary,
+        run: &mut TenantRun,
     ) -> Result<(), Error> {
         let Some(keep) = retention.raw() else { return Ok(()) };
         let now_ms = self.clock.now_ms();
@@ -45,10 +48,19 @@ impl Compactor {
         let days = days(&newest, deadlines).await?;
         let (mut horizon, mut expired, mut rollups) = (i64::MIN, Vec::new(), Vec::new());
         for (end, day) in days.open(TimeRange::ALL) {
-            let mut retained =
-                ROLLUPS.iter().filter(|r| retention.keeps_rollups(**r, now_ms - end));
-            if !retained.all(|resolution| day.is_covered(*resolution, u64::MAX)) {
+            let mut missing = ROLLUPS.to_vec();
+            missing.retain(|r| {
+                retention.keeps_rollups(*r, now_ms - end) && !day.is_covered(*r, u64::MAX)
+            });
+            if !missing.is_empty() {
                 tracing::warn!(%tenant, day = end, "keeping expired raw samples until their rollups exist");
+                // A planned job reports its own failure. Another compactor may also have to split a
+                // week block first.
+                let is_planned =
+                    |r: Resolution| days.due(r).iter().any(|due| due.days.contains(&day.range));
+                if !missing.into_iter().all(is_planned) && !run.awaits(day.range.whole(WEEK_MS)) {
+                    self.note_failure(tenant, &blocked_expiry_error(day.range), run);
+                }
                 break;
             }
             horizon = end;
@@ -61,7 +73,7 @@ impl Compactor {
             );
         }
         let change = Change::expire_raw(horizon, &expired).requiring(&rollups);
-        self.drop_blocks(tenant, change, &expired, summary).await
+        self.drop_blocks(tenant, change, &expired, &mut run.summary).await
     }
 
     /// Removes rollups that are past their retention.
@@ -121,4 +133,14 @@ impl Compactor {
         summary.expired.extend(blocks.iter().map(|block| block.id));
         Ok(())
     }
+}
+
+/// Returns the error for a `day` whose raw samples cannot expire without an operator.
+fn blocked_expiry_error(day: TimeRange) -> Error {
+    let start = CivilTime::from_unix(day.start / 1000);
+    let text = format!(
+        "failed to apply raw_retention to the samples after {start}Z: their rollups are incomplete \
+         and cannot be rebuilt, usually because a block is quarantined"
+    );
+    Error::new(ErrorKind::Unavailable, text)
 }

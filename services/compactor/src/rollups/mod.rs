@@ -16,6 +16,7 @@
 mod backfill;
 mod cutoffs;
 mod expire;
+mod overlap;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,12 +166,15 @@ impl RollupPass<'_> {
         let filter = self.compactor.filter(tenant, end);
         // The job covers all hashes even if the raw blocks do not, because queries use only rollups
         // that cover all series.
-        let job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
+        let mut job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
         let is_deferred = self.run.trigger == Trigger::Interval
             && !day.is_expiring
             && self.run.rolled_up_ms >= MAX_ROLLED_UP_MS;
         if self.run.awaits(day.range) || !self.claims(&job) || is_deferred {
             self.run.await_day(end);
+            return Ok(());
+        }
+        if !self.reduce_overlap(&mut job, &filter).await? {
             return Ok(());
         }
         let output = OutputSpec::new(targets, &filter);

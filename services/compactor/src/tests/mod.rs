@@ -2,6 +2,7 @@
 
 mod early_rollups;
 mod fleet;
+mod spike;
 mod weeks;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use ulid::Ulid;
 use varve_block::{BlockEntry, BlockSpec, BlockWriter};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, paths};
 use varve_model::{
-    DAY_MS, FloatSamples, HashRange, Labels, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS,
+    DAY_MS, FloatSamples, HashRange, Labels, MatchOp, Matcher, Metadata, TenantId, TimeRange,
+    WINDOW_MS,
 };
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, random_bytes};
@@ -101,7 +103,19 @@ impl Fixture {
 
     /// Ships the block of a partition, with the sorted `series` that are in its range.
     async fn ship_range(&self, window_end: i64, hashes: HashRange, series: &[Labels]) {
-        let tenant = TenantId::anonymous();
+        let cut = CutKey { partition: hashes.index(), window_end, cut: 0 };
+        self.ship_cut(cut, hashes, series, &[]).await;
+    }
+
+    /// Ships a block like [`Self::ship_range`], for any cut of a window and with metric metadata.
+    async fn ship_cut(
+        &self,
+        cut: CutKey,
+        hashes: HashRange,
+        series: &[Labels],
+        metadata: &[(String, Metadata)],
+    ) {
+        let (tenant, window_end) = (TenantId::anonymous(), cut.window_end);
         let id = Ulid::from_parts(self.clock.now_ms() as u64, u128::from_le_bytes(random_bytes()));
         let source_version = self.catalog().refresh(&tenant).await.unwrap().version();
         let range = TimeRange::window(window_end);
@@ -118,13 +132,15 @@ impl Fixture {
         for labels in series.iter().filter(|labels| hashes.contains(labels.hash64())) {
             writer.push(labels, samples.clone(), Default::default(), &[]).unwrap();
         }
+        for (metric, metadata) in metadata {
+            writer.metadata(metric, metadata);
+        }
         let block = writer.finish().unwrap();
         let catalog = self.catalog();
         for (name, file) in &block.files {
             let path = paths::block_file(&tenant, id, name);
             catalog.bucket().put_file(&path, file).await.unwrap();
         }
-        let cut = CutKey { partition: hashes.index(), window_end, cut: 0 };
         catalog.commit(&tenant, Change::ship(cut, vec![block.entry])).await.unwrap();
     }
 

@@ -109,7 +109,7 @@ pub(super) struct Join {
 
 /// Raw blocks that arrived after the raw samples of their days expired, with the rollups of those
 /// days.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) struct Backfill {
     /// The end of the first day.
     pub(super) day: i64,
@@ -196,15 +196,12 @@ impl Days {
         let days = self.days.iter().filter(|(end, _)| expired.contains(**end));
         let mut days = days.filter(|(_, day)| {
             let is_whole = day.rollups.iter().all(|block| block.quarantine_reason.is_none());
-            // The new rollups must not overlap other days of a join that is only partly done.
-            let is_uniform = |resolution| {
-                let ranges: HashSet<_> =
-                    day.rollups_of(resolution).map(|b| (b.range.start, b.range.end)).collect();
-                ranges.len() <= 1
-            };
+            // A backfill divides the rollups by hash.
+            let is_disjoint =
+                |resolution| plan::depth(day.rollups_of(resolution).map(Arc::as_ref)) <= 1;
             is_whole
                 && (1..MAX_SOURCES).contains(&day.rollup_depth())
-                && super::ROLLUPS.into_iter().all(is_uniform)
+                && super::ROLLUPS.into_iter().all(is_disjoint)
         });
         let (end, first) = days.find(|(_, day)| day.readable().next().is_some())?;
         let same_rollups = days.map(|(_, day)| day).take_while(|day| day.rollups == first.rollups);
@@ -456,12 +453,7 @@ impl Day {
         let is_first = self.rollups_of(resolution).next().is_none()
             && self.rollups_of(Resolution::Hour).all(|block| block.lacks_moments);
         let is_whole = !self.has_quarantined_block() || (self.is_expiring && is_first);
-        // With more overlapping sources than one pass can read, the day must be compacted first.
-        let is_compacted = plan::depth(self.readable()) <= MAX_SOURCES;
-        !self.has_spanning_block
-            && is_whole
-            && is_compacted
-            && !self.is_covered(resolution, u64::MAX)
+        !self.has_spanning_block && is_whole && !self.is_covered(resolution, u64::MAX)
     }
 }
 

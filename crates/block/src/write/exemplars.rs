@@ -1,12 +1,11 @@
-//! The writers for `exemplars.parquet` and `metadata.parquet`.
+//! The writer for `exemplars.parquet`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arrow_array::builder::BinaryBuilder;
-use arrow_array::{ArrayRef, Float64Array, Int64Array, StringArray};
-use varve_model::{Exemplar, Metadata};
+use arrow_array::{Float64Array, Int64Array};
+use varve_model::Exemplar;
 
 use super::Layout;
 use super::parquet::{FileWriter, delta, path, properties};
@@ -88,43 +87,4 @@ impl ExemplarWriter {
         }
         self.file.map(FileWriter::finish).transpose()
     }
-}
-
-/// Writes `metadata.parquet`, unless there is no metadata.
-pub(super) fn write_metadata(
-    dir: &Path,
-    layout: Layout,
-    metadata: &BTreeMap<String, BTreeSet<Metadata>>,
-) -> Result<Option<(String, FileMeta)>> {
-    if metadata.is_empty() {
-        return Ok(None);
-    }
-    let p = ["type", "help", "unit"]
-        .iter()
-        .fold(properties(layout)?, |p, name| p.set_column_dictionary_enabled(path(name), true));
-    let (name, schema) = (schema::METADATA, schema::metadata());
-    let mut file = FileWriter::create(dir, name, schema, p.build())?;
-    let rows: Vec<(&str, &Metadata)> =
-        metadata.iter().flat_map(|(k, all)| all.iter().map(|v| (k.as_str(), v))).collect();
-    let texts = |rows: &[(&str, &Metadata)], get: fn(&Metadata) -> &str| -> ArrayRef {
-        Arc::new(StringArray::from_iter_values(rows.iter().map(|(_, m)| get(m))))
-    };
-    let mut rest = rows.as_slice();
-    while !rest.is_empty() {
-        let mut bytes = 0;
-        let fits = |(name, m): &&(&str, &Metadata)| {
-            bytes += name.len() + m.help.len() + m.unit.len();
-            bytes < BATCH_BYTES
-        };
-        let count = rest.iter().take(BATCH_ROWS).take_while(fits).count().max(1);
-        let (part, after) = rest.split_at(count);
-        rest = after;
-        file.write(vec![
-            Arc::new(StringArray::from_iter_values(part.iter().map(|(name, _)| name))),
-            texts(part, |m| m.kind.as_str()),
-            texts(part, |m| &m.help),
-            texts(part, |m| &m.unit),
-        ])?;
-    }
-    file.finish().map(Some)
 }
