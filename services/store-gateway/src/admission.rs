@@ -18,6 +18,8 @@ const SERIES_BYTES: u64 = 256;
 pub(crate) const MAX_BLOCK_BYTES: u64 = 8 << 20;
 /// The maximum estimate for a block whose matching series may be scattered over many pages.
 const MAX_SCATTERED_BLOCK_BYTES: u64 = 32 << 20;
+/// The estimated ratio of decoded metric metadata to the size of its file.
+const METADATA_EXPANSION: u64 = 100;
 
 /// The share of one request in the bytes in flight.
 pub(crate) struct RequestShare(MemoryPool);
@@ -26,6 +28,11 @@ impl RequestShare {
     /// Returns the share of a new request in `all`, the bytes in flight of the process.
     pub(crate) fn new(all: &MemoryPool, tenant: &TenantId) -> Self {
         Self(all.tenant(tenant.as_str()).request(all.limit() / 2))
+    }
+
+    /// Returns an empty lease on the whole share.
+    pub(crate) fn into_lease(self) -> Lease {
+        self.0.lease()
     }
 
     /// Reserves `bytes` for a block. Returns `None` only if another block of the request is in flight.
@@ -56,6 +63,13 @@ pub(crate) fn estimate(block: &BlockEntry, max: u64) -> u64 {
         .clamp(MIN_BLOCK_BYTES, max)
 }
 
+/// Estimates the memory of a block's metric metadata. There is no maximum, because all entries are
+/// decoded at once.
+pub(crate) fn estimate_metadata(block: &BlockEntry) -> u64 {
+    let file_bytes = block.metadata_fingerprint().map_or(0, |(size, _)| size);
+    file_bytes.saturating_mul(METADATA_EXPANSION).max(MIN_BLOCK_BYTES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,6 +83,19 @@ mod tests {
             "files":{"series.parquet":{"size":90000,"footer_len":0,"footer_crc32c":0}}}"#;
         let bytes = estimate(&serde_json::from_str(json).unwrap(), MAX_BLOCK_BYTES);
         assert!((4 << 20..MAX_BLOCK_BYTES).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn blocks_with_much_metadata_are_read_one_at_a_time() {
+        let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
+            "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
+            "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":1,
+            "version":4,"born":0,"samples":1,"min_name":"","max_name":"",
+            "files":{"metadata.parquet":{"size":9000000,"footer_len":0,"footer_crc32c":0}}}"#;
+        let bytes = estimate_metadata(&serde_json::from_str(json).unwrap());
+        let share = RequestShare::new(&MemoryPool::new(512 << 20), &TenantId::anonymous());
+        let first = share.try_admit(bytes);
+        assert!(first.is_some() && share.try_admit(bytes).is_none());
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod filter_files;
 mod gateway;
 mod grpc;
 mod lookups;
+mod metadata;
 mod metrics;
 mod parallel;
 mod readers;

@@ -1,6 +1,5 @@
-//! Lookups in blocks: estimates, label sets, label names and values, exemplars and metadata.
+//! Lookups in blocks: estimates, label sets, label names and values, and exemplars.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -171,30 +170,6 @@ impl Gateway {
             }));
         }
         Ok(v1::ExemplarsResponse { header: Some(Default::default()), series })
-    }
-
-    pub(crate) async fn run_metadata(
-        &self,
-        request: v1::MetadataRequest,
-    ) -> Result<v1::MetadataResponse, Status> {
-        let scope = self.open(request.scope, &[&[]]).await?;
-        let mut results = read_concurrently(scope.untimed(), |reader, send| async move {
-            put(&send, reader.metadata().await.map_err(failed)?).await
-        });
-        let mut all: BTreeMap<String, BTreeSet<varve_model::Metadata>> = BTreeMap::new();
-        while let Some(items) = results.recv().await.transpose()? {
-            for (metric, metadata) in items {
-                if request.metric.is_empty() || request.metric == metric {
-                    all.entry(metric).or_default().insert(metadata);
-                }
-            }
-        }
-        let metadata = all
-            .iter()
-            .take(at_most(request.limit))
-            .flat_map(|(name, set)| set.iter().map(|m| convert::metadata(name, m)))
-            .collect();
-        Ok(v1::MetadataResponse { header: Some(Default::default()), metadata })
     }
 }
 

@@ -7,7 +7,7 @@ use varve_runtime::trace::Span;
 use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
-use crate::admission::{MAX_BLOCK_BYTES, RequestShare, estimate};
+use crate::admission::{MAX_BLOCK_BYTES, RequestShare, estimate, estimate_metadata};
 use crate::filter_files::excluded_blocks;
 use crate::parallel::BlockQueue;
 
@@ -38,6 +38,16 @@ impl Scope {
         let BlockQueue { blocks, share, max_starting } = self.timed(MAX_BLOCK_BYTES);
         let blocks = blocks.into_iter().map(|((reader, _), bytes)| (reader, bytes)).collect();
         BlockQueue { blocks, share, max_starting }
+    }
+
+    /// Returns a queue of the readers, for a request that reads metric metadata.
+    pub(crate) fn for_metadata(self) -> BlockQueue<BlockReader> {
+        let weigh = |reader: BlockReader| {
+            let bytes = estimate_metadata(reader.entry());
+            (reader, bytes)
+        };
+        let blocks = self.readers.into_iter().map(weigh).collect();
+        BlockQueue { blocks, share: self.share, max_starting: self.max_starting }
     }
 }
 
@@ -94,7 +104,7 @@ impl Gateway {
     }
 }
 
-fn read_scope(scope: Option<&v1::Scope>) -> Result<(TenantId, TimeRange), Status> {
+pub(crate) fn read_scope(scope: Option<&v1::Scope>) -> Result<(TenantId, TimeRange), Status> {
     convert::read_scope(scope).map_err(|e| status::status(e.kind(), e.to_string()))
 }
 
