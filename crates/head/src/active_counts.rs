@@ -2,17 +2,20 @@
 //!
 //! A release removes every series that has no samples left. A deletion releases all samples of a
 //! partition, so it also removes series that are still being written. Such a *released series* keeps
-//! its place in the counts until it is written again or becomes inactive. Only its hash is stored.
-//! After a deletion, its footprint also stays charged, so that new series cannot take its memory.
+//! its place in the counts until it is written again or becomes inactive. It also keeps its labels,
+//! which a new grouping and a later deletion need. After a deletion, its whole footprint stays
+//! charged, so that new series cannot take its memory.
 
 use hashbrown::HashMap;
-use varve_model::{HashRange, Labels};
+use varve_model::{HashRange, Labels, Matcher, TimeRange};
 
-use crate::dictionary::Dictionary;
+use crate::dictionary::{Dictionary, Pair};
+use crate::footprint;
 use crate::group_counts::GroupCounts;
 use crate::hash_counts::HashCounts;
 use crate::page_activity::INACTIVE;
 use crate::series::Series;
+use crate::shared_labels::{SharedLabels, SharedPairs};
 
 /// Number of periods after the start of a deletion in which a release is attributed to it.
 const DELETION_PERIODS: usize = 2;
@@ -25,19 +28,37 @@ pub(crate) struct ActiveCounts {
     pub(crate) groupings: Vec<GroupCounts>,
     /// The recently released series, by [`Labels::hash64`].
     released: HashMap<u64, ReleasedSeries>,
+    /// The label pairs of `released`.
+    released_pairs: SharedPairs,
     /// The sum of the footprints in `released`, in bytes.
     pub(crate) released_footprint: u64,
     /// The remaining periods in which released series keep their footprint.
     deletion_periods: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
+/// An active series that the head has just removed.
+pub(crate) struct RemovedSeries {
+    pub(crate) pairs: Vec<Pair>,
+    pub(crate) age: usize,
+    /// The timestamp of the newest sample.
+    pub(crate) newest: i64,
+    /// The memory that the removal has freed, in bytes.
+    pub(crate) footprint: u64,
+}
+
+#[derive(Debug, Default)]
 struct ReleasedSeries {
     /// The age of an active series, or the number of periods since an inactive series was released.
     age: u8,
     is_active: bool,
-    /// The memory that stays charged for the return of an active series, in bytes.
+    /// The memory that stays charged, in bytes.
     footprint: u32,
+    /// Whether `footprint` covers the return of the series, and not only its labels.
+    is_reserved: bool,
+    /// The labels, unless the series is inactive or was loaded from a manifest.
+    labels: Option<SharedLabels>,
+    /// The timestamp of the newest sample, if `labels` is set.
+    newest: i64,
 }
 
 impl ActiveCounts {
@@ -70,45 +91,71 @@ impl ActiveCounts {
         self.deletion_periods = DELETION_PERIODS;
     }
 
-    /// Records that the head has removed a series of the given age, which has freed `footprint` bytes.
-    pub(crate) fn add_released(&mut self, labels: &Labels, age: usize, footprint: u64) {
-        let (hash, is_active) = (labels.hash64(), age < INACTIVE);
-        let footprint = if self.deletion_periods > 0 { footprint } else { 0 };
-        let footprint = u32::try_from(footprint).unwrap_or(u32::MAX);
-        if !is_active {
-            self.restore_released(hash, false);
-        } else if self
-            .insert_released(hash, ReleasedSeries { age: age as u8, is_active, footprint })
-        {
-            self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, age, 1));
-        }
+    /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
+    pub(crate) fn add_released(&mut self, hash: u64, removed: RemovedSeries) {
+        let RemovedSeries { pairs, age, newest, footprint } = removed;
+        let is_reserved = self.deletion_periods > 0;
+        let footprint = if is_reserved { footprint } else { footprint::of_released(footprint) };
+        let series = ReleasedSeries {
+            age: age as u8,
+            is_active: true,
+            footprint: u32::try_from(footprint).unwrap_or(u32::MAX),
+            is_reserved,
+            labels: Some(self.released_pairs.add(pairs)),
+            newest,
+        };
+        self.replace_released(hash, series);
     }
 
     /// Records a released series of which only the hash is known. It is not counted in its groups.
-    pub(crate) fn restore_released(&mut self, hash: u64, is_active: bool) {
-        self.insert_released(hash, ReleasedSeries { age: 0, is_active, footprint: 0 });
+    pub(crate) fn add_released_hash(&mut self, hash: u64, is_active: bool) {
+        self.replace_released(hash, ReleasedSeries { is_active, ..ReleasedSeries::default() });
     }
 
-    /// Records a released series in the totals. Returns whether its hash is new.
-    fn insert_released(&mut self, hash: u64, series: ReleasedSeries) -> bool {
-        let is_new = self.released.try_insert(hash, series).is_ok();
-        if is_new && series.is_active {
+    fn replace_released(&mut self, hash: u64, series: ReleasedSeries) {
+        self.remove_released(hash);
+        if series.is_active {
             self.hashes.add(hash);
-            self.released_footprint += u64::from(series.footprint);
         }
-        is_new
+        self.released_footprint += u64::from(series.footprint);
+        if let Some(labels) = &series.labels {
+            self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, true));
+        }
+        self.released.insert(hash, series);
     }
 
-    /// Removes the record of a released series that the head creates again. `hash` is its
-    /// [`Labels::hash64`].
-    pub(crate) fn remove_released(&mut self, labels: &Labels, hash: u64) {
-        if let Some(ReleasedSeries { age, is_active: true, footprint }) =
-            self.released.remove(&hash)
-        {
+    /// Removes the record of the released series with the [`Labels::hash64`] `hash`, if it exists.
+    pub(crate) fn remove_released(&mut self, hash: u64) {
+        let Some(series) = self.released.remove(&hash) else { return };
+        self.released.shrink_to(2 * self.released.len());
+        if series.is_active {
             self.hashes.remove(hash);
-            self.released_footprint -= u64::from(footprint);
-            self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, age.into(), -1));
         }
+        self.released_footprint -= u64::from(series.footprint);
+        if let Some(labels) = series.labels {
+            self.groupings.iter_mut().for_each(|g| g.update_released(&labels, hash, false));
+            self.released_pairs.remove(labels);
+        }
+    }
+
+    /// Deactivates a released series if it matches all matchers and its newest sample is in `range`.
+    pub(crate) fn deactivate_released(
+        &mut self,
+        hash: u64,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) {
+        if let Some(ReleasedSeries { labels: Some(labels), newest, .. }) = self.released.get(&hash)
+            && range.contains(*newest)
+            && matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+        {
+            self.add_released_hash(hash, false);
+        }
+    }
+
+    /// Returns the hash and the labels of each released series that counts in its groups.
+    pub(crate) fn released_labels(&self) -> impl Iterator<Item = (u64, &SharedLabels)> {
+        self.released.iter().filter_map(|(hash, series)| Some((*hash, series.labels.as_ref()?)))
     }
 
     /// Returns whether a released series is active, or `None` if it was not released recently.
@@ -116,9 +163,10 @@ impl ActiveCounts {
         self.find_released(labels).map(|series| series.is_active)
     }
 
-    /// Returns the bytes that stay charged for a released series, or 0.
+    /// Returns the bytes that are reserved for the return of a released series, or 0.
     pub(crate) fn released_footprint_of(&self, labels: &Labels) -> u64 {
-        self.find_released(labels).map_or(0, |series| series.footprint.into())
+        let reserved = self.find_released(labels).filter(|series| series.is_reserved);
+        reserved.map_or(0, |series| series.footprint.into())
     }
 
     fn find_released(&self, labels: &Labels) -> Option<&ReleasedSeries> {
@@ -136,19 +184,33 @@ impl ActiveCounts {
         hashes
     }
 
-    /// Adds `periods` to the ages of the released series, and drops the unused groupings.
-    pub(crate) fn advance(&mut self, periods: usize) {
-        self.released.retain(|hash, series| {
-            series.age += periods.min(INACTIVE) as u8;
-            let has_expired = usize::from(series.age) >= INACTIVE;
-            if has_expired && series.is_active {
-                self.hashes.remove(*hash);
-                self.released_footprint -= u64::from(series.footprint);
+    /// Adds `periods` to the ages of the released series, and drops the unused groupings. Returns
+    /// the hashes that the caller must pass to [`Self::remove_expired`].
+    pub(crate) fn advance(&mut self, periods: usize) -> Vec<u64> {
+        let mut expired = Vec::new();
+        for (hash, series) in &mut self.released {
+            series.age = (usize::from(series.age) + periods).min(INACTIVE) as u8;
+            if series.has_expired() {
+                expired.push(*hash);
             }
-            !has_expired
-        });
-        self.released.shrink_to_fit();
+        }
         self.deletion_periods = self.deletion_periods.saturating_sub(periods);
         self.groupings.retain_mut(|grouping| grouping.advance(periods));
+        expired
+    }
+
+    /// Removes the released series in `hashes` that are still expired.
+    pub(crate) fn remove_expired(&mut self, hashes: &[u64]) {
+        for hash in hashes {
+            if self.released.get(hash).is_some_and(ReleasedSeries::has_expired) {
+                self.remove_released(*hash);
+            }
+        }
+    }
+}
+
+impl ReleasedSeries {
+    fn has_expired(&self) -> bool {
+        usize::from(self.age) >= INACTIVE
     }
 }

@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::sweep::step;
 use crate::tenant::Tenant;
 
-/// Number of series that a deletion deactivates per lock acquisition.
+/// Number of series that are deactivated per lock acquisition.
 const SERIES_PER_LOCK: usize = 64 * PAGES_PER_LOCK;
 
 /// The state of a series with respect to the series limits.
@@ -70,10 +70,22 @@ pub(crate) fn advance(state: &RwLock<State>, id: &TenantId, periods: usize) {
             series.advance(pages, periods, |idle| active.update(idle, index.dictionary(), false));
         });
     }
-    step(state, |state| state.tenants.get_mut(id).map(|tenant| tenant.active.advance(periods)));
+    advance_released(state, id, periods);
 }
 
-/// Deactivates the matching series whose newest sample is in `range`.
+/// Adds `periods` to the ages of a tenant's released series, and removes the expired series.
+pub(crate) fn advance_released(state: &RwLock<State>, id: &TenantId, periods: usize) {
+    let expired = step(state, |state| state.tenants.get_mut(id).map(|t| t.active.advance(periods)));
+    for hashes in expired.unwrap_or_default().chunks(SERIES_PER_LOCK) {
+        step(state, |state| {
+            if let Some(tenant) = state.tenants.get_mut(id) {
+                tenant.active.remove_expired(hashes);
+            }
+        });
+    }
+}
+
+/// Deactivates the matching series whose newest sample is in `range`, including released series.
 pub(crate) fn deactivate(
     state: &RwLock<State>,
     id: &TenantId,
@@ -88,6 +100,16 @@ pub(crate) fn deactivate(
                 if tenant.series.get(*reference).is_some_and(|s| range.contains(s.newest)) {
                     tenant.set_age(*reference, INACTIVE);
                 }
+            }
+        });
+    }
+    // The released series come last, because a concurrent sweep can add to them.
+    let released = state.read().tenants.get(id).map(|tenant| tenant.active.released(true));
+    for hashes in released.unwrap_or_default().chunks(SERIES_PER_LOCK) {
+        step(state, |state| {
+            let Some(tenant) = state.tenants.get_mut(id) else { return };
+            for hash in hashes {
+                tenant.active.deactivate_released(*hash, matchers, range);
             }
         });
     }

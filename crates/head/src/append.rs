@@ -290,12 +290,20 @@ fn check(
             let factor = if is_new { 1 } else { RETURNING_SERIES_LIMIT_FACTOR };
             // A group is often limited to far less than its size, and its growth often causes a split.
             let group_factor = if has_moved { u64::MAX } else { factor };
-            if limits.max_series > 0 && series >= limits.max_series.saturating_mul(factor) {
+            let uses_reserve = limits.rule_reserve > 0
+                && series >= limits.max_series.saturating_sub(limits.rule_reserve);
+            // Returning series above the limit must not displace rule results from their reserve.
+            let fits_reserve = uses_reserve && inner.rule_reserves.has_space(&batch.tenant, limits);
+            let tenant_factor = if fits_reserve { RETURNING_SERIES_LIMIT_FACTOR } else { factor };
+            if limits.max_series > 0 && series >= limits.max_series.saturating_mul(tenant_factor) {
                 skipped.insert(i, SkipReason::Refused(RefusalReason::SeriesLimit));
             } else if let Err(at) = groups.admit(labels, group_factor) {
                 skipped.insert(i, SkipReason::Refused(limits.groups[at].reason()));
                 refusing_limits.insert(i, at);
             } else {
+                if uses_reserve {
+                    inner.rule_reserves.add(&batch.tenant, labels, limits);
+                }
                 new.insert(labels);
                 series += 1;
             }

@@ -68,6 +68,8 @@ pub struct AppendLimits {
     pub has_group_limits: bool,
     /// Whether the batch holds the results of rules.
     pub is_rule_result: bool,
+    /// The part of `max_series` that only rule results may use. 0 for all other batches.
+    pub rule_reserve: u64,
     /// Number of leading bits that define the partition's hash range, which contains all series of
     /// the batch. Series that a split has moved out of the range do not count toward `max_series`.
     pub range_bits: u32,
@@ -90,6 +92,7 @@ impl Default for AppendLimits {
             groups: Vec::new(),
             has_group_limits: false,
             is_rule_result: false,
+            rule_reserve: 0,
             range_bits: 0,
             out_of_order_window_ms: varve_model::WINDOW_MS,
         }

@@ -17,7 +17,7 @@ pub(crate) type Pairs = Arc<[PairId]>;
 const PAGE: usize = 1024;
 
 /// A label name and value.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pair {
     pub(crate) name: Arc<str>,
     pub(crate) value: Arc<str>,
@@ -64,6 +64,11 @@ impl Dictionary {
         pairs: &'a [PairId],
     ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
         pairs.iter().filter_map(|id| self.get(*id)).map(|p| (&*p.name, &*p.value))
+    }
+
+    /// Returns copies of `pairs` that stay valid after their IDs are freed.
+    pub(crate) fn cloned(&self, pairs: &[PairId]) -> Vec<Pair> {
+        pairs.iter().filter_map(|id| self.get(*id)).cloned().collect()
     }
 
     /// Builds the label set for a series' pairs.

@@ -3,6 +3,10 @@
 //! The *footprint* of a series is the memory that it needs at the peak of its life: in the head,
 //! during a replay, and while its block is built. Open samples are counted separately, because a
 //! seal frees them. `benches/results/noisy-tenant.md` compares these estimates with measurements.
+//!
+//! The block writer has smaller constants for labels (`block/src/write/vocabulary.rs`). They cover
+//! only the writer, which also runs in compactors. The constants here cover the writer and the
+//! head's index, which exist at the same time.
 
 use varve_model::Metadata;
 use varve_runtime::memory::Lease;
@@ -23,10 +27,17 @@ const PAIR_BYTES: u64 = 200;
 const ENTRY_BYTES: u64 = 500;
 /// Copies of each distinct text: one in the head, and the others in the block writer.
 const TEXT_COPIES: u64 = 6;
+/// Approximate ratio of the footprint of a series to the memory of its labels alone.
+const FOOTPRINT_PER_LABELS: u64 = 3;
 
 /// Returns the footprint of a series with `labels` labels, without its distinct names and pairs.
 pub(crate) fn of_series(labels: usize) -> u64 {
     SERIES_BYTES + LABEL_BYTES * labels as u64
+}
+
+/// Returns the memory for the labels of a released series that had the given footprint.
+pub(crate) fn of_released(footprint: u64) -> u64 {
+    footprint / FOOTPRINT_PER_LABELS
 }
 
 /// Returns the footprint of a distinct label pair, without its slot.
@@ -47,7 +58,7 @@ pub(crate) fn of_metadata(metric: &str, metadata: &Metadata) -> u64 {
 /// The memory of a tenant or of a whole head, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HeadMemory {
-    /// The footprint of the series, including released series that keep it, and of the metadata.
+    /// The footprint of the series, including active released series, and of the metadata.
     pub(crate) series: u64,
     /// The memory that appends have added since the entry of the last durable seal.
     pub(crate) unsealed: u64,

@@ -17,9 +17,9 @@ use varve_model::{HashRange, Labels, TenantId};
 
 use crate::dictionary::{Dictionary, PairId};
 use crate::index::Index;
-use crate::page_activity::{self, INACTIVE};
 use crate::series::Series;
 use crate::series_map::PAGES_PER_LOCK;
+use crate::shared_labels::SharedLabels;
 use crate::state::State;
 use crate::sweep::step;
 use crate::tenant::Tenant;
@@ -44,8 +44,8 @@ pub(crate) struct GroupCounts {
     /// The lowest series reference that the first count has not reached.
     counted_until: u64,
     series: HashMap<GroupKey, u32>,
-    /// The number of active released series of each age, by [`group_hash`].
-    released: HashMap<u64, [u32; INACTIVE]>,
+    /// The number of active released series, by [`group_hash`].
+    released: HashMap<u64, u32>,
     unused_periods: AtomicUsize,
 }
 
@@ -75,8 +75,8 @@ impl GroupCounts {
             },
         );
         let in_head = key.and_then(|key| self.series.get(&key));
-        let released = self.released.get(&group_hash(&self.by, labels));
-        in_head.into_iter().chain(released.into_iter().flatten()).copied().map(u64::from).sum()
+        let released = self.released.get(&group_hash(&self.by, |name| labels.get(name)));
+        in_head.into_iter().chain(released).copied().map(u64::from).sum()
     }
 
     /// Returns the [`group_name`] and the series count of the `limit` largest groups. Released
@@ -105,33 +105,33 @@ impl GroupCounts {
             let has_name = |id: &PairId| dictionary.get(*id).is_some_and(|p| *p.name == **name);
             *item = series.pairs.iter().copied().find(has_name).unwrap_or(ABSENT);
         }
-        match self.series.entry(key) {
-            entry if is_active => *entry.or_default() += 1,
-            Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
-            entry => _ = entry.and_modify(|count| *count -= 1),
-        }
+        update_count(&mut self.series, key, is_active);
     }
 
-    /// Adds `change` to the active released series in the group of `labels`. `hash` is their
+    /// Adds a released series to the count of its group, or subtracts it. `hash` is its
     /// [`Labels::hash64`].
-    pub(crate) fn update_released(&mut self, labels: &Labels, hash: u64, age: usize, change: i32) {
+    pub(crate) fn update_released(&mut self, labels: &SharedLabels, hash: u64, is_active: bool) {
         if self.range.contains(hash) {
-            let count = &mut self.released.entry(group_hash(&self.by, labels)).or_default()[age];
-            // A series that was released before the first count is not included.
-            *count = count.saturating_add_signed(change);
+            let group = group_hash(&self.by, |name| labels.get(name));
+            update_count(&mut self.released, group, is_active);
         }
     }
 
-    /// Adds `periods` to the ages of the released series. Returns whether the grouping is in use.
+    /// Records that `periods` have passed. Returns whether the grouping is in use.
     pub(crate) fn advance(&mut self, periods: usize) -> bool {
-        self.released.retain(|_, by_age| {
-            page_activity::advance(by_age, periods);
-            *by_age != [0; INACTIVE]
-        });
         self.released.shrink_to_fit();
         self.series.shrink_to(2 * self.series.len());
         *self.unused_periods.get_mut() += periods;
         *self.unused_periods.get_mut() < MAX_UNUSED_PERIODS
+    }
+}
+
+/// Increments or decrements the count of a group, and removes a count of zero.
+fn update_count<K: Hash + Eq>(counts: &mut HashMap<K, u32>, group: K, is_active: bool) {
+    match counts.entry(group) {
+        entry if is_active => *entry.or_default() += 1,
+        Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
+        entry => _ = entry.and_modify(|count| *count -= 1),
     }
 }
 
@@ -158,20 +158,25 @@ impl Tenant {
     /// Continues the first count of a grouping with `pages`, which must be the last pages before the
     /// reference `until` that this count has not visited.
     fn count(&mut self, by: &[String], range: HashRange, pages: &[u64], until: u64) {
-        let groupings = &mut self.active.groupings;
-        let at = groupings.iter().position(|g| g.is_for(by, range)).unwrap_or_else(|| {
-            groupings.push(GroupCounts {
+        let active = &mut self.active;
+        let existing = active.groupings.iter().position(|g| g.is_for(by, range));
+        let at = existing.unwrap_or_else(|| {
+            let mut grouping = GroupCounts {
                 by: by.to_vec(),
                 range,
                 counted_until: 0,
                 series: HashMap::new(),
                 released: HashMap::new(),
                 unused_periods: AtomicUsize::new(0),
-            });
-            groupings.len() - 1
+            };
+            for (hash, labels) in active.released_labels() {
+                grouping.update_released(labels, hash, true);
+            }
+            active.groupings.push(grouping);
+            active.groupings.len() - 1
         });
         // A concurrent count of the same grouping may be ahead.
-        let (grouping, map) = (&mut groupings[at], &self.series);
+        let (grouping, map) = (&mut active.groupings[at], &self.series);
         let from = grouping.counted_until;
         grouping.counted_until = from.max(until);
         for series in map.in_pages(pages) {
@@ -182,12 +187,12 @@ impl Tenant {
     }
 }
 
-/// Returns a hash of the group of `labels`. The hash function is random per process, so senders
-/// cannot cause collisions.
-pub(crate) fn group_hash(by: &[String], labels: &Labels) -> u64 {
+/// Returns a hash of a group. `value` returns the value of a label. The hash function is random per
+/// process, so senders cannot cause collisions.
+pub(crate) fn group_hash<'a>(by: &[String], value: impl Fn(&str) -> &'a str) -> u64 {
     static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::default);
     let mut hasher = HASHER.build_hasher();
-    by.iter().for_each(|name| (name, labels.get(name)).hash(&mut hasher));
+    by.iter().for_each(|name| (name, value(name)).hash(&mut hasher));
     hasher.finish()
 }
 

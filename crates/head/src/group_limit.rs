@@ -171,7 +171,7 @@ impl<'a> GroupCheck<'a> {
         let mut admitted = SmallVec::<[(u64, GroupUsage); 4]>::new();
         for (position, limits) in self.limits.groups.iter().enumerate() {
             let is_per_metric = limits.setting == GroupSetting::PerMetric;
-            let key = (self.id, is_per_metric, group_hash(&limits.by, labels));
+            let key = (self.id, is_per_metric, group_hash(&limits.by, |name| labels.get(name)));
             let key = proposed.hasher.hash_one(key);
             let known = self.groups.get(&key).copied();
             let mut usage = known.unwrap_or_else(|| self.usage(limits, labels, pending.get(&key)));

@@ -31,7 +31,7 @@ pub enum SeriesOrigin {
     Metadata,
 }
 
-/// Memory that is set aside for new series until their batch is applied.
+/// Memory that is reserved for new series until their batch is applied.
 pub struct MemoryGrant {
     /// The granted bytes.
     pub lease: Lease,

@@ -37,8 +37,9 @@ impl PageActivity {
 
     /// Adds `periods` to all ages. Returns the bitmap of the series that have become inactive.
     pub(crate) fn advance(&mut self, periods: usize) -> u64 {
-        let before = self.active();
-        advance(&mut self.0, periods);
+        let (before, periods) = (self.active(), periods.min(INACTIVE));
+        self.0.rotate_right(periods);
+        self.0[..periods].fill(0);
         before & !self.active()
     }
 
@@ -50,13 +51,6 @@ impl PageActivity {
 /// Returns the bit of a series in the bitmaps of its page.
 pub(crate) fn bit(reference: u64) -> u64 {
     1 << (reference % 64)
-}
-
-/// Moves each item of `by_age` to an age that is `periods` higher, and drops the inactive items.
-pub(crate) fn advance<T: Copy + Default>(by_age: &mut [T; INACTIVE], periods: usize) {
-    let periods = periods.min(INACTIVE);
-    by_age.rotate_right(periods);
-    by_age[..periods].fill(T::default());
 }
 
 /// Returns the age at `now_ms` of a series that was written at `written_ms`.

@@ -1,12 +1,13 @@
 //! The public API of one ingest partition's head.
 //!
 //! Every change goes through the log and is applied by [`crate::task`]. Reads take a snapshot under
-//! a short lock. Sealing is implemented in [`crate::sealing`].
+//! a short lock. Sealing is implemented in [`crate::sealing`]. Further methods are in
+//! [`crate::partition_activity`] and [`crate::partition_memory`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,20 +21,19 @@ use varve_runtime::memory::Lease;
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
-use crate::activity;
 use crate::append::{self, AppendContext, SeriesReservations};
 use crate::cardinality;
 use crate::decoded_batches::DecodedBatches;
 use crate::entry::{ConfigEntry, CutEntry, ShippedEntry};
 use crate::footprint::HeadLeases;
 use crate::group_commit::GroupCommit;
-use crate::group_counts;
 use crate::group_limit::ProposedSeries;
 use crate::ha_dedup::HaDeduplicator;
 use crate::label_lookup;
-use crate::page_activity::{INACTIVE, age_at};
+use crate::page_activity::age_at;
 use crate::pending_proposals::PendingProposals;
 use crate::replay::replay;
+use crate::rule_reserve::RuleReserves;
 use crate::seal::{self, LoadedSeal, Sealer};
 use crate::sealing::SealFailure;
 use crate::select::Selection;
@@ -51,7 +51,7 @@ use crate::{ReleasedCuts, ShippedCut};
 /// Dropping it stops the apply task asynchronously, and the next [`Partition::open`] replays the
 /// log. [`Partition::close`] also waits for background work, including a seal in progress.
 pub struct Partition {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     /// The task that applies the log. Dropping the `JoinSet` aborts the task.
     applier: Mutex<JoinSet<()>>,
 }
@@ -60,8 +60,9 @@ pub(crate) struct Inner {
     pub(crate) shared: Arc<Shared>,
     pub(crate) reserved: SeriesReservations,
     pub(crate) proposed_series: Arc<ProposedSeries>,
+    pub(crate) rule_reserves: RuleReserves,
     /// The time to which the ages of the series refer, in milliseconds since the Unix epoch.
-    aged_at_ms: AtomicI64,
+    pub(crate) aged_at_ms: AtomicI64,
     pub(crate) ha_dedup: HaDeduplicator,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) log: Arc<dyn PartitionLog>,
@@ -98,7 +99,8 @@ impl Partition {
         let now_ms = clock.now_ms();
         for tenant in state.tenants.values_mut() {
             tenant.estimate_ages(now_ms);
-            tenant.active.advance(age_at(now_ms, tenant.max_time));
+            let expired = tenant.active.advance(age_at(now_ms, tenant.max_time));
+            tenant.active.remove_expired(&expired);
         }
         let from = state.applied;
         let (failure, _) = watch::channel(None);
@@ -119,6 +121,7 @@ impl Partition {
             shared,
             reserved: SeriesReservations::default(),
             proposed_series: Arc::default(),
+            rule_reserves: RuleReserves::default(),
             aged_at_ms: AtomicI64::new(now_ms),
             ha_dedup: HaDeduplicator::default(),
             log,
@@ -144,13 +147,6 @@ impl Partition {
         partition.estimate_activity();
         partition.stats();
         Ok(Arc::new(partition))
-    }
-
-    /// Derives from the newest timestamp of each active series when it becomes inactive. Call this
-    /// after applying entries that were written long ago, which otherwise count as current writes.
-    pub fn estimate_activity(&self) {
-        let now_ms = self.inner.clock.now_ms();
-        self.inner.shared.state.write().tenants.values_mut().for_each(|t| t.estimate_ages(now_ms));
     }
 
     /// Appends an encoded [`varve_wire::batch::WriteBatch`]. On return, all accepted samples are
@@ -255,79 +251,6 @@ impl Partition {
         hashes: HashRange,
     ) -> Selection<'a> {
         Selection::new(&self.inner.shared.state, tenant, matchers, hashes)
-    }
-
-    /// Returns the number of a tenant's series that count toward its series limit in `range`.
-    pub fn series_count(&self, tenant: &TenantId, range: HashRange) -> u64 {
-        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.active.series_in(range))
-    }
-
-    /// Returns the `limit` groups by the labels `by` that have the most active series in `range`, in
-    /// no particular order. Each item is a name such as `{cluster="eu-1"}` and the number of series.
-    /// Only the first call for `by` and `range` visits the series.
-    pub fn largest_groups(
-        &self,
-        tenant: &TenantId,
-        by: &[String],
-        range: HashRange,
-        limit: usize,
-    ) -> Vec<(String, u64)> {
-        group_counts::count(&self.inner.shared.state, tenant, by, range);
-        let state = self.inner.shared.state.read();
-        let largest = state.tenants.get(tenant).and_then(|tenant| {
-            Some(tenant.active.grouping(by, range)?.largest(limit, tenant.index.dictionary()))
-        });
-        largest.unwrap_or_default()
-    }
-
-    /// Stops counting the series that have not been written for 15 to 20 minutes toward the series
-    /// limits. Call this frequently on every replica. It has work to do once in five minutes.
-    ///
-    /// # Errors
-    /// Fails only if the runtime is shutting down.
-    pub async fn deactivate_idle_series(&self) -> Result<()> {
-        let (now_ms, shared) = (self.inner.clock.now_ms(), Arc::clone(&self.inner.shared));
-        let periods = age_at(now_ms, self.inner.aged_at_ms.swap(now_ms, Ordering::Relaxed));
-        if periods == 0 {
-            return Ok(());
-        }
-        blocking(shared.partition, move || {
-            let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
-            tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
-            shared.recount_memory();
-        })
-        .await
-    }
-
-    /// Stops counting deleted series toward the series limits of this replica, until they are written
-    /// again. These are the series that match any selector and whose newest sample is in `range`, or
-    /// all series of the tenant if there is no selector. The other active series of all tenants keep
-    /// their memory if they are released in the next five minutes.
-    ///
-    /// # Errors
-    /// Fails only if the runtime is shutting down.
-    pub async fn deactivate_deleted_series(
-        &self,
-        tenant: &TenantId,
-        selectors: &[Vec<Matcher>],
-        range: TimeRange,
-    ) -> Result<()> {
-        let (tenant, selectors) = (tenant.clone(), selectors.to_vec());
-        let (shared, has_ended) = (Arc::clone(&self.inner.shared), self.has_ended());
-        blocking(shared.partition, move || {
-            // No series returns to a head that has ended.
-            if !has_ended {
-                shared.state.write().tenants.values_mut().for_each(|t| t.active.start_deletion());
-            }
-            if selectors.is_empty() {
-                activity::advance(&shared.state, &tenant, INACTIVE);
-                shared.recount_memory();
-            }
-            for matchers in &selectors {
-                activity::deactivate(&shared.state, &tenant, matchers, range);
-            }
-        })
-        .await
     }
 
     /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if
@@ -506,42 +429,6 @@ impl Partition {
     /// Returns the partition's current and projected disk usage.
     pub fn disk_use(&self) -> DiskUse {
         DiskUse::of(&self.inner.shared.state.read(), self.inner.log.held_bytes())
-    }
-
-    /// Returns the growth in memory usage since the last seal, in bytes. This approximates the
-    /// memory that the next seal frees and the data that a restart replays.
-    pub fn unsealed_bytes(&self) -> u64 {
-        self.inner.shared.leases.unsealed.bytes()
-    }
-
-    /// Returns whether a tenant has at least as much unsealed data as the average tenant that has any.
-    pub fn has_much_unsealed(&self, tenant: &str) -> bool {
-        let state = self.inner.shared.state.read();
-        let (mut own, mut writers) = (0, 0);
-        for (id, one) in state.tenants.iter().filter(|(_, one)| one.unsealed > 0) {
-            own += if id.as_str() == tenant { one.unsealed as u64 } else { 0 };
-            writers += 1;
-        }
-        own > 0 && own * writers >= state.memory.unsealed
-    }
-
-    /// Returns the memory that the head has charged to [`HeadConfig::series_memory`], in bytes. It
-    /// is the estimated peak memory of the series and metadata, which includes building their block.
-    pub fn series_memory(&self) -> u64 {
-        self.inner.shared.leases.series.bytes()
-    }
-
-    /// Returns one tenant's part of [`Partition::series_memory`].
-    pub fn series_memory_of(&self, tenant: &TenantId) -> u64 {
-        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.head_memory().series)
-    }
-
-    /// Returns the part of [`Partition::series_memory`] that the metadata of one tenant uses, and
-    /// the part that the metadata of all tenants uses.
-    pub fn metadata_memory(&self, tenant: &TenantId) -> (u64, u64) {
-        let tenants = &self.inner.shared.state.read().tenants;
-        let own = tenants.get(tenant).map_or(0, |one| one.metadata_footprint);
-        (own, tenants.values().map(|one| one.metadata_footprint).sum())
     }
 
     /// Returns the windows that are due to be cut at `now_ms`, oldest first.

@@ -15,11 +15,13 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use varve_model::TenantId;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
+use crate::activity;
 use crate::ha_dedup::Writer;
+use crate::page_activity::INACTIVE;
 use crate::seal::Job;
 use crate::sealed::Files;
 use crate::series_map::PAGES_PER_LOCK;
-use crate::state::State;
+use crate::state::{ENDED, State};
 use crate::tenant::Tenant;
 use crate::windows::Windows;
 
@@ -72,6 +74,10 @@ impl Job {
                 }
             }
             while step(state, |state| state.finish_sweep(id)) {}
+            if self.next_reference == ENDED {
+                // No series returns to a head that has ended.
+                activity::advance_released(state, id, INACTIVE);
+            }
             if let Some(Tenant { active, .. }) = state.read().tenants.get(id) {
                 tenant.activity.released_active = active.released(true);
                 tenant.activity.released_inactive = active.released(false);

@@ -16,7 +16,7 @@ use varve_wire::batch::{BatchSeries, Sample, Samples};
 
 use crate::RefusalReason;
 use crate::Result;
-use crate::active_counts::ActiveCounts;
+use crate::active_counts::{ActiveCounts, RemovedSeries};
 use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::PairId;
@@ -190,7 +190,7 @@ impl Tenant {
         self.by_labels.insert(series.hash, reference);
         self.hash_counts.add(series.first_hash());
         self.memory += series.memory();
-        self.active.remove_released(labels, stable_hash);
+        self.active.remove_released(stable_hash);
         self.set_age(reference, 0);
     }
 
@@ -225,13 +225,19 @@ impl Tenant {
         let age = self.series.age(reference);
         let is_recent = |series: &Series| age_at(self.max_time, series.newest) < INACTIVE;
         let may_return = age < INACTIVE || self.series.get(reference).is_some_and(is_recent);
-        let labels = may_return.then(|| self.labels(reference));
+        let hash = may_return.then(|| self.labels(reference).hash64());
         self.set_age(reference, INACTIVE);
         let Some(series) = self.series.remove(reference) else { return };
-        let footprint = self.index.footprint();
+        let pairs = (age < INACTIVE).then(|| self.index.dictionary().cloned(&series.pairs));
+        let before = self.index.footprint();
         self.index.remove(&series.pairs);
-        if let Some(labels) = labels {
-            self.active.add_released(&labels, age, footprint - self.index.footprint());
+        match (hash, pairs) {
+            (Some(hash), Some(pairs)) => {
+                let (newest, footprint) = (series.newest, before - self.index.footprint());
+                self.active.add_released(hash, RemovedSeries { pairs, age, newest, footprint });
+            }
+            (Some(hash), None) => self.active.add_released_hash(hash, false),
+            (None, _) => {}
         }
         self.by_labels.remove(series.hash, reference);
         self.hash_counts.remove(series.first_hash());

@@ -53,6 +53,8 @@ pub(crate) struct Forwarder<'a> {
     /// The tenant's series limit for this request, or 0.
     pub(crate) max_series: u64,
     pub(crate) is_rule_result: bool,
+    /// The part of `max_series` that only rule results may use.
+    pub(crate) rule_reserve: u64,
     pub(crate) reached_limits: &'a ReachedLimits,
     pub(crate) out_of_order_window_ms: i64,
     pub(crate) deadline: Instant,
@@ -141,6 +143,7 @@ impl Forwarder<'_> {
 
     fn encode(&self, Route { partition, server, .. }: Route, pending: &Pending) -> AppendRequest {
         let (max_series, range_bits) = self.shards.share(partition, self.max_series);
+        let (rule_reserve, _) = self.shards.share(partition, self.rule_reserve);
         let request = AppendRequest {
             partition,
             batch: pending.batch.encode(),
@@ -152,6 +155,7 @@ impl Forwarder<'_> {
             series_groups: self.group_limits(pending),
             has_group_limits: self.limits.has_group_limits(),
             is_rule_result: self.is_rule_result,
+            rule_reserve,
             out_of_order_window_ms: self.out_of_order_window_ms,
             tenant: pending.batch.tenant.to_string(),
             ha_server: server,

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
 use varve_model::TenantId;
 use varve_otlp::DeltaPolicy;
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace::Span;
 use varve_service::{Admission, Producer, WriteFailure, WriteResult, Writer, decode_message};
 use varve_wire::remote_write::RawRequest;
@@ -213,12 +214,14 @@ impl Distributor {
             shards: &shards,
             max_series: limits.max_series.saturating_add(series_reserve),
             is_rule_result: matches!(producer, Some(Producer::Ruler)),
+            rule_reserve: series_reserve,
             reached_limits: &self.reached_limits,
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
             deadline,
             min_backoff: self.config.min_backoff.0,
         };
-        let mut outcome = forwarder.forward(plan.batches).await;
+        let mut outcome =
+            CpuShare::of(tenant.as_str()).measure(forwarder.forward(plan.batches)).await;
         outcome.refusals.merge(plan.refusals);
         let [samples, histograms, exemplars] = plan.dropped;
         // After an error, the sender retries the whole request, which is counted then.

@@ -60,6 +60,7 @@ impl Ingester {
             groups: group_limits(&request),
             has_group_limits: request.has_group_limits,
             is_rule_result: request.is_rule_result,
+            rule_reserve: request.rule_reserve,
             range_bits: request.range_bits,
             out_of_order_window_ms: request.out_of_order_window_ms,
         };

@@ -42,8 +42,9 @@ pub struct Config {
     /// Maximum number of blocks of 1 MiB or more uploaded concurrently, across all partitions. Each
     /// upload may buffer several parts in memory while the bucket is slow.
     pub upload_concurrency: usize,
-    /// Maximum number of series reads served concurrently. Further reads wait. Each read may occupy
-    /// two threads and buffer a few response frames until the querier has received the response.
+    /// Maximum number of series reads served concurrently. Further reads wait, and tenants take
+    /// turns. Each read may occupy two threads and buffer a few response frames until the querier has
+    /// received the response.
     pub select_concurrency: usize,
     /// Maximum memory for the lists of series that in-flight reads have selected, at 96 bytes per
     /// series. A read that would exceed it fails with 503, unless it is the only one or

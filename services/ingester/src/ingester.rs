@@ -21,7 +21,7 @@ use varve_disk::{Disk, RealDisk};
 use varve_head::HeadError;
 use varve_raft::Host;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
-use varve_runtime::{Clock, RateLimitedLog, ShutdownToken};
+use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken};
 use varve_wal::{SegmentLog, SegmentLogConfig};
 use varve_wire::v1::consensus_server::ConsensusServer;
 use varve_wire::v1::ingest_server::IngestServer;
@@ -137,7 +137,7 @@ pub struct Inner {
     pub(crate) catalog_reads: CatalogReads,
     pub(crate) shipped_reads: ShippedReads,
     pub(crate) cluster: Option<Cluster>,
-    pub(crate) selects: Arc<Semaphore>,
+    pub(crate) selects: Arc<FairSemaphore>,
     /// The budget for the snapshots of in-flight reads.
     pub(crate) read_memory: MemoryPool,
     /// Whether the ingester is transferring its leaderships before a shutdown.
@@ -246,7 +246,7 @@ pub fn start(
             single_build: Mutex::default(),
             damage_found: tokio::sync::Notify::new(),
             open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
-            selects: Arc::new(Semaphore::new(config.select_concurrency)),
+            selects: FairSemaphore::new(config.select_concurrency, usize::MAX),
             read_memory,
             config,
             topology: deps.topology,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tokio::sync::OwnedSemaphorePermit;
 use varve_head::{HeadRead, Partition};
 use varve_model::{HashRange, Matcher, TenantId, TimeRange};
+use varve_runtime::FairPermit;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::Lease;
 use varve_wire::{convert, v1};
@@ -32,7 +32,7 @@ pub(crate) struct Scope {
 
 /// The permission to hold a snapshot of recent series, and the memory reserved for it.
 pub(crate) struct ReadPermit {
-    _slot: OwnedSemaphorePermit,
+    _slot: FairPermit,
     memory: Lease,
     /// The unused part of [`READ_ALLOWANCE`].
     allowance: u64,
@@ -115,7 +115,7 @@ impl Ingester {
         operation: &'static str,
     ) -> Result<ReadPermit> {
         scope.cpu.turn().await;
-        let slot = Arc::clone(&self.selects).acquire_owned().await;
+        let slot = self.selects.acquire(scope.tenant.as_str()).await;
         let _slot = slot.map_err(|_| IngesterError::Interrupted(operation))?;
         let memory = self.read_memory.tenant(scope.tenant.as_str()).lease();
         Ok(ReadPermit { _slot, memory, allowance: READ_ALLOWANCE })

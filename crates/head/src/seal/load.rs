@@ -118,7 +118,7 @@ pub(crate) fn load(
         for (hashes, is_active) in
             [(activity.released_active, true), (activity.released_inactive, false)]
         {
-            hashes.into_iter().for_each(|hash| tenant.active.restore_released(hash, is_active));
+            hashes.into_iter().for_each(|hash| tenant.active.add_released_hash(hash, is_active));
         }
     }
     remove_orphans(&sealer)?;

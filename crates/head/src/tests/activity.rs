@@ -67,17 +67,27 @@ impl LimitedHead {
         self.fixture.partition.deactivate_idle_series().await.unwrap();
     }
 
-    /// Ships and releases all samples, like a deletion of the series whose ID matches `pattern`.
-    async fn delete(&self, pattern: &str) {
+    /// Ships and releases all samples.
+    async fn release(&self) {
         let (partition, id) = (&self.fixture.partition, tenant("t"));
         for key in partition.uncut() {
             let cut = partition.cut(key.window_end, true).await.unwrap().unwrap();
             partition.shipped(&cut, BTreeMap::from([(id.clone(), 7)])).await.unwrap();
         }
-        let selectors = [vec![Matcher::new(MatchOp::Regex, "id", pattern).unwrap()]];
-        partition.deactivate_deleted_series(&id, &selectors, TimeRange::ALL).await.unwrap();
         partition.release().await.unwrap();
         assert_eq!(partition.stats().tenants[&id].series, 0);
+    }
+
+    /// Deletes the samples in `range` of the series whose ID matches `pattern`.
+    async fn delete_in(&self, pattern: &str, range: TimeRange) {
+        let selectors = [vec![Matcher::new(MatchOp::Regex, "id", pattern).unwrap()]];
+        let (partition, id) = (&self.fixture.partition, tenant("t"));
+        partition.deactivate_deleted_series(&id, &selectors, range).await.unwrap();
+        self.release().await;
+    }
+
+    async fn delete(&self, pattern: &str) {
+        self.delete_in(pattern, TimeRange::ALL).await;
     }
 
     async fn restart(self) -> Self {
@@ -160,13 +170,64 @@ async fn returning_series_can_only_double_the_limit() {
 #[tokio::test]
 async fn deletion_frees_only_the_places_of_deleted_series() {
     for head in limited_heads().await {
-        assert_eq!((head.write(0..10).await, head.write(10..20).await), (10, 0));
+        // No group is counted before the deletion, as on a follower.
+        assert_eq!(head.write(0..10).await, 10);
         head.delete("[0-5]").await;
         assert_eq!(head.write(20..40).await, 6);
         assert_eq!(head.write(6..10).await, 4);
         assert_eq!(head.active(), 10);
         assert_eq!(head.write(40..50).await, 0);
         assert_eq!(head.write(0..6).await, 6, "deleted series that are still live can return");
+    }
+}
+
+#[tokio::test]
+async fn second_deletion_frees_the_places_of_released_series() {
+    for head in limited_heads().await {
+        assert_eq!(head.write(0..10).await, 10);
+        head.delete("[0-2]").await;
+        assert_eq!(head.write(20..21).await, 1);
+        head.delete("[3-5]").await;
+        head.delete_in("[6-9]", TimeRange::new(0, T0 - 1)).await;
+        assert_eq!(head.write(30..50).await, 5);
+        assert_eq!(head.write(6..10).await, 4);
+        assert_eq!(head.active(), 10);
+    }
+}
+
+#[tokio::test]
+async fn series_released_without_a_deletion_count_until_they_are_deleted() {
+    for head in limited_heads().await {
+        assert_eq!(head.write(0..10).await, 10);
+        head.release().await;
+        assert_eq!(head.write(20..40).await, 0);
+        head.delete("[0-5]").await;
+        assert_eq!(head.write(20..40).await, 6);
+    }
+}
+
+#[tokio::test]
+async fn returning_series_leave_the_reserve_to_rule_results() {
+    for returning in [0, 1, 10] {
+        let limits = AppendLimits { max_series: 10, ..AppendLimits::default() };
+        let mut head = LimitedHead { fixture: Fixture::new(1).await, limits };
+        head.write(0..10).await;
+        head.end(0..10).await;
+        assert_eq!(head.write(10..30).await, 10);
+        assert_eq!(head.write(10 - returning..20).await, u64::from(10 + returning));
+
+        head.limits = AppendLimits {
+            max_series: 12,
+            is_rule_result: true,
+            rule_reserve: 2,
+            ..AppendLimits::default()
+        };
+        assert_eq!(head.write(100..110).await, 2);
+        head.wait_minutes(5).await;
+        assert_eq!(head.write(110..120).await, 0);
+        head.end(100..101).await;
+        head.wait_minutes(5).await;
+        assert_eq!(head.write(110..120).await, 1);
     }
 }
 
@@ -187,8 +248,7 @@ async fn released_series_keep_their_places_after_a_restart() {
 #[tokio::test]
 async fn released_series_that_do_not_return_lose_their_places() {
     for head in limited_heads().await {
-        head.write(0..5).await;
-        head.write(5..10).await;
+        head.write(0..10).await;
         head.wait_minutes(10).await;
         head.delete("none").await;
         assert_eq!(head.write(20..40).await, 0);

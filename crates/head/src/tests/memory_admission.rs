@@ -40,7 +40,7 @@ impl SeriesMemory for NodeMemory {
     }
 }
 
-/// A partition whose memory is full of 50 series of the metric `healthy` and some of `flood`.
+/// A partition whose memory is full of 50 series of the metric `healthy` and some of `spike`.
 struct FullHead {
     fixture: Fixture,
     memory: NodeMemory,
@@ -53,7 +53,7 @@ impl FullHead {
         let memory = NodeMemory { partition, pending: MemoryPool::new(u64::MAX) };
         let head = Self { fixture, memory };
         assert_eq!(head.write("healthy", 100..150).await, 50);
-        assert!((1..50).contains(&head.write("flood", 1000..1500).await));
+        assert!((1..50).contains(&head.write("spike", 1000..1500).await));
         assert!(head.fixture.partition.series_memory() <= THRESHOLD);
         head
     }
@@ -75,16 +75,26 @@ impl FullHead {
         outcome.samples
     }
 
-    /// Ships and releases all samples, like a deletion of the metric `flood`.
-    async fn delete_flood(&self) {
-        let (partition, id) = (&self.fixture.partition, tenant("t"));
+    /// Ships and releases all samples.
+    async fn release(&self) {
+        let partition = &self.fixture.partition;
         for key in partition.uncut() {
             let cut = partition.cut(key.window_end, true).await.unwrap().unwrap();
-            partition.shipped(&cut, BTreeMap::from([(id.clone(), 7)])).await.unwrap();
+            partition.shipped(&cut, BTreeMap::from([(tenant("t"), 7)])).await.unwrap();
         }
-        let selectors = [vec![Matcher::new(MatchOp::Equal, METRIC_NAME, "flood").unwrap()]];
-        partition.deactivate_deleted_series(&id, &selectors, TimeRange::ALL).await.unwrap();
         partition.release().await.unwrap();
+    }
+
+    /// Deletes the metric `name`.
+    async fn delete(&self, name: &str) {
+        let selectors = [vec![Matcher::new(MatchOp::Equal, METRIC_NAME, name).unwrap()]];
+        let (partition, id) = (&self.fixture.partition, tenant("t"));
+        partition.deactivate_deleted_series(&id, &selectors, TimeRange::ALL).await.unwrap();
+        self.release().await;
+    }
+
+    async fn delete_spike(&self) {
+        self.delete("spike").await;
     }
 }
 
@@ -98,15 +108,15 @@ async fn concurrent_batches_with_refused_series_need_no_retry() {
 #[tokio::test]
 async fn deletion_frees_only_the_memory_of_deleted_series() {
     let head = FullHead::new().await;
-    head.delete_flood().await;
-    assert!((1..50).contains(&head.write("flood", 2000..2500).await));
+    head.delete_spike().await;
+    assert!((1..50).contains(&head.write("spike", 2000..2500).await));
     assert_eq!(head.write("healthy", 100..150).await, 50);
 }
 
 #[tokio::test]
 async fn released_series_that_do_not_return_free_their_memory() {
     let head = FullHead::new().await;
-    head.delete_flood().await;
+    head.delete_spike().await;
     head.fixture.clock.advance(Duration::from_secs(20 * 60));
     head.fixture.partition.deactivate_idle_series().await.unwrap();
     assert_eq!(head.fixture.partition.series_memory(), 0);
@@ -116,6 +126,22 @@ async fn released_series_that_do_not_return_free_their_memory() {
 async fn ended_head_keeps_no_memory_for_released_series() {
     let head = FullHead::new().await;
     head.fixture.partition.end().await.unwrap();
-    head.delete_flood().await;
+    head.delete_spike().await;
     assert_eq!(head.fixture.partition.series_memory(), 0);
+}
+
+#[tokio::test]
+async fn second_deletion_frees_the_memory_of_released_series() {
+    let head = FullHead::new().await;
+    head.delete("absent").await;
+    let before = head.fixture.partition.series_memory();
+    head.delete("healthy").await;
+    assert!((1..before / 2).contains(&head.fixture.partition.series_memory()));
+}
+
+#[tokio::test]
+async fn release_without_a_deletion_charges_only_the_labels() {
+    let head = FullHead::new().await;
+    head.release().await;
+    assert!((1..THRESHOLD / 2).contains(&head.fixture.partition.series_memory()));
 }

@@ -1,7 +1,8 @@
 //! The rule that decides how much of one node's series memory a tenant may add.
 //!
 //! All tenants may fill the first two thirds. The rest is a reserve for the tenants that have not
-//! grown, for the results of rules, and for series that a split or a move brings to the node.
+//! grown, for the results of rules, and for series that a split or a move brings to the node. The
+//! last twelfth is divided into equal shares, so that many growing tenants cannot use it up.
 
 use varve_head::SeriesOrigin;
 
@@ -17,6 +18,9 @@ pub(super) struct NodeMemory {
 
 /// Ratio of the free memory to the growth that a tenant may have within the reserve.
 const FREE_PER_GROWTH: u64 = 2;
+/// Number of equal shares in the last part of the reserve. It is the default of
+/// `tenants.max_tenants`.
+const GUARANTEED_SHARES: u64 = 1000;
 
 impl NodeMemory {
     /// Returns the usage from which the tenants that have grown are refused.
@@ -38,8 +42,12 @@ impl NodeMemory {
             SeriesOrigin::Moved => self.limit,
         };
         let free = self.limit.saturating_sub(self.current);
-        let in_reserve = free.saturating_sub(growth.saturating_mul(FREE_PER_GROWTH));
-        open_until.saturating_sub(self.current).max(in_reserve / (FREE_PER_GROWTH + 1))
+        let last_part = self.limit / 12;
+        let in_reserve =
+            free.saturating_sub(last_part).saturating_sub(growth.saturating_mul(FREE_PER_GROWTH));
+        let in_share = (last_part / GUARANTEED_SHARES).saturating_sub(growth).min(free);
+        let open = open_until.saturating_sub(self.current);
+        open.max(in_reserve / (FREE_PER_GROWTH + 1)).max(in_share)
     }
 
     /// Returns the bytes of metadata that a tenant may add, if it has `own` of `total` bytes. All
@@ -69,15 +77,25 @@ mod tests {
     }
 
     #[test]
-    fn each_flood_leaves_memory_for_later_tenants_rules_and_moves() {
+    fn each_spike_leaves_memory_for_later_tenants_rules_and_moves() {
         let mut node = NodeMemory { limit: 9_000, current: 3_000, retiring: 0 };
         assert!(!node.is_high());
         assert_eq!(fill(&mut node, SeriesOrigin::Sender), 3_000);
         assert!(node.is_high());
         assert_eq!(node.allowance(SeriesOrigin::Rule, 3_000), 750);
-        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 1_000);
-        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 666);
-        assert_eq!(fill(&mut node, SeriesOrigin::Moved), 1_334);
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 750);
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 500);
+        assert_eq!(fill(&mut node, SeriesOrigin::Moved), 1_750);
         assert_eq!(node.allowance(SeriesOrigin::Sender, 0), 0);
+    }
+
+    #[test]
+    fn many_growing_tenants_leave_a_share_for_a_quiet_tenant() {
+        let mut node = NodeMemory { limit: 1_200_000_000, current: 0, retiring: 0 };
+        for _ in 0..999 {
+            fill(&mut node, SeriesOrigin::Sender);
+        }
+        assert_eq!(fill(&mut node, SeriesOrigin::Sender), 100_000);
+        assert!(node.current <= node.limit);
     }
 }

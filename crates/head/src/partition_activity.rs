@@ -1,0 +1,92 @@
+//! The methods of [`Partition`] that count and deactivate the series under the series limits. See
+//! [`crate::activity`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use varve_model::{HashRange, Matcher, TenantId, TimeRange};
+
+use crate::page_activity::{INACTIVE, age_at};
+use crate::partition::blocking;
+use crate::{Partition, Result, activity, group_counts};
+
+impl Partition {
+    /// Derives from the newest timestamp of each active series when it becomes inactive. Call this
+    /// after applying entries that were written long ago, which otherwise count as current writes.
+    pub fn estimate_activity(&self) {
+        let now_ms = self.inner.clock.now_ms();
+        self.inner.shared.state.write().tenants.values_mut().for_each(|t| t.estimate_ages(now_ms));
+    }
+
+    /// Returns the number of a tenant's series that count toward its series limit in `range`.
+    pub fn series_count(&self, tenant: &TenantId, range: HashRange) -> u64 {
+        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.active.series_in(range))
+    }
+
+    /// Returns the `limit` groups by the labels `by` that have the most active series in `range`, in
+    /// no particular order. Each item is a name such as `{cluster="eu-1"}` and the number of series.
+    /// Only the first call for `by` and `range` visits the series.
+    pub fn largest_groups(
+        &self,
+        tenant: &TenantId,
+        by: &[String],
+        range: HashRange,
+        limit: usize,
+    ) -> Vec<(String, u64)> {
+        group_counts::count(&self.inner.shared.state, tenant, by, range);
+        let state = self.inner.shared.state.read();
+        let largest = state.tenants.get(tenant).and_then(|tenant| {
+            Some(tenant.active.grouping(by, range)?.largest(limit, tenant.index.dictionary()))
+        });
+        largest.unwrap_or_default()
+    }
+
+    /// Stops counting the series that have not been written for 15 to 20 minutes toward the series
+    /// limits. Call this frequently on every replica. It has work to do once in five minutes.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn deactivate_idle_series(&self) -> Result<()> {
+        let (now_ms, inner) = (self.inner.clock.now_ms(), Arc::clone(&self.inner));
+        let periods = age_at(now_ms, self.inner.aged_at_ms.swap(now_ms, Ordering::Relaxed));
+        if periods == 0 {
+            return Ok(());
+        }
+        blocking(inner.shared.partition, move || {
+            let shared = &inner.shared;
+            let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
+            tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
+            inner.rule_reserves.remove_inactive(&shared.state.read());
+            shared.recount_memory();
+        })
+        .await
+    }
+
+    /// Stops counting deleted series toward the series limits of this replica, until they are written
+    /// again. These are the series that match any selector and whose newest sample is in `range`, or
+    /// all series of the tenant if there is no selector. The other active series of all tenants keep
+    /// their memory if they are released in the next five minutes.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn deactivate_deleted_series(
+        &self,
+        tenant: &TenantId,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<()> {
+        let (tenant, selectors) = (tenant.clone(), selectors.to_vec());
+        let shared = Arc::clone(&self.inner.shared);
+        blocking(shared.partition, move || {
+            shared.state.write().tenants.values_mut().for_each(|t| t.active.start_deletion());
+            if selectors.is_empty() {
+                activity::advance(&shared.state, &tenant, INACTIVE);
+            }
+            for matchers in &selectors {
+                activity::deactivate(&shared.state, &tenant, matchers, range);
+            }
+            shared.recount_memory();
+        })
+        .await
+    }
+}
