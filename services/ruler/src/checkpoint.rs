@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use varve_ruler_state::{StateStore, Upload};
 use varve_runtime::random_bytes;
 
+use crate::missing_results::MissingResults;
 use crate::rules::GroupKey;
 use crate::state::Output;
 
@@ -39,18 +40,10 @@ pub(crate) struct Position {
     /// The first missed slot that has not been caught up.
     pub(crate) missed_since_ms: Option<i64>,
     pub(crate) output: Option<Output>,
-    /// The recording rules whose last result is missing, by name.
-    pub(crate) failures: BTreeMap<String, Failure>,
-}
-
-/// The reason why the result of a rule is missing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Failure {
-    /// The query or the write failed, and will be repeated.
-    Unavailable,
-    /// A limit has refused some of the samples.
-    Refused,
+    /// The results that the group has not caught up on yet.
+    pub(crate) missing: MissingResults,
+    /// The names of the recording rules whose last result was partly refused.
+    pub(crate) refused: BTreeSet<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -64,8 +64,8 @@ pub struct Config {
     pub concurrency: usize,
     /// Maximum memory for the pending, firing and recently resolved alerts of all tenants. One tenant
     /// gets at most seven eighths. A rule that would exceed it fails and creates no alerts, but its
-    /// existing alerts continue. The queue of each Alertmanager may use the same amount. The default
-    /// scales with the memory limit.
+    /// existing alerts continue. The queue of each Alertmanager may use the same amount, and all queues
+    /// together three times that amount. The default scales with the memory limit.
     pub max_alert_memory: ByteSize,
     /// Maximum memory for the labels of the series that recording rules have last written. One tenant
     /// gets at most seven eighths. A rule that would exceed it stores its result and reports an error,

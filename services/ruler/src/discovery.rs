@@ -37,7 +37,7 @@ pub(crate) enum ForEachValues {
 /// The rules read from files and from the bucket, cached between discovery runs.
 #[derive(Default)]
 pub(crate) struct DiscoveryCache {
-    uploaded: UploadedGroups,
+    uploaded: Arc<UploadedGroups>,
     files: HashMap<PathBuf, CachedFile>,
     /// The `for_each` values, by tenant and label.
     label_values: BTreeMap<(TenantId, String), LabelValues>,
@@ -179,7 +179,7 @@ impl Ruler {
         errors.extend(self.uploaded.error());
         self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
         let uploaded = self.uploaded.groups();
-        cache.uploaded = uploaded.as_deref().cloned().unwrap_or_default();
+        cache.uploaded = uploaded.clone().unwrap_or_default();
         errors.extend(self.refresh_label_values(cache, &sources, values).await);
         cache.has_succeeded |=
             values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();
@@ -200,7 +200,7 @@ impl Ruler {
             }
         }
         let mut ignored = Vec::new();
-        for ((tenant, file), groups) in &cache.uploaded {
+        for ((tenant, file), groups) in &*cache.uploaded {
             self.shared.tenants.add_existing(tenant);
             for config in groups {
                 let key = plain_key(tenant, file, config);

@@ -18,6 +18,7 @@ mod kubernetes;
 mod limits;
 mod listing;
 mod metrics;
+mod missing_results;
 mod removed;
 mod rule_quota;
 mod ruler;

@@ -102,11 +102,20 @@ impl RuleLimits {
     }
 }
 
-/// Checks that a tenant may have uploaded groups with a total [`weight`] of `own`, if the uploaded
-/// groups of all other tenants have a weight of `foreign`.
-pub(crate) fn check_memory(own: usize, foreign: usize, limit: ByteSize) -> Result<(), String> {
-    let available = (limit.as_usize() / MEMORY_PER_RULE).saturating_sub(foreign);
-    let share = available - available / 8;
+/// Checks that a tenant may have uploaded groups with a total [`weight`] of `own`. `others` has the
+/// total weight of each other tenant.
+///
+/// A tenant can hold more than its share, for example after the limit was lowered. The excess does not
+/// count against the other tenants.
+pub(crate) fn check_memory(
+    own: usize,
+    others: impl IntoIterator<Item = usize>,
+    limit: ByteSize,
+) -> Result<(), String> {
+    let share_of = |available: usize| available - available / 8;
+    let capacity = limit.as_usize() / MEMORY_PER_RULE;
+    let foreign: usize = others.into_iter().map(|other| other.min(share_of(capacity))).sum();
+    let share = share_of(capacity.saturating_sub(foreign));
     if own > share {
         return Err(format!(
             "the tenant's uploaded groups would count as {own} rules, but its share of {} bytes \
@@ -138,4 +147,16 @@ pub(crate) fn weight(group: &GroupConfig) -> usize {
     }
     let count = group.rules.len().max(MIN_GROUP_WEIGHT);
     count.max(bytes / BYTES_PER_RULE).max(fields / FIELDS_PER_RULE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tenant_beyond_its_share_leaves_memory_for_other_tenants() {
+        let limit = ByteSize(640 * MEMORY_PER_RULE as u64);
+        assert_eq!(check_memory(70, [30_000], limit), Ok(()));
+        assert!(check_memory(71, [30_000], limit).is_err());
+    }
 }

@@ -1,7 +1,7 @@
 //! Selects the groups that fit into each tenant's `max_rules`.
 //!
 //! The limit only keeps new groups from starting. A group that any ruler has evaluated stays, so
-//! neither a flood of `for_each` values nor a lower limit resolves an alert.
+//! neither a spike of `for_each` values nor a lower limit resolves an alert.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -13,7 +13,9 @@ use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
+use varve_model::TenantId;
 use varve_ruler_state::StateStore;
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{Caller, InactiveClusters, Progress, Querier, TenantRegistry, Writer};
@@ -107,6 +109,8 @@ pub struct Ruler {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
+    /// The locks of the tenants that have uploads in flight.
+    pub(crate) upload_locks: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
     /// The groups that have been deleted but not ended yet.
     deleted: tokio::sync::Mutex<DeletedGroups>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
@@ -146,6 +150,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         groups: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
+        cycle_cache: Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
@@ -160,6 +165,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         shared,
         notifier: deps.notifier,
         uploaded: Uploaded::new(deps.bucket, deps.store),
+        upload_locks: Mutex::default(),
         rulers: deps.rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
@@ -271,12 +277,15 @@ impl Ruler {
     }
 
     /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
-    /// `Reload` RPC.
-    pub async fn reload(&self) {
+    /// `Reload` RPC. The work counts toward the CPU share of `tenant`, whose rules have changed.
+    pub async fn reload(&self, tenant: &str) {
         if self.has_role {
-            self.uploaded.refresh().await;
+            let share = CpuShare::of(tenant);
+            share.turn().await;
+            share.measure(self.uploaded.refresh()).await;
             if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
-                self.sync_groups().await;
+                share.turn().await;
+                share.measure(self.sync_groups()).await;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The rules API: lists groups and manages uploaded groups.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -27,13 +28,13 @@ impl Ruler {
         Ok(RulerClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
     }
 
-    /// Reloads the uploaded rules on all rulers. An unreachable ruler picks up the change with
+    /// Reloads the uploaded rules on the other rulers. An unreachable ruler picks up the change with
     /// its next periodic read of the bucket.
-    async fn reload_all(&self) {
-        self.reload().await;
+    async fn reload_others(&self, tenant: &TenantId) {
         let others = self.other_rulers();
         let reload = async |address: &Address| {
-            let response = self.client(address)?.reload(v1::ReloadRequest {}).await;
+            let request = v1::ReloadRequest { tenant: tenant.to_string() };
+            let response = self.client(address)?.reload(request).await;
             response.map_err(|e| status::error("ruler", &e))
         };
         for (address, result) in others.iter().zip(join_all(others.iter().map(reload)).await) {
@@ -43,33 +44,43 @@ impl Ruler {
         }
     }
 
+    /// Returns the lock that serializes a tenant's uploads on this node. Concurrent uploads would each
+    /// pass the limits, and together exceed them.
+    fn upload_lock(&self, tenant: &TenantId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.upload_locks.lock();
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(tenant.clone()).or_default())
+    }
+
     /// Checks the upload of `config` as the group `key` against the tenant's limits.
     async fn check_upload_limits(&self, key: &GroupKey, config: &GroupConfig) -> Result<(), Error> {
         let limits = (self.shared.limits)(&key.tenant);
         let refused =
             |cause| Error::invalid(format!("failed to upload group {:?}: {cause}", key.name));
-        if let Some(count) = RuleStore::count_unless_stored(&self.shared.bucket, key).await? {
-            limits.check_group_count(count + 1).map_err(refused)?;
-        }
-        limits.check_group(config).map_err(refused)?;
         let configured = self.configured_weight(&key.tenant).await;
-        let (new, mut replaced, mut kept, mut foreign) = (weight(config), 0, 0, 0);
+        let (new, mut replaced, mut kept, mut kept_groups) = (weight(config), None, 0, 0);
         let uploaded = self.uploaded.groups().unwrap_or_default();
+        let mut others = BTreeMap::<&TenantId, usize>::new();
         for ((tenant, file), groups) in &*uploaded {
             for group in groups {
                 match (*tenant == key.tenant, *file == key.file && group.name == key.name) {
-                    (true, true) => replaced = weight(group),
-                    (true, false) => kept += weight(group),
-                    (false, _) => foreign += weight(group),
+                    (true, true) => replaced = Some(weight(group)),
+                    (true, false) => (kept, kept_groups) = (kept + weight(group), kept_groups + 1),
+                    (false, _) => *others.entry(tenant).or_default() += weight(group),
                 }
             }
         }
+        if replaced.is_none() {
+            limits.check_group_count(kept_groups + 1).map_err(refused)?;
+        }
+        limits.check_group(config).map_err(refused)?;
         // A tenant that exceeds a limit must still be able to edit its groups.
-        if new <= replaced {
+        if new <= replaced.unwrap_or(0) {
             return Ok(());
         }
         limits.check_weight(configured + kept + new).map_err(refused)?;
-        check_memory(kept + new, foreign, self.config.max_uploaded_rule_memory).map_err(refused)
+        check_memory(kept + new, others.into_values(), self.config.max_uploaded_rule_memory)
+            .map_err(refused)
     }
 
     /// Checks that an uploaded group compiles within the memory of its request and of its tenant.
@@ -164,12 +175,15 @@ impl Rules for Ruler {
         let config: GroupConfig = config.map_err(|e| Error::invalid(e.to_string()))?;
         let name = config.name.clone();
         let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
+        let exclusive = self.upload_lock(&tenant).lock_owned().await;
         self.check_not_configured(&key).await?;
         self.check_upload_limits(&key, &config).await?;
         self.check_compiles(key, &config, memory).await?;
         self.shared.tenants.admit(&tenant).await?;
         RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config).await?;
-        self.reload_all().await;
+        self.reload(tenant.as_str()).await;
+        drop(exclusive);
+        self.reload_others(&tenant).await;
         Ok(())
     }
 
@@ -190,7 +204,8 @@ impl Rules for Ruler {
         for group in groups {
             RuleStore::delete(&self.shared.bucket, &tenant, &namespace, &group.name).await?;
         }
-        self.reload_all().await;
+        self.reload(tenant.as_str()).await;
+        self.reload_others(&tenant).await;
         Ok(())
     }
 }

@@ -76,6 +76,27 @@ pub(crate) struct RuleAlerts {
     pub(crate) alerts: Alerts,
 }
 
+/// The part of a [`SavedState`] that identifies its group and rules. It is fast to parse, because it
+/// has no alerts.
+#[derive(Deserialize)]
+pub(crate) struct StateSummary {
+    pub(crate) group: String,
+    #[serde(default)]
+    rules: Vec<RuleSummary>,
+}
+
+#[derive(Deserialize)]
+struct RuleSummary {
+    identity: String,
+}
+
+impl StateSummary {
+    /// Returns whether the state has a rule with the given [`Signature::identity`].
+    pub(crate) fn has_rule(&self, identity: &str) -> bool {
+        self.rules.iter().any(|rule| rule.identity == identity)
+    }
+}
+
 /// The JSON form of [`SavedState`].
 #[derive(Serialize, Deserialize)]
 struct StateObject {

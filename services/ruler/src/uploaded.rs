@@ -3,6 +3,7 @@
 //! A task of its own reads them from the bucket. A copy in the state store lets a ruler start while
 //! the bucket is unavailable.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,9 +33,9 @@ pub(crate) struct Uploaded {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Replica {
+struct Replica<'a> {
     /// The tenant, name and groups of each namespace.
-    namespaces: Vec<(String, String, Vec<GroupConfig>)>,
+    namespaces: Vec<(String, String, Cow<'a, [GroupConfig]>)>,
 }
 
 impl Uploaded {
@@ -49,8 +50,8 @@ impl Uploaded {
         if current.as_ref().is_none_or(|(_, known)| *known < version)
             && let Some(Replica { namespaces }) = self.store.get(OBJECT)
         {
-            let entry = |(tenant, name, groups): (String, _, _)| {
-                Some(((TenantId::new(&tenant).ok()?, name), groups))
+            let entry = |(tenant, name, groups): (String, _, Cow<'_, [_]>)| {
+                Some(((TenantId::new(&tenant).ok()?, name), groups.into_owned()))
             };
             *current =
                 Some((Arc::new(namespaces.into_iter().filter_map(entry).collect()), version));
@@ -92,10 +93,10 @@ impl Uploaded {
     fn replace(&self, groups: UploadedGroups) {
         let mut version = self.store.version(OBJECT);
         if *self.groups().unwrap_or_default() != groups {
-            let entry = |((tenant, name), groups): (&(TenantId, String), &Vec<_>)| {
-                (tenant.to_string(), name.clone(), groups.clone())
-            };
-            let replica = Replica { namespaces: groups.iter().map(entry).collect() };
+            let entries = groups.iter().map(|((tenant, name), groups)| {
+                (tenant.to_string(), name.clone(), Cow::from(groups))
+            });
+            let replica = Replica { namespaces: entries.collect() };
             version = self.store.put(OBJECT, &replica, Upload::Never);
         }
         *self.current.lock() = Some((Arc::new(groups), version));

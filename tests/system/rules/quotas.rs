@@ -166,6 +166,25 @@ fn tenants_share_the_memory_for_uploaded_rules() {
 }
 
 #[test]
+fn concurrent_uploads_do_not_exceed_the_share_of_their_tenant() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    // The share holds 42 rules, and each group counts as five.
+    let config = "ruler: {max_uploaded_rule_memory: 768KiB}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let spawn_upload = |i: u32| {
+        let url = varve.url("/config/v1/rules/ns");
+        let group = format!("{{name: g{i}, rules: [{{alert: A, expr: up}}]}}");
+        std::thread::spawn(move || {
+            Client::new("noisy", TIMEOUT).write(&url, "application/yaml", group).status
+        })
+    };
+    let uploads: Vec<_> = (0..20).map(spawn_upload).collect();
+    let statuses = uploads.into_iter().map(|thread| thread.join().expect("join the thread"));
+    assert_eq!(statuses.filter(|status| *status == 202).count(), 8);
+    assert_eq!(upload(&varve, "quiet", "g", "{alert: A, expr: up}").status, 202);
+}
+
+#[test]
 fn recording_rule_beyond_the_output_memory_stores_its_result_and_ends_its_earlier_series() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "ruler: {max_output_memory: 64KiB}";

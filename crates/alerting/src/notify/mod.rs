@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use prometheus::Registry;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use varve_model::date::CivilTime;
 use varve_model::{Labels, TenantId};
 use varve_relabel::{Rule as Relabel, relabel};
 use varve_runtime::Files;
+use varve_runtime::memory::MemoryPool;
 
 use crate::alerts::TENANT_LABEL;
 use crate::metrics::Metrics;
@@ -40,17 +41,40 @@ struct PostableAlert {
     annotations: BTreeMap<String, String>,
     ends_at: String,
     starts_at: String,
-    #[serde(rename = "generatorURL")]
-    generator_url: String,
+    /// The link to the rule's expression, which the alerts of one evaluation share.
+    #[serde(rename = "generatorURL", serialize_with = "serialize_text")]
+    generator_url: Arc<str>,
     labels: BTreeMap<String, String>,
 }
 
+fn serialize_text<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(text)
+}
+
 impl PostableAlert {
-    /// Returns the approximate memory in bytes.
-    fn memory(&self) -> usize {
+    fn new(tenant: &str, labels: &Labels, alert: &OutgoingAlert, generator_url: Arc<str>) -> Self {
+        Self {
+            tenant: tenant.to_owned(),
+            annotations: alert.annotations.clone(),
+            ends_at: rfc3339(alert.ends_ms),
+            starts_at: rfc3339(alert.starts_ms),
+            generator_url,
+            labels: labels
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        }
+    }
+
+    /// Returns the approximate memory in bytes, without a URL that is shared with the `adjacent` alert
+    /// in the queue.
+    fn memory(&self, adjacent: Option<&Self>) -> u64 {
+        let url = &self.generator_url;
+        let is_shared = adjacent.is_some_and(|other| Arc::ptr_eq(&other.generator_url, url));
+        let url_bytes = if is_shared { 0 } else { url.len() };
         let pairs = self.labels.iter().chain(&self.annotations);
         let text: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
-        POSTABLE_OVERHEAD + self.generator_url.len() + text
+        (POSTABLE_OVERHEAD + url_bytes + text) as u64
     }
 }
 
@@ -70,7 +94,7 @@ pub struct Notifier {
     shared: Vec<Arc<Targets>>,
     routing: RwLock<Arc<Routing>>,
     labels_tenants: AtomicBool,
-    max_queue_bytes: usize,
+    queue_memory: MemoryPool,
     metrics: Metrics,
 }
 
@@ -79,7 +103,8 @@ impl Notifier {
     /// dropped.
     ///
     /// `external_labels` are added to alerts that lack them. `external_url` is the base of
-    /// generator URLs. `max_queue_bytes` limits the memory of each Alertmanager's queue.
+    /// generator URLs. `max_queue_bytes` limits the memory of each Alertmanager's queue. All queues
+    /// together use at most three times as much.
     ///
     /// # Errors
     /// Fails if a certificate or secret cannot be read, or the metrics are already registered.
@@ -92,9 +117,10 @@ impl Notifier {
     ) -> Result<Self, String> {
         let AlertingConfig { alert_relabel_configs, alertmanagers } = config;
         let metrics = Metrics::new(registry).map_err(|e| e.to_string())?;
+        let queue_memory = queue::pool(max_queue_bytes);
         let set = |config: &AlertmanagerConfig| {
             let client = Client::new(config, metrics.clone())?;
-            Ok(Targets::start(config.clone(), client, max_queue_bytes))
+            Ok(Targets::start(config.clone(), client, queue_memory.clone()))
         };
         Ok(Self {
             external_labels,
@@ -103,7 +129,7 @@ impl Notifier {
             shared: alertmanagers.iter().map(set).collect::<Result<_, String>>()?,
             routing: RwLock::default(),
             labels_tenants: AtomicBool::new(false),
-            max_queue_bytes,
+            queue_memory,
             metrics,
         })
     }
@@ -117,7 +143,7 @@ impl Notifier {
         default: &[AlertmanagerConfig],
         tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
     ) {
-        let updated = self.routing().updated(default, tenants, self.max_queue_bytes, &self.metrics);
+        let updated = self.routing().updated(default, tenants, &self.queue_memory, &self.metrics);
         *self.routing.write() = Arc::new(updated);
     }
 
@@ -154,21 +180,11 @@ impl Notifier {
         failing
     }
 
-    fn to_postable(&self, tenant: &str, labels: &Labels, alert: &OutgoingAlert) -> PostableAlert {
-        let expr = if alert.expr.len() <= MAX_LINKED_EXPR_BYTES { &*alert.expr } else { "" };
+    fn generator_url(&self, expr: &str) -> Arc<str> {
+        let expr = if expr.len() <= MAX_LINKED_EXPR_BYTES { expr } else { "" };
         let expr = varve_template::query_escape(expr);
         let base_url = self.external_url.trim_end_matches('/');
-        PostableAlert {
-            tenant: tenant.to_owned(),
-            annotations: alert.annotations.clone(),
-            ends_at: rfc3339(alert.ends_ms),
-            starts_at: rfc3339(alert.starts_ms),
-            generator_url: format!("{base_url}/graph?g0.expr={expr}&g0.tab=1"),
-            labels: labels
-                .iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
-        }
+        format!("{base_url}/graph?g0.expr={expr}&g0.tab=1").into()
     }
 }
 
@@ -194,13 +210,16 @@ impl AlertSink for Notifier {
         };
         let alerts: Vec<(Labels, OutgoingAlert)> =
             alerts.into_iter().filter_map(relabeled).collect();
-        for targets in self.targets_of(tenant) {
-            for batch in alerts.chunks(MAX_BATCH_SIZE) {
-                let postable = batch.iter().filter_map(|(labels, alert)| {
-                    let labels = relabel(labels, targets.alert_relabeling())?;
-                    Some(self.to_postable(tenant, &labels, alert))
-                });
-                targets.send(&postable.collect::<Vec<_>>());
+        for of_rule in alerts.chunk_by(|(_, a), (_, b)| a.expr == b.expr) {
+            let url = self.generator_url(&of_rule[0].1.expr);
+            for targets in self.targets_of(tenant) {
+                for batch in of_rule.chunks(MAX_BATCH_SIZE) {
+                    let postable = batch.iter().filter_map(|(labels, alert)| {
+                        let labels = relabel(labels, targets.alert_relabeling())?;
+                        Some(PostableAlert::new(tenant, &labels, alert, Arc::clone(&url)))
+                    });
+                    targets.send(&postable.collect::<Vec<_>>());
+                }
             }
         }
     }

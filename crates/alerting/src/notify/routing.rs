@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use varve_runtime::memory::MemoryPool;
+
 use super::client::Client;
 use super::targets::Targets;
 use crate::AlertmanagerConfig;
@@ -28,7 +30,7 @@ impl Routing {
         &self,
         default: &[AlertmanagerConfig],
         tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
-        max_queue_bytes: usize,
+        queue_memory: &MemoryPool,
         metrics: &Metrics,
     ) -> Self {
         let mut entries: HashMap<String, Arc<Targets>> = HashMap::new();
@@ -36,7 +38,7 @@ impl Routing {
             let entry = entries.entry(format!("{config:?}")).or_insert_with_key(|key| {
                 self.entries.get(key).cloned().unwrap_or_else(|| {
                     let client = Client::for_tenant(config, metrics.clone());
-                    Targets::start(config.clone(), client, max_queue_bytes)
+                    Targets::start(config.clone(), client, queue_memory.clone())
                 })
             });
             Arc::clone(entry)

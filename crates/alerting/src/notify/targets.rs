@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use varve_model::Labels;
 use varve_relabel::{Rule as Relabel, relabel};
+use varve_runtime::memory::MemoryPool;
 
 use super::PostableAlert;
 use super::client::Client;
@@ -22,7 +23,7 @@ pub(super) struct Targets {
     config: AlertmanagerConfig,
     client: Client,
     queues: Mutex<BTreeMap<String, queue::Sender>>,
-    max_queue_bytes: usize,
+    queue_memory: MemoryPool,
 }
 
 impl Targets {
@@ -30,10 +31,10 @@ impl Targets {
     pub(super) fn start(
         config: AlertmanagerConfig,
         client: Client,
-        max_queue_bytes: usize,
+        queue_memory: MemoryPool,
     ) -> Arc<Self> {
         let interval = config.dns_sd_configs.iter().map(|dns| dns.refresh_interval.0).min();
-        let targets = Arc::new(Self { config, client, queues: Mutex::default(), max_queue_bytes });
+        let targets = Arc::new(Self { config, client, queues: Mutex::default(), queue_memory });
         targets.set_addresses(targets.static_addresses());
         if let Some(interval) = interval {
             tokio::spawn(refresh_dns(
@@ -96,7 +97,7 @@ impl Targets {
         queues.retain(|address, _| addresses.contains(address));
         for address in addresses {
             queues.entry(address).or_insert_with_key(|address| {
-                let (sender, receiver) = queue::channel(self.max_queue_bytes);
+                let (sender, receiver) = queue::channel(&self.queue_memory);
                 tokio::spawn(deliver(self.client.clone(), address.clone(), receiver));
                 sender
             });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::results::alert_samples;
 use super::{GroupState, Shared};
 use crate::rules::{Group, GroupKey, Kind, Rule};
-use crate::state::{self, RuleAlerts, SavedState};
+use crate::state::{self, RuleAlerts, SavedState, StateSummary};
 
 /// Maximum age of a saved state from which alerts are adopted. Prometheus has the same limit for
 /// restoring alerts.
@@ -19,7 +19,15 @@ const MOVE_TOLERANCE_MS: i64 = 5_000;
 
 /// The saved states of all groups, or `None` if they are not parsed yet. Groups that start
 /// together share them.
-pub(crate) type StateCache = Option<Vec<(GroupKey, Arc<SavedState>)>>;
+pub(crate) type StateCache = Option<Vec<CachedState>>;
+
+/// The saved state of one group.
+pub(crate) struct CachedState {
+    key: GroupKey,
+    summary: StateSummary,
+    /// The whole state, once a search has needed it.
+    parsed: Option<Arc<SavedState>>,
+}
 
 impl Shared {
     /// Makes the next search read the saved states again.
@@ -36,12 +44,9 @@ impl Shared {
                 new_rules.push((i, rule));
             }
         }
-        if new_rules.is_empty() {
-            return;
-        }
-        let others = self.other_states(&group.key);
         let continuous_since = self.clock.now_ms() - 2 * group.interval - MOVE_TOLERANCE_MS;
         for (i, rule) in new_rules {
+            let others = self.other_states(&group.key, &rule.signature().identity);
             let Some((source, evaluated_ms)) = self.find_source(&group, rule, &others) else {
                 continue;
             };
@@ -78,13 +83,13 @@ impl Shared {
             .max_by_key(|(old, at)| (old.signature == signature, !old.alerts.is_empty(), *at))
     }
 
-    /// Returns the recent saved states of the other groups with the tenant and `for_each` value of
-    /// `key`, including deleted groups.
-    fn other_states(&self, key: &GroupKey) -> Vec<Arc<SavedState>> {
+    /// Returns the recent saved states that have a rule with the given identity. They belong to the
+    /// other groups with the tenant and `for_each` value of `key`, including deleted groups.
+    fn other_states(&self, key: &GroupKey, identity: &str) -> Vec<Arc<SavedState>> {
         let read = |(name, _): (String, i64)| {
-            let id =
-                state::is_group_state(&name).then(|| self.store.get::<SavedState>(&name))??.group;
-            Some((GroupKey::from_id(&id)?, Arc::new(self.saved_state(&id))))
+            let summary: StateSummary =
+                state::is_group_state(&name).then(|| self.store.get(&name))??;
+            Some(CachedState { key: GroupKey::from_id(&summary.group)?, summary, parsed: None })
         };
         let mut cache = self.state_cache.lock();
         let all =
@@ -94,7 +99,12 @@ impl Shared {
         let is_recent = |state: &SavedState| {
             state.evaluated_ms.max(self.store.version(&state::name(&state.group))) > oldest
         };
-        let others = all.iter().filter(|(other, _)| other != key && other.has_scope_of(key));
-        others.map(|(_, state)| Arc::clone(state)).filter(|state| is_recent(state)).collect()
+        let others = all.iter_mut().filter(|other| {
+            other.key != *key && other.key.has_scope_of(key) && other.summary.has_rule(identity)
+        });
+        let parse = |CachedState { summary, parsed, .. }: &mut CachedState| {
+            Arc::clone(parsed.get_or_insert_with(|| Arc::new(self.saved_state(&summary.group))))
+        };
+        others.map(parse).filter(|state| is_recent(state)).collect()
     }
 }

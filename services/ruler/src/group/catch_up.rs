@@ -10,7 +10,7 @@ use varve_alerting::alerts::Alert;
 
 use super::GroupRunner;
 use super::state::{Gap, GroupState, RuleState};
-use crate::checkpoint::Failure;
+use crate::rules::{Kind, Rule};
 use crate::schedule::Schedule;
 
 /// The missed slots that still have to be evaluated.
@@ -68,9 +68,26 @@ impl GroupRunner {
         Some(catch_up).filter(|catch_up| !catch_up.slots.is_empty())
     }
 
-    /// Records the first slot of the catch-up, so that the next owner can continue with it.
+    /// Records the first slot of the catch-up, so that the next owner can continue with it. The
+    /// results of earlier slots are no longer missing.
     pub(super) fn record_missed(&self, catch_up: Option<&CatchUp>) {
-        self.state.lock().missed_since_ms = catch_up.and_then(|c| c.slots.front().copied());
+        let first = catch_up.and_then(|c| c.slots.front().copied());
+        self.state.lock().missed_since_ms = first;
+        self.missing.lock().remove_before(first.unwrap_or(i64::MAX));
+    }
+
+    /// Records that the selected recording rules have no results for `slots`.
+    pub(super) fn record_missing_results(
+        &self,
+        slots: &Range<i64>,
+        is_selected: impl Fn(&Rule, &RuleState) -> bool,
+    ) {
+        let (state, mut missing) = (self.state.lock(), self.missing.lock());
+        for (rule, rule_state) in state.group.rules.iter().zip(&state.rules) {
+            if matches!(rule.kind, Kind::Record(_)) && is_selected(rule, rule_state) {
+                missing.add(&rule.name, slots);
+            }
+        }
     }
 
     /// Replays missed slots until one fails or `may_continue` returns `false`. After the last slot,
@@ -113,8 +130,6 @@ impl RuleState {
     ///
     /// Only a live evaluation fires or resolves an alert, because only it sends notifications.
     fn close_gap(&mut self, replayed: Self, replayed_ms: i64) {
-        // The failure has ended, so the groups that read this rule's output can catch up too.
-        self.failure.take_if(|failure| *failure == Failure::Unavailable);
         match self.gap.take() {
             None => {}
             Some(Gap::Open) => {

@@ -13,11 +13,10 @@ use varve_runtime::block_in_place;
 use varve_runtime::cpu::CpuShare;
 
 use super::alert_quota::{Growth, Usage};
-use super::failure::RuleError;
+use super::failure::{Failure, RuleError};
 use super::results::alert_samples;
 use super::state::Gap;
 use super::{GroupRunner, GroupState, RuleState};
-use crate::checkpoint::Failure;
 use crate::rules::{Group, Kind, Rule};
 use varve_alerting::alerts::{self, Durations};
 use varve_service::OutputSample;
@@ -85,6 +84,7 @@ impl GroupRunner {
     ) -> Vec<Result<(), RuleError>> {
         let rules = group.rules[first..].iter().take(MAX_BATCH_RULES);
         let rules: Vec<&Rule> = rules.take_while(|rule| rule.depends_on_first <= first).collect();
+        let failed_inputs = self.failed_inputs(group, first, state, at);
         let exprs = rules.iter().map(|rule| rule.expr.as_str());
         let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
         let (mut outcomes, mut output) = (Vec::with_capacity(rules.len()), Vec::new());
@@ -98,7 +98,7 @@ impl GroupRunner {
             let result =
                 result.unwrap_or_else(|| Err(Error::execution("the querier returned no result")));
             // A result that is computed from missing input could not be replaced later.
-            let lacking = self.lacking_input(group, (first, rule), state);
+            let lacking = failed_inputs.error_of(rule);
             let blocking = lacking.clone().filter(RuleError::is_retryable);
             let result = blocking.as_ref().map_or(result, |lacking| Err(lacking.error.clone()));
             let is_large = result.as_ref().is_ok_and(|samples| samples.len() > MAX_INLINE_RESULT);
@@ -129,7 +129,7 @@ impl GroupRunner {
                 (state.started_ms, state.duration) = (started_ms, duration);
             }
         }
-        self.write(group, output, &mut outcomes, at, is_live).await;
+        share.measure(self.write(group, output, &mut outcomes, at, is_live)).await;
         outcomes
     }
 

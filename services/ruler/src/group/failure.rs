@@ -1,11 +1,26 @@
 //! The errors of rules, and their effect on the rules that read the missing results.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use varve_model::{Error, ErrorKind};
 
-use super::{GroupRunner, GroupState};
-use crate::checkpoint::{Failure, Position};
+use super::{GroupRunner, GroupState, RuleState};
+use crate::checkpoint::Position;
 use crate::rules::{Group, Kind, Rule};
+
+/// The reason why the result of a rule is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The query or the write failed or was missed, and will be repeated.
+    Unavailable,
+    /// A limit has refused some of the samples.
+    Refused,
+}
+
+/// The recording rules whose results are missing or incomplete, each with its name.
+pub(super) struct FailedInputs(Vec<(String, Failure)>);
 
 /// The reason why a rule is not healthy.
 #[derive(Clone)]
@@ -46,15 +61,43 @@ impl RuleError {
     }
 }
 
+impl FailedInputs {
+    /// Returns the error for `rule` if it reads one of the failed rules.
+    pub(super) fn error_of(&self, rule: &Rule) -> Option<RuleError> {
+        let read = self.0.iter().filter(|(name, _)| rule.inputs.contains(name));
+        let (name, failure) = read.min_by_key(|(_, kind)| *kind != Failure::Unavailable)?;
+        Some(RuleError::lacking_input(name, *failure))
+    }
+}
+
 impl GroupRunner {
-    /// Returns the error for a rule that reads a failed recording rule, either among the `earlier`
-    /// first rules of its group or in another group.
-    pub(super) fn lacking_input(
+    /// Records that the recording rules whose live evaluation has failed have no results for `slots`.
+    ///
+    /// This includes rules that lack an input, unless they are part of a cycle. A failure would
+    /// otherwise circulate, and the rules would never recover.
+    pub(super) async fn record_failed_results(&self, group: &Group, slots: Range<i64>) {
+        let has_failed = |state: &RuleState| state.failure == Some(Failure::Unavailable);
+        let lacks_input = self.state.lock().rules.iter().any(|at| at.lacks_input && has_failed(at));
+        let cyclic = match lacks_input {
+            true => self.shared.cyclic_rules(&group.key.tenant).await,
+            false => Arc::default(),
+        };
+        self.record_missing_results(&slots, |rule, state| {
+            has_failed(state) && !(state.lacks_input && cyclic.contains(&rule.name))
+        });
+    }
+
+    /// Returns the recording rules that lack a complete result for the slot `at`, among the `earlier`
+    /// first rules of this group and in its input groups.
+    ///
+    /// Call this before the queries, because a missing result can arrive after a query has run.
+    pub(super) fn failed_inputs(
         &self,
         group: &Group,
-        (earlier, rule): (usize, &Rule),
+        earlier: usize,
         state: &Mutex<GroupState>,
-    ) -> Option<RuleError> {
+        at: i64,
+    ) -> FailedInputs {
         let mut failed = Vec::new();
         for (rule, state) in group.rules.iter().zip(&state.lock().rules).take(earlier) {
             let failure = state.failure.filter(|_| matches!(rule.kind, Kind::Record(_)));
@@ -62,18 +105,22 @@ impl GroupRunner {
         }
         let now = self.shared.clock.now_ms();
         for input in self.input_groups().iter() {
-            let read = |at: &Position| (at.failures.clone(), at.next_ms);
-            let position = self.shared.checkpoints.live(&input.key.id(), now, read);
+            let required = self.required_position(input, at);
+            let read = |position: &Position| {
+                // If the input is behind, a query reads the last slot that the input has attempted.
+                let missing = position.missing.rules_at(required.min(position.next_ms));
+                let missing = missing.map(|name| (name.clone(), Failure::Unavailable));
+                let refused = position.refused.iter().map(|name| (name.clone(), Failure::Refused));
+                (missing.chain(refused).collect::<Vec<_>>(), position.next_ms)
+            };
             // A failure lasts until the next evaluation, which a dead cluster never has.
-            if let Some((failures, next_ms)) = position
-                && !self.shared.waits_for_cluster(input, next_ms)
+            if let Some((failures, next_ms)) =
+                self.shared.checkpoints.live(&input.key.id(), now, read)
+                && !self.waits_for_other_cluster(input, next_ms)
             {
                 failed.extend(failures);
             }
         }
-        failed.retain(|(name, _)| rule.inputs.contains(name));
-        let (name, failure) =
-            failed.iter().min_by_key(|(_, kind)| *kind != Failure::Unavailable)?;
-        Some(RuleError::lacking_input(name, *failure))
+        FailedInputs(failed)
     }
 }

@@ -69,6 +69,7 @@ impl GroupRunner {
                 let catch_up = catch_up.get_or_insert_with(|| CatchUp::new(self.state()));
                 catch_up.add(schedule, next..slot, now() - self.shared.catch_up_window);
                 self.open_gap();
+                self.record_missing_results(&(next..slot), |_, _| true);
                 self.record_interruption(next);
                 is_resuming = true;
             }
@@ -91,6 +92,7 @@ impl GroupRunner {
             }
             is_resuming = self.state.lock().evaluated_ms != slot;
             next = schedule.after(slot);
+            self.record_failed_results(&group, slot..next).await;
             overruns = if !is_missed && now() - started_ms > interval { overruns + 1 } else { 0 };
             if overruns > MAX_CAUGHT_UP_OVERRUNS {
                 // As in Prometheus, a group that is too slow for its interval skips slots.
@@ -99,8 +101,9 @@ impl GroupRunner {
                 next = reached;
             }
             self.record_missed(catch_up.as_ref());
-            self.save();
-            // Other groups wait for a catch-up only while it makes progress.
+            self.save_paced().await;
+            // Other groups wait for a catch-up only while it makes progress. Otherwise, their rules
+            // fail for the slots whose input is missing.
             let is_stuck = is_missed || replay == Replay::Failed;
             let replaying = catch_up.as_ref().and_then(|c| c.slots.front()).filter(|_| !is_stuck);
             self.report_position(replaying.copied().unwrap_or(next));

@@ -3,6 +3,7 @@
 mod adoption;
 mod alert_quota;
 mod catch_up;
+mod cycle_cache;
 mod evaluation;
 mod failure;
 mod lifecycle;
@@ -30,11 +31,13 @@ use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
 use crate::limits::RuleLimitsFn;
 use crate::metrics::Metrics;
+use crate::missing_results::MissingResults;
 use crate::rules::{Group, GroupKey, MetadataFeatures, Rule};
 use crate::storage::Storage;
 use adoption::StateCache;
 pub(crate) use alert_quota::AlertQuota;
 use alert_quota::GroupShare;
+use cycle_cache::CycleCache;
 use persistence::LastSave;
 pub(crate) use results::alert_samples;
 pub(crate) use state::{GroupState, RuleState};
@@ -66,6 +69,7 @@ pub(crate) struct Shared {
     /// groups only resend their alerts.
     pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) state_cache: Mutex<StateCache>,
+    pub(crate) cycle_cache: Mutex<CycleCache>,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
     pub(crate) metadata_features: MetadataFeatures,
@@ -109,6 +113,8 @@ pub(crate) struct GroupRunner {
     state: Mutex<GroupState>,
     /// The group's part of the alert limits. It is locked after `state`.
     alert_share: Mutex<GroupShare>,
+    /// The results that are not caught up yet. This field is locked after `state`.
+    missing: Mutex<MissingResults>,
     last_save: Mutex<LastSave>,
     wait: Mutex<Option<Wait>>,
     input_groups: Mutex<InputGroups>,
@@ -120,11 +126,13 @@ impl GroupRunner {
     /// Creates a runner that continues from the state of the group's previous owner.
     pub(crate) fn restore(shared: &Arc<Shared>, group: &Arc<Group>, term: u64) -> Self {
         let (last_save, state) = (LastSave::load(shared, group), shared.load_state(group));
+        let position = shared.checkpoints.latest(&group.key.id()).unwrap_or_default();
         let runner = Self {
             shared: Arc::clone(shared),
             term,
             group: Mutex::new(Arc::clone(group)),
             changed: Notify::new(),
+            missing: Mutex::new(position.missing),
             last_save: Mutex::new(last_save),
             alert_share: Mutex::new(GroupShare::new(&shared.alert_quota, &state)),
             state: Mutex::new(state),

@@ -6,11 +6,16 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use varve_ruler_state::Upload;
+use varve_runtime::run_cpu_intensive;
 
+use super::failure::Failure;
 use super::{GroupRunner, GroupState, Shared};
 use crate::checkpoint::Position;
 use crate::rules::{Group, Kind};
-use crate::state::{self, SavedState};
+use crate::state::{self, SavedState, StateSummary};
+
+/// Maximum number of alerts in a state that [`GroupRunner::save_paced`] saves on a serving thread.
+const MAX_INLINE_ALERTS: usize = 100;
 
 /// The saved state that equals the state in memory.
 pub(super) struct LastSave {
@@ -53,7 +58,7 @@ impl Shared {
         let known: HashSet<String> = existing.iter().map(|id| state::name(id)).collect();
         let names = self.store.list().into_iter().map(|(name, _)| name);
         let unknown = names.filter(|name| state::is_group_state(name) && !known.contains(name));
-        let saved = unknown.filter_map(|name| Some(self.store.get::<SavedState>(&name)?.group));
+        let saved = unknown.filter_map(|name| Some(self.store.get::<StateSummary>(&name)?.group));
         let positioned = self.checkpoints.ids().into_iter();
         let positioned =
             positioned.filter(|id| !existing.contains(id) && self.saved_state(id).evaluated_ms > 0);
@@ -83,6 +88,17 @@ impl GroupRunner {
         self.save_if(false);
     }
 
+    /// Saves the state like [`Self::save`]. A large state waits for the tenant's share of CPU time.
+    pub(super) async fn save_paced(&self) {
+        let alerts: usize = self.state.lock().rules.iter().map(|rule| rule.alerts.len()).sum();
+        if alerts > MAX_INLINE_ALERTS {
+            let group = self.group();
+            run_cpu_intensive(group.key.tenant.as_str(), || self.save()).await;
+        } else {
+            self.save();
+        }
+    }
+
     /// Saves the state with its position, from which release 0.1.0 can continue too.
     pub(super) fn save_for_handover(&self) {
         let has_evaluated = self.state.lock().evaluated_ms > 0;
@@ -107,15 +123,18 @@ impl GroupRunner {
     pub(super) fn report_position(&self, next_ms: i64) {
         let LastSave { version: state_version, evaluated_ms, .. } = *self.last_save.lock();
         let state = self.state.lock();
-        // Inherited failures are omitted, or groups that read each other would never recover.
-        let rules = state.group.rules.iter().zip(&state.rules);
-        let own =
-            rules.filter(|(rule, at)| matches!(rule.kind, Kind::Record(_)) && !at.lacks_input);
-        let failures =
-            own.filter_map(|(rule, at)| Some((rule.name.clone(), at.failure?))).collect();
-        let (output, missed_since_ms) = (state.last_output(), state.missed_since_ms);
-        let position =
-            Position { evaluated_ms, state_version, next_ms, missed_since_ms, output, failures };
+        let refused = state.group.rules.iter().zip(&state.rules).filter(|(rule, at)| {
+            matches!(rule.kind, Kind::Record(_)) && at.own_failure() == Some(Failure::Refused)
+        });
+        let position = Position {
+            evaluated_ms,
+            state_version,
+            next_ms,
+            missed_since_ms: state.missed_since_ms,
+            output: state.last_output(),
+            missing: self.missing.lock().clone(),
+            refused: refused.map(|(rule, _)| rule.name.clone()).collect(),
+        };
         self.shared.checkpoints.set(&state.group.key, position, self.shared.clock.now_ms());
     }
 }

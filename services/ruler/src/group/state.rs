@@ -8,7 +8,7 @@ use varve_alerting::alerts::{Alert, Alerts};
 use varve_model::LabelSet;
 use varve_runtime::memory::Lease;
 
-use crate::checkpoint::Failure;
+use super::failure::Failure;
 use crate::rules::{Group, Kind, Rule, Signature, predecessors};
 use crate::state::{Output, RuleAlerts, SavedState};
 
@@ -34,6 +34,13 @@ pub(crate) struct RuleState {
     pub(super) is_new: bool,
     /// Evaluations that the rule has missed and that are not caught up yet.
     pub(super) gap: Option<Gap>,
+}
+
+impl RuleState {
+    /// Returns the rule's failure, unless it is inherited from an input.
+    pub(super) fn own_failure(&self) -> Option<Failure> {
+        self.failure.filter(|_| !self.lacks_input)
+    }
 }
 
 /// A period in which a rule was not evaluated. Its conditions may have ended in this period, so the

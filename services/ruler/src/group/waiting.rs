@@ -69,9 +69,8 @@ impl Shared {
         earliest.filter(|horizon| horizon.time_ms < present.time_ms).unwrap_or(present)
     }
 
-    /// Returns whether the slot `next_ms` of a group is overdue because its cluster is behind. Such a
-    /// group must not delay the rules of other clusters.
-    pub(super) fn waits_for_cluster(&self, group: &Group, next_ms: i64) -> bool {
+    /// Returns whether the slot `next_ms` of a group is overdue because its cluster is behind.
+    fn waits_for_cluster(&self, group: &Group, next_ms: i64) -> bool {
         let (now, Horizon { time_ms, limit }) = (self.clock.now_ms(), self.horizon(group));
         let oldest = now - self.catch_up_window.max(self.max_wait);
         next_ms < now - ON_TIME_MS
@@ -159,11 +158,28 @@ impl GroupRunner {
         let now = self.shared.clock.now_ms();
         let was_missed = slot <= *self.interrupted_until_ms.lock();
         let has_time = now < slot + self.group().interval / 2;
-        let required = if was_missed || has_time { slot } else { slot.min(now - ON_TIME_MS) };
+        let required = self.required_position(input, slot);
+        let required =
+            if was_missed || has_time { required } else { required.min(now - ON_TIME_MS) };
         let next_ms = self.shared.checkpoints.live(&input.key.id(), now, |at| at.next_ms);
         next_ms.is_some_and(|next_ms| {
-            next_ms < required && !self.shared.waits_for_cluster(input, next_ms)
+            next_ms < required && !self.waits_for_other_cluster(input, next_ms)
         })
+    }
+
+    /// Returns the time before which this group needs all slots of `input` to evaluate `slot`. A group
+    /// with a greater query offset than its input does not read the latest slots.
+    pub(super) fn required_position(&self, input: &Group, slot: i64) -> i64 {
+        slot - (self.group().offset - input.offset).max(0)
+    }
+
+    /// Returns whether the slot `next_ms` of `input` is overdue because another cluster is behind. Such
+    /// an input must not delay this group.
+    ///
+    /// The progress of a cluster is an estimate that can move backward. This group can therefore have
+    /// started a slot for which its own cluster now appears to be behind.
+    pub(super) fn waits_for_other_cluster(&self, input: &Group, next_ms: i64) -> bool {
+        input.key.each != self.group().key.each && self.shared.waits_for_cluster(input, next_ms)
     }
 
     /// Returns the other groups whose output this group reads.
@@ -171,9 +187,9 @@ impl GroupRunner {
         let all = self.shared.groups();
         let mut cached = self.input_groups.lock();
         if !std::ptr::eq(cached.0.as_ptr(), Arc::as_ptr(&all)) {
-            let key = self.group().key.clone();
+            let own = all.get(&self.group().key);
             let reads = |other: &&Arc<Group>| {
-                other.key != key && all.get(&key).is_some_and(|own| own.reads_from(other))
+                own.is_some_and(|own| own.reads_from(other) && other.key != own.key)
             };
             *cached = (Arc::downgrade(&all), all.values().filter(reads).cloned().collect());
         }

@@ -34,6 +34,19 @@ impl Inputs {
         self.0.iter().any(|matchers| matchers.iter().all(|matcher| matcher.matches(metric)))
     }
 
+    /// Returns the positions of the selected names in the sorted `metrics`, once for each selector.
+    pub(super) fn positions<'a>(&'a self, metrics: &'a [&'a str]) -> impl Iterator<Item = usize> {
+        self.0.iter().flat_map(move |matchers| {
+            let candidates = match &matchers[..] {
+                [only] if only.op() == MatchOp::Equal => {
+                    metrics.binary_search(&only.value()).map_or(0..0, |at| at..at + 1)
+                }
+                _ => 0..metrics.len(),
+            };
+            candidates.filter(move |at| matchers.iter().all(|m| m.matches(metrics[*at])))
+        })
+    }
+
     fn contains_any(&self, metrics: &BTreeSet<String>) -> bool {
         self.0.iter().any(|matchers| match &matchers[..] {
             [only] if only.op() == MatchOp::Equal => metrics.contains(only.value()),

@@ -2,6 +2,7 @@
 //! (files and uploads).
 
 mod compiled;
+mod cycles;
 mod dependencies;
 mod files;
 mod format;
@@ -13,6 +14,7 @@ mod stored;
 mod tests;
 
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
+pub(crate) use cycles::cyclic_rules;
 pub(crate) use files::{CachedFile, paths};
 pub(crate) use format::{GroupConfig, RuleFile, Strategy};
 pub(crate) use memory::action_bytes;

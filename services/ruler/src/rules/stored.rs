@@ -8,7 +8,6 @@ use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
 use varve_runtime::config;
 
-use super::GroupKey;
 use super::format::{GroupConfig, RuleFile};
 
 /// Maximum size of a group's object.
@@ -75,19 +74,6 @@ impl RuleStore {
             }
         }
         Ok(all)
-    }
-
-    /// Returns the number of the tenant's groups, or `None` if the group `key` is one of them.
-    ///
-    /// # Errors
-    /// Fails if the bucket cannot be listed.
-    pub(crate) async fn count_unless_stored(
-        bucket: &Bucket,
-        key: &GroupKey,
-    ) -> Result<Option<usize>, Error> {
-        let objects = bucket.list(&paths::rules().join(key.tenant.as_str())).await?;
-        let own = path(&key.tenant, &key.file, &key.name);
-        Ok(objects.iter().all(|object| object.path != own).then_some(objects.len()))
     }
 
     /// Writes a group, replacing any group of the same name in the namespace.

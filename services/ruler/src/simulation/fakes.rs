@@ -71,6 +71,8 @@ pub(super) struct Data {
     pub(super) broken_until_ms: i64,
     /// The metric whose queries fail with a retryable error.
     pub(super) failing: Option<&'static str>,
+    /// The evaluation time from which the queries of `failing` succeed.
+    pub(super) failing_until_ms: Option<i64>,
     /// The extra duration of the next query.
     pub(super) stall: Duration,
     /// The expression and time of each successful rule query, in order.
@@ -104,7 +106,9 @@ impl Querier for FakeStorage {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let mut data = self.data.lock();
-        if data.failing.is_some_and(|metric| text.starts_with(metric)) {
+        if data.failing.is_some_and(|metric| text.starts_with(metric))
+            && data.failing_until_ms.is_none_or(|until_ms| time_ms < until_ms)
+        {
             return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
         }
         let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;

@@ -1,5 +1,6 @@
 //! Tests of waiting, ownership and resending on a simulated clock.
 
+mod chains;
 mod fakes;
 mod ownership;
 mod waiting;

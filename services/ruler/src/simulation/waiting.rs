@@ -19,6 +19,19 @@ fn recovering(delivered_ms: i64) -> TenantProgress {
     TenantProgress { recovering, ..TenantProgress::default() }
 }
 
+/// Asserts that the last evaluation of `reader` for each time since `since_ms` has followed the
+/// evaluation of `input` that it reads.
+fn assert_follows_input(world: &World, reader: &str, input: &str, since_ms: i64) {
+    world.assert_no_gap(reader);
+    let queries = world.data.lock().queries.clone();
+    for time in world.evaluations(reader).into_iter().filter(|time| *time >= since_ms) {
+        let is_input =
+            |(expr, at): &(String, i64)| expr == input && (time - MINUTE..time).contains(at);
+        let last = queries.iter().rposition(|(expr, at)| expr == reader && *at == time).unwrap();
+        assert!(queries[..last].iter().any(is_input), "{reader} at {time}: {queries:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn group_waits_for_its_cluster_and_keeps_its_alert_firing() {
     let mut all = groups("eu", BROKEN);
@@ -109,6 +122,60 @@ async fn groups_catch_up_after_their_inputs_on_any_ruler() {
             _ => {}
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_repeat_the_slots_that_their_input_has_failed_to_catch_up() {
+    let readers =
+        (0..6).map(|i| format!("{{name: r{i}, rules: [{{record: r{i}, expr: copy + {i}}}]}}"));
+    let input = "{name: input, rules: [{record: copy, expr: load}]}".to_owned();
+    let world = World::new(3, groups("", &readers.chain([input]).collect::<Vec<_>>().join(",")));
+    world.run(3).await;
+    let outage_ms = world.now();
+    world.set_progress(recovering(outage_ms));
+    world.run(9).await;
+    // The live evaluations of the input succeed, but its catch-up fails.
+    world.data.lock().failing = Some("load");
+    world.data.lock().failing_until_ms = Some(outage_ms + 5 * MINUTE);
+    world.set_progress(TenantProgress::default());
+    world.run(3).await;
+    world.data.lock().failing = None;
+    world.run(4).await;
+    (0..6).for_each(|i| assert_follows_input(&world, &format!("copy + {i}"), "load", outage_ms));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_catch_up_does_not_block_the_alerts_that_read_live_results() {
+    let rules = "{name: input, rules: [{record: copy, expr: load}, {record: other, expr: idle}]}, \
+                 {name: reader, rules: [{alert: Broken, expr: broken or copy}]}";
+    let world = World::new(1, groups("", rules));
+    world.data.lock().broken_until_ms = 0;
+    world.data.lock().failing = Some("idle");
+    world.run(3).await;
+    world.set_progress(recovering(world.now()));
+    world.run(9).await;
+    world.set_progress(TenantProgress::default());
+    world.data.lock().broken_until_ms = i64::MAX;
+    world.run(3).await;
+    assert_eq!(world.alertmanager.history("Broken"), (1, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_does_not_overtake_its_input_if_the_progress_of_its_cluster_moves_backward() {
+    let rules = "{name: input, rules: [{record: copy, expr: slow}]}, \
+                 {name: reader, rules: [{record: total, expr: copy}]}";
+    let world = World::new(1, groups("eu", rules));
+    world.run(3).await;
+    let cut_ms = world.now();
+    world.set_progress(cluster_progress(cut_ms));
+    world.run(9).await;
+    world.set_progress(cluster_progress(i64::MAX));
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    world.set_progress(cluster_progress(cut_ms));
+    world.run(1).await;
+    world.set_progress(cluster_progress(i64::MAX));
+    world.run(2).await;
+    assert_follows_input(&world, r#"copy{cluster="eu"}"#, r#"slow{cluster="eu"}"#, cut_ms);
 }
 
 #[tokio::test(start_paused = true)]

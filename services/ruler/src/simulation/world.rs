@@ -177,6 +177,7 @@ impl World {
             groups: Mutex::new(Arc::clone(&self.groups)),
             is_ready: watch::Sender::new(true),
             state_cache: Mutex::default(),
+            cycle_cache: Mutex::default(),
             external_labels: Labels::empty(),
             external_url: String::new(),
             metadata_features: MetadataFeatures { inference: false, labels: false },

@@ -201,9 +201,9 @@ impl v1::ruler_server::Ruler for RulerServices {
 
     async fn reload(
         &self,
-        _: Request<v1::ReloadRequest>,
+        request: Request<v1::ReloadRequest>,
     ) -> Result<Response<v1::ReloadResponse>, Status> {
-        self.ruler.reload().await;
+        self.ruler.reload(&request.get_ref().tenant).await;
         Ok(Response::new(v1::ReloadResponse {}))
     }
 
