@@ -11,7 +11,7 @@ use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 use varve_runtime::memory::with_roles;
 
 use crate::cluster::ClusterCommand;
-use crate::config::{Config, Role};
+use crate::config::{Config, ConfigFile, Role};
 use crate::demo::DemoFlags;
 use crate::rules::RulesCommand;
 use crate::tenants::TenantsCommand;
@@ -168,24 +168,26 @@ impl RunFlags {
     /// Warnings are returned instead of logged, because logging can only be
     /// initialized after the configuration is loaded.
     pub(crate) fn load_config(&self) -> Result<Settings<Config>, Failure> {
+        let file = self.config_file.as_deref().map(ConfigFile::read).transpose()?;
+        let combine = || self.combine(file.as_ref());
         // The default sizes depend on the roles, which the file may set.
-        let roles = self.combine()?.value.role_names();
-        let Settings { value: mut config, mut warnings } = with_roles(&roles, || self.combine())?;
+        let roles = combine()?.value.role_names();
+        let Settings { value: mut config, mut warnings } = with_roles(&roles, combine)?;
         warnings.extend(config.read_objstore()?);
         warnings.extend(config.divide_memory());
         config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
         Ok(Settings { value: config, warnings })
     }
 
-    /// Reads the configuration file and applies the flags.
-    fn combine(&self) -> Result<Settings<Config>, Failure> {
+    /// Parses the configuration file and applies the flags.
+    fn combine(&self, file: Option<&ConfigFile<'_>>) -> Result<Settings<Config>, Failure> {
         let mut variables = if self.config_expand_env {
             Variables::from_environment()
         } else {
             Variables::disabled()
         };
-        let Settings { value: mut config, warnings } = match &self.config_file {
-            Some(path) => Config::read(path, &mut variables)?,
+        let Settings { value: mut config, warnings } = match file {
+            Some(file) => file.parse(&mut variables)?,
             None => Settings::default(),
         };
         config.variables = variables;

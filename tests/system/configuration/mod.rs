@@ -3,6 +3,7 @@
 mod checks;
 mod variables;
 
+use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -64,6 +65,21 @@ fn default_configuration_round_trips() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let printed = check(dir.path(), "{}\n", &[]).expect("the default is valid");
     assert_eq!(check(dir.path(), &printed, &[]).as_ref(), Ok(&printed));
+}
+
+#[test]
+fn configuration_file_can_be_a_pipe() {
+    let (reader, mut writer) = std::io::pipe().expect("create a pipe");
+    writer.write_all(b"ruler: {concurrency: 3}").expect("write the configuration");
+    drop(writer);
+    let output = Command::new(BINARY)
+        .args(["config", "check", "--config-file", "/dev/stdin"])
+        .stdin(reader)
+        .output()
+        .expect("run varve");
+    let config: Value =
+        parse(&String::from_utf8_lossy(&output.stdout)).expect("the output is YAML");
+    assert_eq!(config["ruler"]["concurrency"], "3");
 }
 
 #[test]

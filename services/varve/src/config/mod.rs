@@ -17,15 +17,27 @@ use self::settings::{BucketSection, DEPRECATED_KEYS};
 pub(crate) use self::settings::{Config, Role};
 use crate::cli::Failure;
 
-impl Config {
-    /// Reads a configuration file. Unknown keys are rejected, and deprecated keys produce warnings.
-    pub(crate) fn read(path: &Path, variables: &mut Variables) -> Result<Settings<Self>, Failure> {
+/// The content of a configuration file. The file can be a pipe, so it is read only once.
+pub(crate) struct ConfigFile<'a> {
+    path: &'a Path,
+    text: String,
+}
+
+impl<'a> ConfigFile<'a> {
+    pub(crate) fn read(path: &'a Path) -> Result<Self, Failure> {
         let text = std::fs::read_to_string(path)
             .map_err(|e| format!("failed to read configuration file {}: {e}", path.display()))?;
-        parse_file(path, &text, DEPRECATED_KEYS, variables)
-            .map_err(|e| format!("invalid configuration file {e}").into())
+        Ok(Self { path, text })
     }
 
+    /// Parses the content. Unknown keys are rejected, and deprecated keys produce warnings.
+    pub(crate) fn parse(&self, variables: &mut Variables) -> Result<Settings<Config>, Failure> {
+        parse_file(self.path, &self.text, DEPRECATED_KEYS, variables)
+            .map_err(|e| format!("invalid configuration file {e}").into())
+    }
+}
+
+impl Config {
     /// Reads `bucket.objstore_config_file`, if it is set. Returns its warnings.
     pub(crate) fn read_objstore(&mut self) -> Result<Vec<String>, Failure> {
         let Some(path) = &self.bucket.objstore_config_file else { return Ok(Vec::new()) };

@@ -1,5 +1,5 @@
 //! The breakdown of the process's memory by component, read from the components' metrics, and the
-//! memory that is set aside at startup.
+//! memory that is reserved at startup.
 
 use std::cmp::Reverse;
 
@@ -27,7 +27,7 @@ const COMPONENTS: [(&str, &str, MemoryUse); 12] = [
 
 /// Charges the caches and other fixed sizes to the pool of the process, so that no request borrows
 /// their memory.
-pub(super) fn set_aside_fixed_sizes(config: &Config) -> Lease {
+pub(super) fn reserve_fixed_sizes(config: &Config) -> Lease {
     let lease = MemoryPool::process().lease();
     lease.force(config.guaranteed_memory(MemoryUse::is_fixed).min(usable_memory()));
     lease

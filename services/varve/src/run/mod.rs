@@ -128,7 +128,7 @@ pub(crate) async fn serve(
 
     let slots = roles::ServiceSlots::new(&config);
     let http_address = listeners.http_address()?;
-    let _fixed_memory = memory::set_aside_fixed_sizes(&config);
+    let _fixed_memory = memory::reserve_fixed_sizes(&config);
     let limits_config = config.clone();
     let overrides =
         watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
