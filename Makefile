@@ -70,7 +70,7 @@ fleet: ## Compare alerts and series with real Prometheus servers during faults (
 
 .PHONY: noisy-tenant
 noisy-tenant: ## Run the fleet test while one tenant overloads small nodes (MINUTES=15; needs root)
-	VARVE_FLOOD_MINUTES=$(or $(MINUTES),15) VARVE_REQUIRE_DEPENDENCIES=1 \
+	VARVE_OVERLOAD_MINUTES=$(or $(MINUTES),15) VARVE_REQUIRE_DEPENDENCIES=1 \
 		cargo test --test measured noisy_tenant_does_not_affect -- --ignored --nocapture
 
 explore: ## Run the randomized tests with new seeds until one fails

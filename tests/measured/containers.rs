@@ -38,7 +38,7 @@ fn overload_in_small_container_causes_no_oom_kill() {
     assert_eq!(scrapes.acknowledged.len(), 20 * PODS / 100);
 
     let values = random_label_values(1500, 2000);
-    let large = |n: usize| wide_request("flood", &values, (T0 + n as i64 * 1000, n as f64));
+    let large = |n: usize| wide_request("noisy", &values, (T0 + n as i64 * 1000, n as f64));
     let (succeeded, refused) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let outcome = std::thread::scope(|scope| {
         for n in 0..20 {
@@ -61,7 +61,7 @@ fn overload_in_small_container_causes_no_oom_kill() {
                 }
             });
         }
-        send_concurrently((&url, "flood"), 16, Duration::from_secs(20), 200, &large)
+        send_concurrently((&url, "noisy"), 16, Duration::from_secs(20), 200, &large)
     });
     varve.process().assert_running();
     varve.ship();

@@ -6,13 +6,13 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod alerts;
+mod cardinality_spikes;
 mod containers;
 mod fleet;
 mod label_scale;
 mod lists;
 mod overload;
 mod query_limits;
-mod series_floods;
 
 /// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");

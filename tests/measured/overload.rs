@@ -116,9 +116,9 @@ fn fast_senders_are_throttled_within_memory_bound() {
     let stalled = open_stalled_connections(&varve, "stalled", 64, 1 << 20);
     let url = varve.write_url();
     let values = random_label_values(SERIES, 2000);
-    let make_request = |n: usize| wide_request("flood", &values, (T0 + n as i64 * 1000, n as f64));
+    let make_request = |n: usize| wide_request("noisy", &values, (T0 + n as i64 * 1000, n as f64));
     let outcome =
-        send_concurrently((&url, "flood"), 32, Duration::from_secs(8), REQUESTS, &make_request);
+        send_concurrently((&url, "noisy"), 32, Duration::from_secs(8), REQUESTS, &make_request);
     report(format!(
         "{} requests accepted, {} refused",
         outcome.acknowledged.len(),
@@ -130,18 +130,18 @@ fn fast_senders_are_throttled_within_memory_bound() {
     drop(stalled);
     for n in &outcome.acknowledged {
         let found =
-            query_value(&varve, "flood", "count(last_over_time(flood[1s]))", T0 + *n as i64 * 1000);
+            query_value(&varve, "noisy", "count(last_over_time(noisy[1s]))", T0 + *n as i64 * 1000);
         assert_eq!(found, Some(SERIES as f64), "request {n}");
     }
     // After the overload, sequential requests succeed on the first attempt.
-    let outcome = send_concurrently((&url, "flood"), 1, TIMEOUT, REQUESTS, &make_request);
+    let outcome = send_concurrently((&url, "noisy"), 1, TIMEOUT, REQUESTS, &make_request);
     assert_eq!((outcome.acknowledged.len(), outcome.refused), (REQUESTS, 0));
     let end = T0 + REQUESTS as i64 * 1000;
     for (query, expected) in [
-        ("sum(count_over_time(flood[1h]))", SERIES * REQUESTS),
-        ("sum(sum_over_time(flood[1h]))", SERIES * REQUESTS * (REQUESTS - 1) / 2),
+        ("sum(count_over_time(noisy[1h]))", SERIES * REQUESTS),
+        ("sum(sum_over_time(noisy[1h]))", SERIES * REQUESTS * (REQUESTS - 1) / 2),
     ] {
-        assert_eq!(query_value(&varve, "flood", query, end), Some(expected as f64), "{query}");
+        assert_eq!(query_value(&varve, "noisy", query, end), Some(expected as f64), "{query}");
     }
     let writes = background.stop();
     assert!(
@@ -189,7 +189,7 @@ fn slow_disk_throttles_writes_within_memory_bound() {
     let make_request = |n: usize| long_request(&format!("slow_{n}"), SHAPE, T0);
     let url = varve.write_url();
     let start = Instant::now();
-    let outcome = send_concurrently((&url, "flood"), 24, TIMEOUT, REQUESTS, &make_request);
+    let outcome = send_concurrently((&url, "noisy"), 24, TIMEOUT, REQUESTS, &make_request);
     let (accepted, refused) = (outcome.acknowledged.len(), outcome.refused);
     report(format!("{accepted} requests accepted in {:.1?}, {refused} refused", start.elapsed()));
     assert!(refused > 0, "the slow disk caused no refusals");
@@ -210,7 +210,7 @@ fn slow_disk_throttles_writes_within_memory_bound() {
     let end = T0 + samples as i64 * LONG_REQUEST_STEP_MS;
     for n in 0..REQUESTS {
         let query = format!("sum(count_over_time(slow_{n}[1h]))");
-        let found = query_value(&varve, "flood", &query, end);
+        let found = query_value(&varve, "noisy", &query, end);
         assert_eq!(found, Some((series * samples) as f64), "request {n}");
     }
 }

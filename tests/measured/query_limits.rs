@@ -100,13 +100,13 @@ fn overloading_tenant_does_not_starve_other_tenants() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "querier: {max_concurrent: 1, max_outstanding_per_tenant: 8}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
-    fill(&varve, &["flood", "calm"]);
+    fill(&varve, &["noisy", "calm"]);
     let query = "sum(quantile_over_time(0.5, load[5m]))";
     let (stop, done, refused) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..12 {
             scope.spawn(|| {
-                let client = client("flood");
+                let client = client("noisy");
                 while !stop.load(Ordering::Relaxed) {
                     let response = range(&client, &varve, query, &[]);
                     if response.status == 200 {

@@ -13,6 +13,7 @@
 pub mod alertmanager;
 pub mod api_server;
 pub mod background_writer;
+pub mod cardinality_spike;
 pub mod certificates;
 pub mod client;
 pub mod compare;
@@ -34,7 +35,6 @@ pub mod remote_write;
 pub mod report;
 pub mod scrape;
 pub mod seed;
-pub mod series_flood;
 pub mod streaming;
 pub mod thanos;
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Tests the compaction of a cardinality spike whose labels exceed `compactor.max_label_memory`.
 
 use varve_model::{DAY_MS, WINDOW_MS};
+use varve_tests::cardinality_spike::{SERIES_PER_REQUEST, Shape};
 use varve_tests::http::{get, post};
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::series_flood::{SERIES_PER_REQUEST, Shape};
 use varve_tests::varve::{NO_ROLLUPS, Varve};
 
 use crate::BINARY;
@@ -65,15 +65,15 @@ fn spike_stays_unmerged_until_it_is_deleted() {
     assert_eq!((count_blocks(&varve), skipped as u64), (WINDOWS, 1));
 
     // The rest of each block exceeds the limit, so each rewrite is divided.
-    let kept = count_samples(&varve, "flood{id!~\"a.*\"}");
-    erase(&varve, "flood{id=~\"a.*\"}");
+    let kept = count_samples(&varve, "spike{id!~\"a.*\"}");
+    erase(&varve, "spike{id=~\"a.*\"}");
     assert_eq!(count_blocks(&varve), 2 * WINDOWS);
-    assert_eq!(count_samples(&varve, "flood"), kept);
+    assert_eq!(count_samples(&varve, "spike"), kept);
 
-    erase(&varve, "flood");
+    erase(&varve, "spike");
     varve.compact(&[("force", "true")]);
     assert_eq!(count_blocks(&varve), 1);
-    assert_eq!((count_samples(&varve, "flood"), count_samples(&varve, "load")), (0, WINDOWS));
+    assert_eq!((count_samples(&varve, "spike"), count_samples(&varve, "load")), (0, WINDOWS));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn spike_is_rolled_up_in_several_hash_ranges() {
     let varve = start_after_spike(dir.path(), "4MiB", "");
     varve.compact(&[]);
     assert_eq!(count_blocks(&varve), WINDOWS + 8, "the raw blocks and eight rollups");
-    assert_eq!(count_samples(&varve, "flood"), WINDOWS * SERIES_PER_REQUEST);
+    assert_eq!(count_samples(&varve, "spike"), WINDOWS * SERIES_PER_REQUEST);
     assert!(varve.compact(&[]).is_empty());
 }
 
@@ -92,5 +92,5 @@ fn divided_merge_reduces_the_number_of_blocks() {
     let varve = start_after_spike(dir.path(), "16MiB", NO_ROLLUPS);
     varve.compact(&[]);
     assert_eq!(count_blocks(&varve), 2);
-    assert_eq!(count_samples(&varve, "flood"), WINDOWS * SERIES_PER_REQUEST);
+    assert_eq!(count_samples(&varve, "spike"), WINDOWS * SERIES_PER_REQUEST);
 }

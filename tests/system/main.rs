@@ -43,6 +43,7 @@ mod import_overlap;
 mod isolation;
 mod kubernetes;
 mod layouts;
+mod limit_alerts;
 mod metric_limit;
 mod nodes;
 mod objstore;

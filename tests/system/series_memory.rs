@@ -1,15 +1,15 @@
 //! Tests that an ingester refuses new series when their memory is short, and nothing else.
 //!
-//! These tests lower the limit. `tests/measured/series_floods.rs` tests the defaults in a container.
+//! These tests lower the limit. `tests/measured/cardinality_spikes.rs` tests the defaults in a container.
 
 use std::ops::Range;
 
 use varve_runtime::{Clock, SystemClock};
+use varve_tests::cardinality_spike::{MEMORY_REFUSAL, Shape};
 use varve_tests::client::Client;
 use varve_tests::http::Response;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::series_flood::{MEMORY_REFUSAL, Shape};
 use varve_tests::varve::{Varve, status};
 use varve_wire::prompb::compress;
 use varve_wire::prompb::v1::{MetricMetadata, WriteRequest};

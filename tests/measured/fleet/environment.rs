@@ -15,7 +15,7 @@ use varve_tests::process::wait_for;
 use super::incidents::Incident;
 use super::link::{Link, Route};
 use super::nodes::{self, Nodes};
-use super::noisy_tenant::flood::{self, Flood};
+use super::noisy_tenant::overload::{self, Overload};
 use super::options::Options;
 use super::scale::Scale;
 use super::schedule::{Fault, NODES, Schedule};
@@ -48,7 +48,7 @@ pub(super) struct Environment {
     pub(super) expected: Receiver,
     /// The notifications that Varve causes.
     pub(super) actual: Receiver,
-    pub(super) flood: Flood,
+    pub(super) overload: Overload,
     pub(super) nodes: Nodes,
     /// A load balancer for the test's own requests.
     pub(super) client_link: Link,
@@ -75,7 +75,7 @@ impl Environment {
         let (expected, actual) = (Receiver::start(), Receiver::start());
         let of_senders = Alertmanager::start("alertmanager-expected", dir, &expected, &[])?;
         let of_varve =
-            Alertmanager::start_muting("alertmanager-actual", dir, &actual, flood::TENANT)?;
+            Alertmanager::start_muting("alertmanager-actual", dir, &actual, overload::TENANT)?;
         let bucket = servers::seaweedfs(chart::BUCKET)?.expect("start SeaweedFS");
 
         let (mut all_targets, mut senders) = (Vec::new(), Vec::new());
@@ -99,7 +99,7 @@ impl Environment {
             origin_ms: 0,
             expected,
             actual,
-            flood: Flood::new(nodes.tenant_urls(flood::TENANT)),
+            overload: Overload::new(nodes.tenant_urls(overload::TENANT)),
             nodes,
             client_link: Link::start("127.0.0.1", Route::To(Vec::new())),
             alertmanager: of_varve,
@@ -141,7 +141,7 @@ impl Environment {
         let is_hanging = faults.contains(&Fault::HangingBucket);
         self.bucket_link.set_route(if is_hanging { Route::Hang } else { route_to(&self.bucket) });
         self.nodes.apply(faults);
-        self.flood.set_active(faults.contains(&Fault::Flood));
+        self.overload.set_active(faults.contains(&Fault::Overload));
         self.client_link.set_route(Route::To(self.nodes.endpoints()));
         for Sender { site, replica, link, .. } in &self.senders {
             let is_cut_off = faults.contains(&Fault::SiteCutOff(site))

@@ -9,13 +9,13 @@ use crate::BINARY;
 const SHORT_MINUTES: f64 = 30.0;
 /// The part of a real-time run that is reserved for the setup and the comparison, in minutes.
 const SETUP_MINUTES: f64 = 4.5;
-/// Length of the short variant's flood, in scaled minutes.
-const SHORT_FLOOD_MINUTES: f64 = 20.0;
+/// Length of the short variant's overload, in scaled minutes.
+const SHORT_OVERLOAD_MINUTES: f64 = 20.0;
 
 pub(super) struct Options {
     pub(super) seed: u64,
     pub(super) scale: Scale,
-    /// Length of the scenario, or of its flood, in scaled minutes.
+    /// Length of the scenario, or of its overload, in scaled minutes.
     pub(super) minutes: f64,
     /// Whether each node has CPU and memory limits.
     pub(super) has_limits: bool,
@@ -40,10 +40,10 @@ impl Options {
     }
 
     /// Returns the options of the noisy tenant scenario.
-    pub(super) fn for_flood() -> Self {
-        let (scale, minutes) = match variable("VARVE_FLOOD_MINUTES") {
-            Some(text) => (Scale::REAL_TIME, text.parse().expect("parse VARVE_FLOOD_MINUTES")),
-            None => (Scale::TENTH, SHORT_FLOOD_MINUTES),
+    pub(super) fn for_overload() -> Self {
+        let (scale, minutes) = match variable("VARVE_OVERLOAD_MINUTES") {
+            Some(text) => (Scale::REAL_TIME, text.parse().expect("parse VARVE_OVERLOAD_MINUTES")),
+            None => (Scale::TENTH, SHORT_OVERLOAD_MINUTES),
         };
         Self { has_limits: true, ..Self::new(scale, minutes) }
     }

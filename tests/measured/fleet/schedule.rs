@@ -39,7 +39,7 @@ pub(super) enum Fault {
     /// The node receives SIGTERM. If the node still runs when the fault ends, it is killed.
     Shutdown(usize),
     /// A noisy tenant overloads all nodes.
-    Flood,
+    Overload,
 }
 
 pub(super) struct Schedule {
@@ -56,7 +56,7 @@ struct Episode {
 }
 
 /// Returns one episode of each kind, by priority and with random victims. The first two contain
-/// every kind of fault except a flood. A site stays cut off into the following pause, so that
+/// every kind of fault except an overload. A site stays cut off into the following pause, so that
 /// `SenderDown` fires.
 fn episodes(random: &mut StdRng) -> Vec<Episode> {
     use Fault::{Crash, HangingBucket, Isolation, Outage, ReplicaCutOff, Shutdown, SiteCutOff};
@@ -125,13 +125,13 @@ impl Schedule {
         Self { scale, length_ms: scale.minutes(start - PAUSE + LEAD_OUT), faults }
     }
 
-    /// Returns a schedule with a flood of the given minutes, during which a random node crashes.
-    /// The time before the flood provides the baseline for latencies.
-    pub(super) fn with_flood(scale: Scale, minutes: f64, random: &mut StdRng) -> Self {
+    /// Returns a schedule with an overload of the given minutes, during which a random node crashes.
+    /// The time before the overload provides the baseline for latencies.
+    pub(super) fn with_overload(scale: Scale, minutes: f64, random: &mut StdRng) -> Self {
         let (start, crash, end) = (0.2 * minutes, 0.8 * minutes, 1.2 * minutes);
         let span = |start, end| scale.minutes(start)..scale.minutes(end);
         let faults = vec![
-            (Fault::Flood, span(start, end)),
+            (Fault::Overload, span(start, end)),
             (Fault::Crash(random.random_range(0..NODES)), span(crash, crash + 0.5)),
         ];
         Self { scale, length_ms: scale.minutes(end + LEAD_OUT), faults }

@@ -2,10 +2,10 @@
 //! node crashes during the overload.
 //!
 //! The sites are the quiet tenants, and must pass the same checks as in the scenario with faults.
-//! [`flood`] sends the [`requests`] of the noisy tenant, and [`probe`] measures the latency of a
+//! [`overload`] sends the [`requests`] of the noisy tenant, and [`probe`] measures the latency of a
 //! quiet tenant.
 
-pub(super) mod flood;
+pub(super) mod overload;
 mod probe;
 mod requests;
 
@@ -22,30 +22,31 @@ use super::{incidents, run_until_clean, with_fleet};
 use crate::exclusive_machine;
 use probe::Probe;
 
-/// Maximum time from the start of the flood until the status reports the noisy tenant.
+/// Maximum time from the start of the overload until the status reports the noisy tenant.
 const STATUS_DEADLINE_MS: i64 = 60_000;
 const STATUS_POLL_INTERVAL_MS: i64 = 2_000;
 /// Minimum number of alerts that Alertmanager must receive. The quiet tenants send a few hundred.
-const MIN_FLOOD_ALERTS: u64 = 2000;
+const MIN_OVERLOAD_ALERTS: u64 = 2000;
 
 #[test]
 #[ignore = "long tier"]
 fn noisy_tenant_does_not_affect_quiet_tenants() {
     let _guard = exclusive_machine();
     let Some(programs) = Programs::require() else { return };
-    let options = Options::for_flood();
+    let options = Options::for_overload();
     let mut random = StdRng::seed_from_u64(options.seed);
-    let schedule = Schedule::with_flood(options.scale, options.minutes, &mut random);
+    let schedule = Schedule::with_overload(options.scale, options.minutes, &mut random);
     let incidents = incidents::generate(&schedule, &mut random);
     with_fleet(&programs, &options, &schedule, incidents, run);
 }
 
 fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
-    let flood = schedule.spans(Fault::Flood).next().expect("the schedule has a flood").clone();
+    let overload =
+        schedule.spans(Fault::Overload).next().expect("the schedule has an overload").clone();
     let probe = Probe::start(fleet.client_link.address, fleet.origin_ms);
-    fleet.follow(schedule, flood.start);
-    let status_ms = wait_for_cause(fleet, schedule, flood.end).map(|time| time - flood.start);
-    fleet.follow(schedule, flood.end);
+    fleet.follow(schedule, overload.start);
+    let status_ms = wait_for_cause(fleet, schedule, overload.end).map(|time| time - overload.start);
+    fleet.follow(schedule, overload.end);
     let alerts = fleet.alertmanager.received_alerts();
     let mut outcome = run_until_clean(fleet, schedule);
 
@@ -57,20 +58,20 @@ fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
         None => section.differences.push("the cause was not reported".to_owned()),
     }
 
-    // These checks fail if Varve passed only because the flood had no effect.
-    let section = outcome.section("flood");
-    fleet.flood.check(section);
+    // These checks fail if Varve passed only because the overload had no effect.
+    let section = outcome.section("overload");
+    fleet.overload.check(section);
     report(format!("Alertmanager received {alerts} alerts"));
-    if alerts < MIN_FLOOD_ALERTS {
+    if alerts < MIN_OVERLOAD_ALERTS {
         section.differences.push(format!("only {alerts} alerts reached Alertmanager"));
     }
 
-    // The time before the flood has no failover either.
+    // The time before the overload has no failover either.
     let crashes = schedule.faults.iter().filter(|(fault, _)| matches!(fault, Fault::Crash(_)));
     let failovers: Vec<_> = crashes.map(|(_, span)| span.start..span.start + FAILOVER_MS).collect();
     let history = probe.stop();
     history.check(&mut outcome);
-    report(history.latencies(&flood, &failovers));
+    report(history.latencies(&overload, &failovers));
     report(fleet.nodes.usage());
     outcome
 }
@@ -82,7 +83,8 @@ fn wait_for_cause(fleet: &mut Environment, schedule: &Schedule, end_ms: i64) -> 
         fleet.follow(schedule, fleet.elapsed_ms() + STATUS_POLL_INTERVAL_MS);
         let status = fleet.nodes.status_text().unwrap_or_default();
         let mut problems = status.split("\n! ").skip(1);
-        if let Some(cause) = problems.find(|p| p.contains("memory") && p.contains(flood::TENANT)) {
+        if let Some(cause) = problems.find(|p| p.contains("memory") && p.contains(overload::TENANT))
+        {
             report(format!("status: {cause}"));
             return Some(fleet.elapsed_ms());
         }

@@ -134,16 +134,16 @@ impl History {
         }
     }
 
-    /// Returns a Markdown table of the latencies before the flood, during the flood and during
+    /// Returns a Markdown table of the latencies before the overload, during the overload and during
     /// failovers. The second period excludes the third.
-    pub(super) fn latencies(&self, flood: &Range<i64>, failovers: &[Range<i64>]) -> String {
+    pub(super) fn latencies(&self, overload: &Range<i64>, failovers: &[Range<i64>]) -> String {
         let period_of = |Request { time_ms, .. }: &Request| {
             if failovers.iter().any(|failover| failover.contains(time_ms)) {
                 Some("failover")
-            } else if flood.contains(time_ms) {
-                Some("flood")
+            } else if overload.contains(time_ms) {
+                Some("overload")
             } else {
-                (*time_ms < flood.start).then_some("baseline")
+                (*time_ms < overload.start).then_some("baseline")
             }
         };
         let mut table = "| Requests | Count | Retried | p50 (ms) | p99 (ms) | Maximum (ms) \
@@ -151,7 +151,7 @@ impl History {
             .to_owned();
         for (title, requests) in self.by_kind() {
             let mut baseline = None;
-            for period in ["baseline", "flood", "failover"] {
+            for period in ["baseline", "overload", "failover"] {
                 let mut selected: Vec<_> =
                     requests.iter().filter(|r| period_of(r) == Some(period)).collect();
                 selected.sort_by_key(|request| request.latency);

@@ -2,9 +2,9 @@
 
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
+use varve_tests::cardinality_spike::Shape;
 use varve_tests::client::V1;
 use varve_tests::remote_write::{body, series};
-use varve_tests::series_flood::Shape;
 
 use crate::fleet::schedule::NODES;
 
@@ -16,8 +16,8 @@ const SAMPLES_PER_WRITE: i64 = 100;
 /// Queries that read many series or return large results.
 const HEAVY_QUERIES: [&str; 4] = [
     r#"{__name__=~".+"}"#,
-    "count by (id) (flood)",
-    r#"count(label_join(flood, "copy", "-", "id", "url", "url"))"#,
+    "count by (id) (spike)",
+    r#"count(label_join(spike, "copy", "-", "id", "url", "url"))"#,
     "sum by (id) (rate(busy[15m]))",
 ];
 /// Queries that need much CPU time but little memory.
@@ -26,11 +26,11 @@ const SLOW_QUERIES: [&str; 2] = [
     "max_over_time(quantile_over_time(0.9, vector(time())[1h:1s])[1d:10s])",
 ];
 const LABEL_PATHS: [&str; 4] =
-    ["labels", "label/id/values", "label/url/values", "series?match[]=flood"];
+    ["labels", "label/id/values", "label/url/values", "series?match[]=spike"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// Writes that contain only new series of the metric `flood`.
+    /// Writes that contain only new series of the metric `spike`.
     NewSeries,
     /// Writes of further samples of the metric `busy`.
     Samples,
@@ -56,7 +56,7 @@ pub(super) const CLIENTS: [(Kind, usize); 7] = [
     (Kind::Alerts, 1),
 ];
 
-/// The position of a request in the flood.
+/// The position of a request in the overload.
 pub(super) struct Position {
     /// The number of the client within its kind.
     pub(super) client: usize,
@@ -115,7 +115,7 @@ fn samples(writer: usize, newest_ms: i64) -> Vec<u8> {
 fn recording_rules(number: usize) -> Value {
     json!([
         {"record": format!("busy:copy{number}"), "expr": "busy"},
-        {"record": format!("flood:count{number}"), "expr": "count by (request) (flood)"},
+        {"record": format!("spike:count{number}"), "expr": "count by (request) (spike)"},
         {"record": format!("busy:rate{number}"), "expr": "sum(rate(busy[1m]))"},
     ])
 }

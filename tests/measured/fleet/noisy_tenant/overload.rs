@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 use varve_runtime::{Clock, SystemClock};
+use varve_tests::cardinality_spike::MEMORY_REFUSAL;
 use varve_tests::http;
 use varve_tests::report::report;
-use varve_tests::series_flood::MEMORY_REFUSAL;
 
 use super::requests::{CLIENTS, Kind, Position};
 use crate::fleet::report::Section;
@@ -35,16 +35,16 @@ struct Tally {
     last_error: String,
 }
 
-pub(in crate::fleet) struct Flood {
+pub(in crate::fleet) struct Overload {
     /// The base URL of the tenant's API on each node.
     urls: Arc<[String]>,
     responses: Arc<Responses>,
-    /// The runtime of the clients, while the flood is active.
+    /// The runtime of the clients, while the overload is active.
     runtime: Option<Runtime>,
 }
 
-impl Flood {
-    /// Creates an inactive flood.
+impl Overload {
+    /// Creates an inactive overload.
     pub(in crate::fleet) fn new(urls: Vec<String>) -> Self {
         Self { urls: urls.into(), responses: Arc::default(), runtime: None }
     }
@@ -74,7 +74,7 @@ impl Flood {
     pub(super) fn check(&self, section: &mut Section) {
         let responses = self.responses.lock().expect("lock is not poisoned");
         for ((kind, status), Tally { count, last_error, .. }) in &*responses {
-            report(format!("flood: {kind:?}, {count} × status {status} {last_error:.250}"));
+            report(format!("overload: {kind:?}, {count} × status {status} {last_error:.250}"));
             section.compared += count;
         }
         for (kind, _) in CLIENTS {

@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::Container;
+use varve_tests::cardinality_spike::{MEMORY_REFUSAL, SERIES_PER_REQUEST, Shape};
 use varve_tests::client::{Client, V1};
 use varve_tests::http::Response;
 use varve_tests::process::wait_for;
 use varve_tests::report::report;
-use varve_tests::series_flood::{MEMORY_REFUSAL, SERIES_PER_REQUEST, Shape};
 use varve_tests::varve::{Varve, status};
 
 use crate::{BINARY, exclusive_machine};
 
 const MEMORY_LIMIT_MIB: u64 = 256;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Number of refused requests after which a flood ends.
+/// Number of refused requests after which a spike ends.
 const REFUSALS: usize = 30;
 /// Interval between the samples of a series.
 const SCRAPE_INTERVAL_MS: i64 = 1000;
@@ -64,7 +64,7 @@ impl Tenant {
 
     /// Adds series until Varve has refused several requests. No process in `container` may be
     /// killed.
-    fn flood(&mut self, varve: &Varve, container: &Container) {
+    fn send_spike(&mut self, varve: &Varve, container: &Container) {
         for number in 0.. {
             self.add_series(varve, number);
             assert_eq!(container.oom_kills(), 0, "after {number} requests");
@@ -88,7 +88,7 @@ impl Tenant {
     fn assert_stored(&self, varve: &Varve) {
         let expected = (SERIES_PER_REQUEST as i64 * self.scrapes).to_string();
         for number in self.accepted.iter().step_by(10).chain(self.accepted.last()) {
-            let query = format!("sum(count_over_time(flood{{request=\"{number}\"}}[1m]))");
+            let query = format!("sum(count_over_time(spike{{request=\"{number}\"}}[1m]))");
             let data = self.client.query(&varve.url(""), &query, self.newest_ms() / 1000 + 1);
             let data = data.unwrap_or_else(|response| panic!("{query}: {:.500}", response.body));
             assert_eq!(data["result"][0]["value"][1], expected, "{query}");
@@ -96,10 +96,10 @@ impl Tenant {
     }
 }
 
-/// Floods one node, and checks that it continues to work, replays its log and ships its data.
+/// Sends a spike to one node, and checks that it continues to work, replays its log and ships its data.
 fn assert_node_survives(shape: Shape) {
     let _guard = exclusive_machine();
-    let Some(container) = Container::new("flood", MEMORY_LIMIT_MIB).map(Arc::new) else { return };
+    let Some(container) = Container::new("spike", MEMORY_LIMIT_MIB).map(Arc::new) else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut varve = Varve::new(BINARY, "varve", dir.path()).in_container(&container).started();
     let (mut noisy, started) = (Tenant::new("noisy", shape), Instant::now());
@@ -108,7 +108,7 @@ fn assert_node_survives(shape: Shape) {
         report(format!("{shape:?}: peak of {peak} MiB after {step}, at {:.0?}", started.elapsed()));
     };
 
-    noisy.flood(&varve, &container);
+    noisy.send_spike(&varve, &container);
     log_peak(&mut varve, &format!("{} series", noisy.accepted.len() * SERIES_PER_REQUEST));
     noisy.scrape(&varve);
     noisy.assert_stored(&varve);
@@ -178,7 +178,7 @@ fn follower_with_less_memory_than_its_leader_survives() {
     let mut small = small.in_container(&container).started();
     wait_until_healthy(&leader);
 
-    noisy.flood(&leader, &container);
+    noisy.send_spike(&leader, &container);
     noisy.scrape(&leader);
     let (series, peak) = (noisy.accepted.len() * SERIES_PER_REQUEST, small.process().peak_memory());
     report(format!("follower: peak of {} MiB with {series} series", peak >> 20));

@@ -41,7 +41,7 @@ impl Shape {
     ];
 
     /// Builds a remote write 1.0 request with one sample for each of [`SERIES_PER_REQUEST`] series.
-    /// `number` determines the series, which belong to the metric `flood` and have the label
+    /// `number` determines the series, which belong to the metric `spike` and have the label
     /// `request="<number>"`.
     pub fn request(self, number: usize, time_ms: i64) -> Vec<u8> {
         let mut random = StdRng::seed_from_u64(number as u64);
@@ -51,7 +51,7 @@ impl Shape {
 
     fn series(self, number: usize, time_ms: i64, random: &mut StdRng) -> TimeSeries {
         let (id, request) = (random_text(random, 16), number.to_string());
-        let labels = [("__name__", "flood"), ("id", &id), ("request", &request)];
+        let labels = [("__name__", "spike"), ("id", &id), ("request", &request)];
         let mut series = remote_write::series(&labels, &[(time_ms, 1.0)]);
         // The added names sort after the names above.
         let mut add_label = |name, bytes| {
