@@ -54,6 +54,12 @@ impl Ruler {
 
     /// Checks the upload of `config` as the group `key` against the tenant's limits.
     async fn check_upload_limits(&self, key: &GroupKey, config: &GroupConfig) -> Result<(), Error> {
+        if self.uploaded.is_outdated() {
+            self.uploaded.refresh().await;
+            if let Some(error) = self.uploaded.error() {
+                return Err(Error::new(ErrorKind::Unavailable, error));
+            }
+        }
         let limits = (self.shared.limits)(&key.tenant);
         let refused =
             |cause| Error::invalid(format!("failed to upload group {:?}: {cause}", key.name));
@@ -180,7 +186,8 @@ impl Rules for Ruler {
         self.check_upload_limits(&key, &config).await?;
         self.check_compiles(key, &config, memory).await?;
         self.shared.tenants.admit(&tenant).await?;
-        RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config).await?;
+        let write = RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config);
+        self.uploaded.change(write).await?;
         self.reload(tenant.as_str()).await;
         drop(exclusive);
         self.reload_others(&tenant).await;
@@ -202,7 +209,8 @@ impl Rules for Ruler {
             return Err(Error::new(ErrorKind::NotFound, "no rule groups found"));
         }
         for group in groups {
-            RuleStore::delete(&self.shared.bucket, &tenant, &namespace, &group.name).await?;
+            let delete = RuleStore::delete(&self.shared.bucket, &tenant, &namespace, &group.name);
+            self.uploaded.change(delete).await?;
         }
         self.reload(tenant.as_str()).await;
         self.reload_others(&tenant).await;

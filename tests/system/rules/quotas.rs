@@ -1,5 +1,7 @@
 //! Tests the limits on the alerts and the rules of a tenant.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -182,6 +184,27 @@ fn concurrent_uploads_do_not_exceed_the_share_of_their_tenant() {
     let statuses = uploads.into_iter().map(|thread| thread.join().expect("join the thread"));
     assert_eq!(statuses.filter(|status| *status == 202).count(), 8);
     assert_eq!(upload(&varve, "quiet", "g", "{alert: A, expr: up}").status, 202);
+}
+
+#[test]
+fn canceled_uploads_count_toward_the_group_limit() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "limits: {inline: {defaults: {max_rule_groups: 5}}}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    for i in 0..300 {
+        let group = format!("{{name: g{i}, rules: [{{alert: A, expr: up}}]}}");
+        let request = format!(
+            "POST /config/v1/rules/ns HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{group}",
+            group.len()
+        );
+        let mut client = TcpStream::connect(varve.url("").replace("http://", "")).expect("connect");
+        client.write_all(request.as_bytes()).expect("send the request");
+        // The client disconnects at a different stage of each upload.
+        std::thread::sleep(Duration::from_micros(300 + 30 * i));
+    }
+    let stored = http::get(&varve.url("/config/v1/rules"), &[]).body.matches("- name:").count();
+    // A canceled write can still complete after the next upload has been checked.
+    assert!(stored <= 20, "{stored} groups are stored");
 }
 
 #[test]

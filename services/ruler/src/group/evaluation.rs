@@ -98,7 +98,8 @@ impl GroupRunner {
             let result =
                 result.unwrap_or_else(|| Err(Error::execution("the querier returned no result")));
             // A result that is computed from missing input could not be replaced later.
-            let lacking = failed_inputs.error_of(rule);
+            let later = is_live.then(|| self.missing_later_input(group, first + i, at)).flatten();
+            let lacking = later.or_else(|| failed_inputs.error_of(rule));
             let blocking = lacking.clone().filter(RuleError::is_retryable);
             let result = blocking.as_ref().map_or(result, |lacking| Err(lacking.error.clone()));
             let is_large = result.as_ref().is_ok_and(|samples| samples.len() > MAX_INLINE_RESULT);

@@ -87,6 +87,22 @@ impl GroupRunner {
         });
     }
 
+    /// Returns the error for the live evaluation of a rule that reads the previous result of a later
+    /// rule in its group, if that result is missing. A catch-up has already repeated the previous slot.
+    pub(super) fn missing_later_input(
+        &self,
+        group: &Group,
+        index: usize,
+        at: i64,
+    ) -> Option<RuleError> {
+        let (rule, later) = group.rules[index..].split_first()?;
+        let missing = self.missing.lock();
+        let mut inputs = missing.rules_at(at).filter(|name| rule.inputs.contains(name));
+        let name =
+            inputs.find(|name| **name != rule.name && later.iter().any(|r| r.name == **name));
+        Some(RuleError::lacking_input(name?, Failure::Unavailable))
+    }
+
     /// Returns the recording rules that lack a complete result for the slot `at`, among the `earlier`
     /// first rules of this group and in its input groups.
     ///

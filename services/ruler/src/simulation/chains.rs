@@ -9,11 +9,12 @@ const READERS: &str = "{name: c, rules: [{record: third, expr: second}]}, \
 
 /// Lets the queries of `load` fail for some minutes. Asserts that the [`READERS`] keep their alert,
 /// and repeat each slot after the last evaluation of `input`, the expression that records `second`.
-async fn assert_readers_follow_failure(rulers: u64, mut all: Groups, input: &str) {
+/// The checked slots begin `from` minutes after the start of the failure.
+async fn assert_readers_follow_failure(rulers: u64, mut all: Groups, input: &str, from: i64) {
     all.extend(groups("", READERS));
     let world = World::new(rulers, all);
     world.run(3).await;
-    let since_ms = world.now() - MINUTE;
+    let since_ms = world.now() + from * MINUTE;
     world.data.lock().failing = Some("load");
     world.run(4).await;
     world.data.lock().broken_until_ms = 0;
@@ -52,13 +53,26 @@ async fn assert_cycle_recovers(mut all: Groups) {
 async fn failure_follows_a_chain_across_groups() {
     let rules = "{name: a, rules: [{record: first, expr: load}]}, \
                  {name: b, rules: [{record: second, expr: first}]}";
-    assert_readers_follow_failure(3, groups("", rules), "first").await;
+    assert_readers_follow_failure(3, groups("", rules), "first", -1).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn failure_follows_a_chain_within_a_group() {
     let rules = "{name: a, rules: [{record: first, expr: load}, {record: second, expr: first}]}";
-    assert_readers_follow_failure(1, groups("", rules), "first").await;
+    assert_readers_follow_failure(1, groups("", rules), "first", -1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_reaches_an_earlier_rule_of_the_group() {
+    let rules = "{name: a, rules: [{record: second, expr: first}, {record: first, expr: load}]}";
+    // `second` reads the result of the previous slot.
+    assert_readers_follow_failure(1, groups("", rules), "first", 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cycle_within_a_group_recovers() {
+    let rules = "{name: a, rules: [{record: b, expr: a}, {record: a, expr: load or b}]}";
+    assert_cycle_recovers(groups("", rules)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +81,8 @@ async fn failure_follows_a_rule_that_reads_its_own_result_in_each_cluster() {
                  {name: b, rules: [{record: second, expr: first or second}]}";
     let mut all = groups("eu", rules);
     all.extend(groups("us", rules));
-    assert_readers_follow_failure(1, all, r#"first{cluster="eu"} or second{cluster="eu"}"#).await;
+    assert_readers_follow_failure(1, all, r#"first{cluster="eu"} or second{cluster="eu"}"#, -1)
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
