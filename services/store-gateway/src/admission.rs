@@ -74,25 +74,27 @@ pub(crate) fn estimate_metadata(block: &BlockEntry) -> u64 {
 mod tests {
     use super::*;
 
+    /// Returns a block with `series` series and one file of `size` bytes.
+    fn block(series: u64, file: &str, size: u64) -> BlockEntry {
+        let json = format!(
+            r#"{{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{{"start":0,"end":7200000}},
+            "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
+            "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":{series},
+            "version":4,"born":0,"samples":{series},"min_name":"","max_name":"",
+            "files":{{"{file}":{{"size":{size},"footer_len":0,"footer_crc32c":0}}}}}}"#
+        );
+        serde_json::from_str(&json).unwrap()
+    }
+
     #[test]
     fn small_block_with_many_series_is_estimated_by_its_series() {
-        let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
-            "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
-            "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":20000,
-            "version":4,"born":0,"samples":20000,"min_name":"","max_name":"",
-            "files":{"series.parquet":{"size":90000,"footer_len":0,"footer_crc32c":0}}}"#;
-        let bytes = estimate(&serde_json::from_str(json).unwrap(), MAX_BLOCK_BYTES);
+        let bytes = estimate(&block(20_000, "series.parquet", 90_000), MAX_BLOCK_BYTES);
         assert!((4 << 20..MAX_BLOCK_BYTES).contains(&bytes), "{bytes}");
     }
 
     #[test]
     fn blocks_with_much_metadata_are_read_one_at_a_time() {
-        let json = r#"{"id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","range":{"start":0,"end":7200000},
-            "min_time":1,"max_time":2,"min_hash":0,"max_hash":9,"level":0,"resolution":0,
-            "term":0,"index":0,"partition":0,"cut":0,"created_ms":0,"series":1,
-            "version":4,"born":0,"samples":1,"min_name":"","max_name":"",
-            "files":{"metadata.parquet":{"size":9000000,"footer_len":0,"footer_crc32c":0}}}"#;
-        let bytes = estimate_metadata(&serde_json::from_str(json).unwrap());
+        let bytes = estimate_metadata(&block(1, "metadata.parquet", 9_000_000));
         let share = RequestShare::new(&MemoryPool::new(512 << 20), &TenantId::anonymous());
         let first = share.try_admit(bytes);
         assert!(first.is_some() && share.try_admit(bytes).is_none());
