@@ -8,6 +8,10 @@
 //!
 //! Each entry records a hash of the tenant's limits, called the *generation*. An entry from a
 //! different generation counts as a miss.
+//!
+//! A hash lookup costs three CPU cache misses. However, senders repeat their series in the same
+//! order, and each shard stores its slots in insertion order. The [`Lookups`] of a request
+//! therefore try the slot after the previous hit first.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
@@ -85,6 +89,10 @@ impl Key {
     fn new(fingerprint: u128) -> Self {
         Self { low: fingerprint as u64, high: (fingerprint >> 64) as u64 }
     }
+
+    fn shard(self) -> usize {
+        (self.high % u64::from(SHARDS)) as usize
+    }
 }
 
 struct Slot {
@@ -151,15 +159,9 @@ impl ReferenceCache {
         self.now.fetch_max(u32::try_from(seconds).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
-    pub(crate) fn get(&self, fingerprint: u128, generation: u32) -> Option<Entry> {
-        let key = Key::new(fingerprint);
-        let (mut shard, now) = self.lock(key);
-        let slot = shard.find(key)?;
-        if slot.used_at == REMOVED || slot.entry.generation != generation {
-            return None;
-        }
-        slot.used_at = now;
-        Some(slot.entry)
+    /// Starts the lookups of one request, which return only entries of `generation`.
+    pub(crate) fn lookups(&self, generation: u32) -> Lookups<'_> {
+        Lookups { cache: self, generation, next: [u32::MAX; SHARDS as usize] }
     }
 
     /// Adds or replaces an entry. A new entry is rejected if the cache is full.
@@ -187,7 +189,7 @@ impl ReferenceCache {
 
     /// Locks a key's shard and sweeps it if a sweep is due. Also returns the time.
     fn lock(&self, key: Key) -> (MutexGuard<'_, Shard>, u32) {
-        let mut shard = self.shards[(key.high % u64::from(SHARDS)) as usize].lock();
+        let mut shard = self.shards[key.shard()].lock();
         let now = self.now.load(Ordering::Relaxed);
         if now >= shard.next_sweep {
             let evicted = shard.sweep(now, self.max_slots);
@@ -197,9 +199,39 @@ impl ReferenceCache {
     }
 }
 
+/// The cache lookups of one request.
+pub(crate) struct Lookups<'a> {
+    cache: &'a ReferenceCache,
+    generation: u32,
+    /// For each shard, the position after the slot that was found last.
+    next: [u32; SHARDS as usize],
+}
+
+impl Lookups<'_> {
+    /// Returns the entry of a series, and marks it as used.
+    pub(crate) fn get(&mut self, fingerprint: u128) -> Option<Entry> {
+        let key = Key::new(fingerprint);
+        let (mut shard, now) = self.cache.lock(key);
+        let next = &mut self.next[key.shard()];
+        let is_next = shard.slots.get(*next as usize).is_some_and(|slot| slot.key == key);
+        let position = if is_next { *next } else { shard.position(key)? };
+        *next = position + 1;
+        let slot = &mut shard.slots[position as usize];
+        if slot.used_at == REMOVED || slot.entry.generation != self.generation {
+            return None;
+        }
+        slot.used_at = now;
+        Some(slot.entry)
+    }
+}
+
 impl Shard {
+    fn position(&self, key: Key) -> Option<u32> {
+        self.index.find(key.low, |at| self.slots[*at as usize].key == key).copied()
+    }
+
     fn find(&mut self, key: Key) -> Option<&mut Slot> {
-        let position = *self.index.find(key.low, |at| self.slots[*at as usize].key == key)?;
+        let position = self.position(key)?;
         self.slots.get_mut(position as usize)
     }
 
@@ -249,7 +281,6 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::Range;
     use std::time::Duration;
 
     use super::*;
@@ -265,11 +296,12 @@ mod tests {
     }
 
     /// Looks up `series` at `minute`, inserts the missing ones, and returns the number of hits.
-    fn scrape(cache: &ReferenceCache, minute: u64, series: Range<u64>) -> usize {
+    fn scrape(cache: &ReferenceCache, minute: u64, series: impl Iterator<Item = u64>) -> usize {
         cache.set_time(cache.created + Duration::from_secs(60 * minute));
+        let mut lookups = cache.lookups(1);
         let is_hit = |n: &u64| {
             let fingerprint = xxhash_rust::xxh3::xxh3_128(&n.to_le_bytes());
-            let found = cache.get(fingerprint, 1);
+            let found = lookups.get(fingerprint);
             match found {
                 Some(found) => assert_eq!(found, entry(*n)),
                 None => cache.insert(fingerprint, entry(*n)),
@@ -283,12 +315,20 @@ mod tests {
     fn removed_entry_and_entry_cached_under_different_limits_are_misses() {
         let cache = cache(1 << 20);
         cache.insert(7, entry(1));
-        assert_eq!(cache.get(7, 1), Some(entry(1)));
-        assert_eq!(cache.get(7, 2), None);
+        assert_eq!(cache.lookups(1).get(7), Some(entry(1)));
+        assert_eq!(cache.lookups(2).get(7), None);
         cache.remove(7);
-        assert_eq!(cache.get(7, 1), None);
+        assert_eq!(cache.lookups(1).get(7), None);
         cache.insert(7, entry(2));
-        assert_eq!(cache.get(7, 1), Some(entry(2)));
+        assert_eq!(cache.lookups(1).get(7), Some(entry(2)));
+    }
+
+    #[test]
+    fn series_are_found_in_any_order() {
+        let cache = cache(1 << 30);
+        scrape(&cache, 0, 0..5_000);
+        assert_eq!(scrape(&cache, 0, (0..5_000).rev()), 5_000);
+        assert_eq!(scrape(&cache, 0, (0..10_000).step_by(2)), 2_500);
     }
 
     #[test]

@@ -103,11 +103,12 @@ impl Planner<'_> {
     /// the request.
     pub(crate) fn plan(&self, request: &RawRequest) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
+        let mut references = self.references.lookups(self.generation);
         let families = request.walk(self.fingerprints, |ordinal, raw, budget| {
             let samples = raw.samples() as u64;
             plan.received += samples;
             let cached = match raw.error {
-                None => self.references.get(raw.fingerprint, self.generation),
+                None => references.get(raw.fingerprint),
                 Some(_) => None,
             };
             // A concurrent request may have registered the sender of an entry.
