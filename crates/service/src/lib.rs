@@ -23,6 +23,7 @@ mod pushes;
 mod querier;
 mod request_pool;
 mod rules;
+mod sender_capacity;
 mod senders;
 mod tenants;
 mod write_limits;
@@ -47,6 +48,7 @@ pub use querier::{
 };
 pub use request_pool::{RequestPool, decode_message, parse_request, resize_lease};
 pub use rules::Rules;
+pub use sender_capacity::SenderCapacity;
 pub use senders::{InactiveClusters, Progress, Senders, TenantProgress};
 pub use tenants::{
     DeletedTenants, DeletionState, KnownTenants, OTHER_TENANTS, TenantCreator, TenantDeletion,

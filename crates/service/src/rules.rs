@@ -1,5 +1,7 @@
 //! The [`Rules`] trait: the interface behind the rules and alerts API.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use varve_model::{Error, RequestMemory, TenantId};
 use varve_wire::v1::RuleGroup;
@@ -49,24 +51,25 @@ pub trait Rules: Send + Sync {
     ) -> Result<String, Error>;
 
     /// Creates a rule group, or replaces the group with the same name. On return, the group is
-    /// durable and in effect.
+    /// durable and in effect. A canceled call either has no effect or completes in the background.
     ///
     /// # Errors
     /// Returns `Invalid`, naming the offending rule, if `yaml` is not a valid rule group.
     async fn upload(
-        &self,
+        self: Arc<Self>,
         tenant: TenantId,
         namespace: String,
         yaml: &str,
         memory: &RequestMemory,
     ) -> Result<(), Error>;
 
-    /// Deletes one uploaded group, or all groups of the namespace if `group` is `None`.
+    /// Deletes one uploaded group, or all groups of the namespace if `group` is `None`. A canceled
+    /// call either has no effect or completes in the background.
     ///
     /// # Errors
     /// Returns `NotFound` if no group matches.
     async fn remove(
-        &self,
+        self: Arc<Self>,
         tenant: TenantId,
         namespace: String,
         group: Option<String>,

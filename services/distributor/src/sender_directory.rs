@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -10,7 +11,7 @@ use varve_runtime::Clock;
 use varve_wire::v1::{ClusterProblem, SendersResponse};
 
 use crate::Distributor;
-use crate::senders::Senders;
+use crate::senders::{SenderTotal, Senders};
 
 /// Time without writes after which a sender may be removed from its registry.
 const MAX_IDLE_MS: i64 = 3_600_000;
@@ -27,6 +28,7 @@ const MAX_POLL_GAP: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(crate) struct SenderDirectory {
     tenants: RwLock<Tenants>,
+    total: Arc<SenderTotal>,
     /// The time of the last poll, and the start of the uninterrupted polls before it.
     polled: Mutex<Option<(Instant, i64)>>,
 }
@@ -55,12 +57,22 @@ impl SenderDirectory {
         }
         let Tenants { by_id, epoch, .. } = &mut *self.tenants.write();
         *epoch = epoch.wrapping_add(1);
-        Arc::clone(by_id.entry(tenant.clone()).or_insert_with(|| Arc::new(Senders::new(*epoch))))
+        let create = || Arc::new(Senders::new(*epoch, Arc::clone(&self.total)));
+        Arc::clone(by_id.entry(tenant.clone()).or_insert_with(create))
     }
 
     /// Removes the registry of a tenant.
     pub(crate) fn remove(&self, tenant: &TenantId) {
-        self.tenants.write().by_id.remove(tenant);
+        let Tenants { by_id, .. } = &mut *self.tenants.write();
+        if by_id.remove(tenant).is_some() {
+            self.recount(by_id);
+        }
+    }
+
+    /// Updates the total after senders were removed.
+    fn recount(&self, by_id: &HashMap<TenantId, Arc<Senders>>) {
+        let count = by_id.values().map(|senders| senders.all().len()).sum();
+        self.total.count.store(count, Ordering::Relaxed);
     }
 
     /// Returns the statistics of every registered sender. Handles the `Senders` RPC.
@@ -94,6 +106,7 @@ impl SenderDirectory {
             }
             active > 0 || !is_unused
         });
+        self.recount(by_id);
     }
 }
 
@@ -105,8 +118,9 @@ impl Distributor {
         let full = tenants.by_id.iter().filter(|(_, of)| of.has_overflowed_since(since_ms));
         let problem = |(tenant, _): (&TenantId, _)| ClusterProblem {
             summary: format!(
-                "tenant {tenant} has more than {} senders (max_senders), or a sender whose cluster, \
-                 prometheus and replica labels exceed 1024 bytes",
+                "tenant {tenant} has more than {} senders (max_senders), more senders than its share \
+                 of the memory limit allows, or a sender whose cluster, prometheus and replica labels \
+                 exceed 1024 bytes",
                 self.limits.borrow().tenant(tenant).max_senders
             ),
             impact: "these senders are not monitored, and their writes need more CPU time"
@@ -125,6 +139,7 @@ impl Distributor {
 #[cfg(test)]
 mod tests {
     use varve_runtime::ManualClock;
+    use varve_service::SenderCapacity;
 
     use super::*;
     use crate::refusal::Refusals;
@@ -163,6 +178,19 @@ mod tests {
         let (epoch, number) = write(&all, ("noisy", "d"), &clock).unwrap();
         assert_eq!(number, 1);
         assert_ne!(Some(epoch), third.map(|(epoch, _)| epoch), "cached IDs must become invalid");
+    }
+
+    #[test]
+    fn tenants_share_the_capacity_and_a_removed_tenant_frees_its_share() {
+        let total = Arc::new(SenderTotal { capacity: SenderCapacity(4), ..SenderTotal::default() });
+        let all = SenderDirectory { total, ..SenderDirectory::default() };
+        let clock = ManualClock::new(1_800_000_000_000);
+        let register = |tenant: &str| {
+            ["a", "b", "c"].map(|cluster| write(&all, (tenant, cluster), &clock).is_some())
+        };
+        assert_eq!([register("first"), register("second")], [[true; 3], [true, true, false]]);
+        all.remove(&TenantId::new("first").unwrap());
+        assert_eq!(register("second"), [true; 3]);
     }
 
     #[test]

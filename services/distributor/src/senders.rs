@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use varve_model::TenantId;
+use varve_service::SenderCapacity;
 use varve_wire::v1;
 use xxhash_rust::xxh64::xxh64;
 
@@ -125,6 +126,13 @@ struct SenderStats {
 /// A tenant's senders, indexed by ID.
 pub(crate) type SenderList = Arc<Vec<Arc<Sender>>>;
 
+/// The number of registered senders of all tenants, and its limit.
+#[derive(Default)]
+pub(crate) struct SenderTotal {
+    pub(crate) capacity: SenderCapacity,
+    pub(crate) count: AtomicUsize,
+}
+
 /// The senders of one tenant. IDs are never reused; [`Senders::without_idle`] renumbers the senders.
 pub(crate) struct Senders {
     /// A number that distinguishes this assignment of IDs from earlier ones.
@@ -132,6 +140,7 @@ pub(crate) struct Senders {
     /// The time of the last write that left a sender unregistered, or 0.
     overflowed_ms: AtomicI64,
     registry: RwLock<Registry>,
+    total: Arc<SenderTotal>,
 }
 
 #[derive(Default)]
@@ -141,8 +150,8 @@ struct Registry {
 }
 
 impl Senders {
-    pub(crate) fn new(epoch: u32) -> Self {
-        Self { epoch, overflowed_ms: AtomicI64::new(0), registry: RwLock::default() }
+    pub(crate) fn new(epoch: u32, total: Arc<SenderTotal>) -> Self {
+        Self { epoch, overflowed_ms: AtomicI64::new(0), registry: RwLock::default(), total }
     }
 
     /// Returns a snapshot of the registered senders.
@@ -157,8 +166,9 @@ impl Senders {
 
     /// Returns the ID of a sender, registering it if necessary.
     ///
-    /// Returns `None` if `limit` other senders are registered, or if the identity is too long. The
-    /// series of such a sender are stored, but neither cached nor monitored.
+    /// Returns `None` if `limit` other senders are registered, if the tenant has reached its share of
+    /// the [`SenderCapacity`], or if the identity is too long. The series of such a sender are stored,
+    /// but neither cached nor monitored.
     pub(crate) fn register(&self, identity: &Identity, limit: u16, now_ms: i64) -> Option<u16> {
         if let Some(number) = self.find(identity) {
             return Some(number);
@@ -168,11 +178,13 @@ impl Senders {
             return Some(*number);
         }
         let bytes = identity.cluster.len() + identity.prometheus.len() + identity.replica.len();
-        let number = u16::try_from(registry.list.len()).ok();
+        let (own, all) = (registry.list.len(), self.total.count.load(Ordering::Relaxed));
+        let number = u16::try_from(own).ok().filter(|_| own < self.total.capacity.limit(own, all));
         let Some(number) = number.filter(|n| *n < limit && bytes <= MAX_IDENTITY_BYTES) else {
             self.overflowed_ms.store(now_ms, Ordering::Relaxed);
             return None;
         };
+        self.total.count.fetch_add(1, Ordering::Relaxed);
         let (identity, server) = (identity.clone(), identity.server());
         registry.numbers.insert(identity.clone(), number);
         let sender =
@@ -199,7 +211,7 @@ impl Senders {
         let numbers = list.iter().map(|sender| sender.identity.clone()).zip(0..).collect();
         Self {
             registry: RwLock::new(Registry { list: Arc::new(list), numbers }),
-            ..Self::new(epoch)
+            ..Self::new(epoch, Arc::clone(&self.total))
         }
     }
 

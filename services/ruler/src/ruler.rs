@@ -109,7 +109,7 @@ pub struct Ruler {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
-    /// The locks of the tenants that have uploads in flight.
+    /// The locks of the tenants that have uploads or deletions in flight.
     pub(crate) upload_locks: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
     /// The groups that have been deleted but not ended yet.
     deleted: tokio::sync::Mutex<DeletedGroups>,

@@ -1,14 +1,16 @@
 //! The rules API: lists groups and manages uploaded groups.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
 use serde::Serialize;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, RequestMemory, TenantId};
-use varve_runtime::run_cpu_intensive;
+use varve_runtime::{block_in_place, run_cpu_intensive, trace};
 use varve_service::{BackfillProgress, BackfillReport, BackfillRequest, Rules};
 use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::{status, v1};
@@ -44,7 +46,7 @@ impl Ruler {
         }
     }
 
-    /// Returns the lock that serializes a tenant's uploads on this node. Concurrent uploads would each
+    /// Returns the lock that serializes a tenant's changes on this node. Concurrent uploads would each
     /// pass the limits, and together exceed them.
     fn upload_lock(&self, tenant: &TenantId) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.upload_locks.lock();
@@ -52,9 +54,36 @@ impl Ruler {
         Arc::clone(locks.entry(tenant.clone()).or_default())
     }
 
+    /// Runs `write`, which changes the groups of `tenant` in the bucket, and reloads all rulers.
+    ///
+    /// The work has its own task, which holds the tenant's [lock](Self::upload_lock). A client that
+    /// disconnects therefore cannot hide a change from the limit check of the next upload.
+    async fn change_groups(
+        self: Arc<Self>,
+        tenant: TenantId,
+        exclusive: OwnedMutexGuard<()>,
+        write: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) -> Result<(), Error> {
+        let (report, written) = oneshot::channel();
+        let mut change = Box::pin(async move {
+            let _ = report.send(write.await);
+            // A failed write may still have changed the bucket.
+            self.reload(tenant.as_str()).await;
+            drop(exclusive);
+            self.reload_others(&tenant).await;
+        });
+        // Encoding and compiling a large group must not delay other tasks.
+        let change = poll_fn(move |context| block_in_place(|| change.as_mut().poll(context)));
+        let task = tokio::spawn(trace::inherit(change));
+        let aborted = || Error::new(ErrorKind::Internal, "failed to change rules: task aborted");
+        written.await.map_err(|_| aborted())??;
+        task.await.map_err(|_| aborted())
+    }
+
     /// Checks the upload of `config` as the group `key` against the tenant's limits.
     async fn check_upload_limits(&self, key: &GroupKey, config: &GroupConfig) -> Result<(), Error> {
-        if self.uploaded.is_outdated() {
+        // After a failed read, the known groups may lack an earlier upload.
+        if self.uploaded.error().is_some() {
             self.uploaded.refresh().await;
             if let Some(error) = self.uploaded.error() {
                 return Err(Error::new(ErrorKind::Unavailable, error));
@@ -170,7 +199,7 @@ impl Rules for Ruler {
     }
 
     async fn upload(
-        &self,
+        self: Arc<Self>,
         tenant: TenantId,
         namespace: String,
         body: &str,
@@ -186,20 +215,21 @@ impl Rules for Ruler {
         self.check_upload_limits(&key, &config).await?;
         self.check_compiles(key, &config, memory).await?;
         self.shared.tenants.admit(&tenant).await?;
-        let write = RuleStore::write(&self.shared.bucket, &tenant, &namespace, &config);
-        self.uploaded.change(write).await?;
-        self.reload(tenant.as_str()).await;
-        drop(exclusive);
-        self.reload_others(&tenant).await;
-        Ok(())
+        let (bucket, owner, memory) = (self.shared.bucket.clone(), tenant.clone(), memory.clone());
+        let write = async move {
+            let _charged = memory;
+            RuleStore::write(&bucket, &owner, &namespace, &config).await
+        };
+        self.change_groups(tenant, exclusive, write).await
     }
 
     async fn remove(
-        &self,
+        self: Arc<Self>,
         tenant: TenantId,
         namespace: String,
         group: Option<String>,
     ) -> Result<(), Error> {
+        let exclusive = self.upload_lock(&tenant).lock_owned().await;
         let mut all = self.uploaded_groups(&tenant).await?;
         let mut groups = all.remove(&namespace).unwrap_or_default();
         if let Some(name) = &group {
@@ -208,12 +238,13 @@ impl Rules for Ruler {
         if groups.is_empty() {
             return Err(Error::new(ErrorKind::NotFound, "no rule groups found"));
         }
-        for group in groups {
-            let delete = RuleStore::delete(&self.shared.bucket, &tenant, &namespace, &group.name);
-            self.uploaded.change(delete).await?;
-        }
-        self.reload(tenant.as_str()).await;
-        self.reload_others(&tenant).await;
-        Ok(())
+        let (bucket, owner) = (self.shared.bucket.clone(), tenant.clone());
+        let delete = async move {
+            for group in groups {
+                RuleStore::delete(&bucket, &owner, &namespace, &group.name).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        self.change_groups(tenant, exclusive, delete).await
     }
 }

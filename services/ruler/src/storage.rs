@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream, StreamExt};
 use varve_model::{Error, Labels, Series, TenantId};
 use varve_promql::parse::Options;
+use varve_promql::source::Reservation;
 use varve_promql::value::{InstantSample, QueryValue, Value};
 use varve_service::{
     Caller, InstantQuery, OutputSample, Producer, Querier, QueryResponse, RangeQuery,
@@ -18,6 +19,13 @@ use crate::rules::{ForEachValue, Strategy};
 pub(crate) struct Storage {
     pub(crate) querier: Arc<dyn Querier>,
     pub(crate) writer: Arc<dyn Writer>,
+}
+
+/// The result of a rule's query.
+pub(crate) struct RuleResult {
+    pub(crate) samples: Vec<InstantSample>,
+    /// The query memory that `samples` use.
+    pub(crate) memory: Option<Arc<Reservation>>,
 }
 
 /// The tenant and options with which a group's expressions are evaluated.
@@ -66,6 +74,12 @@ impl Scope<'_> {
         };
         samples.iter_mut().for_each(|sample| self.add_label(&mut sample.labels));
         Ok(samples)
+    }
+
+    /// Converts a query response like [`Self::samples`], and keeps its memory reserved.
+    fn result(self, mut response: QueryResponse<QueryValue>) -> Result<RuleResult, Error> {
+        let memory = response.reservation.take();
+        Ok(RuleResult { samples: self.samples(response)?, memory })
     }
 }
 
@@ -121,12 +135,12 @@ impl Storage {
         scope: Scope<'a>,
         texts: impl Iterator<Item = &'a str>,
         at_ms: i64,
-    ) -> BoxStream<'a, Result<Vec<InstantSample>, Error>> {
+    ) -> BoxStream<'a, Result<RuleResult, Error>> {
         let queries = texts.map(|text| self.build_query(scope, text, at_ms));
         match queries.collect::<Result<Vec<_>, Error>>() {
             Ok(queries) => {
                 let responses = self.querier.instant_batch(scope.tenant, queries);
-                responses.map(move |response| scope.samples(response?)).boxed()
+                responses.map(move |response| scope.result(response?)).boxed()
             }
             Err(error) => stream::repeat_with(move || Err(error.clone())).boxed(),
         }

@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,10 +30,6 @@ pub(crate) struct Uploaded {
     current: Mutex<Option<(Arc<UploadedGroups>, i64)>>,
     /// The outcome of the last read, or `None` until the first read has finished.
     outcome: watch::Sender<Option<Result<(), String>>>,
-    /// The number of changes that this node has made in the bucket.
-    changes: AtomicU64,
-    /// The value of `changes` at the start of the last successful read.
-    read_changes: AtomicU64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -46,26 +41,7 @@ struct Replica<'a> {
 impl Uploaded {
     pub(crate) fn new(bucket: Bucket, store: Arc<StateStore>) -> Self {
         let bucket = tokio::sync::Mutex::new(RuleStore::new(bucket));
-        let (current, changes, read_changes) = Default::default();
-        Self { bucket, store, current, outcome: watch::Sender::new(None), changes, read_changes }
-    }
-
-    /// Runs `write`, which changes groups in the bucket. The known groups are then outdated until the
-    /// next read, even if the caller is canceled.
-    pub(crate) async fn change<T>(&self, write: impl Future<Output = T>) -> T {
-        struct Guard<'a>(&'a AtomicU64);
-        impl Drop for Guard<'_> {
-            fn drop(&mut self) {
-                self.0.fetch_add(1, Ordering::SeqCst);
-            }
-        }
-        let _guard = Guard(&self.changes);
-        write.await
-    }
-
-    /// Returns whether the known groups may lack a change that this node has made.
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.read_changes.load(Ordering::SeqCst) < self.changes.load(Ordering::SeqCst)
+        Self { bucket, store, current: Mutex::default(), outcome: watch::Sender::new(None) }
     }
 
     /// Returns the newest known groups, or `None` if neither the bucket nor a copy has been read.
@@ -96,11 +72,7 @@ impl Uploaded {
     /// Reads the groups from the bucket. After a failure, the previous groups stay in effect.
     pub(crate) async fn refresh(&self) {
         let mut bucket = self.bucket.lock().await;
-        let changes = self.changes.load(Ordering::SeqCst);
-        let outcome = bucket.read().await.map(|groups| {
-            self.replace(groups);
-            self.read_changes.store(changes, Ordering::SeqCst);
-        });
+        let outcome = bucket.read().await.map(|groups| self.replace(groups));
         let outcome = outcome.map_err(|error| format!("failed to load uploaded rules: {error}"));
         self.outcome.send_replace(Some(outcome));
     }
@@ -130,14 +102,13 @@ impl Uploaded {
         *self.current.lock() = Some((Arc::new(groups), version));
     }
 
-    /// Reads the groups periodically, and after a change whose caller was canceled. Never returns.
+    /// Reads the groups periodically, and soon after a failed read. Never returns.
     pub(crate) async fn poll(&self) {
         loop {
             self.refresh().await;
             let due = tokio::time::Instant::now() + REFRESH_INTERVAL;
             tokio::time::sleep(RETRY_INTERVAL).await;
-            while self.error().is_none() && !self.is_outdated() && tokio::time::Instant::now() < due
-            {
+            while self.error().is_none() && tokio::time::Instant::now() < due {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }

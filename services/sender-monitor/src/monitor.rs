@@ -18,7 +18,9 @@ use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_ruler_state::StateStore;
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{InactiveClusters, Progress, Querier, Senders, TenantRegistry, label_origin};
+use varve_service::{
+    InactiveClusters, Progress, Querier, SenderCapacity, Senders, TenantRegistry, label_origin,
+};
 use varve_wire::v1;
 
 use crate::builtin::{self, BuiltinAlert};
@@ -94,8 +96,9 @@ pub struct SenderMonitor {
     /// `None` until this node has polled as the owner.
     alerts: Mutex<Option<BTreeMap<String, Alerts>>>,
     failed_polls: Mutex<FailedPolls>,
-    /// The tenants that had untracked senders in the last poll.
-    full_tenants: Mutex<Vec<String>>,
+    /// The tenants that had untracked senders in the last poll, each with its limit.
+    full_tenants: Mutex<Vec<(String, usize)>>,
+    pub(crate) capacity: SenderCapacity,
     inactive_clusters: watch::Sender<Option<InactiveClusters>>,
     /// The progress of all servers, or `None` until the saved progress is loaded.
     pub(crate) servers: Mutex<Option<Servers>>,
@@ -117,6 +120,7 @@ impl SenderMonitor {
             alerts: Mutex::default(),
             failed_polls: Mutex::default(),
             full_tenants: Mutex::default(),
+            capacity: SenderCapacity::default(),
             inactive_clusters: watch::Sender::new(None),
             servers: Mutex::default(),
             progress: watch::Sender::new(None),
@@ -181,8 +185,9 @@ impl SenderMonitor {
         for (tenant, alerts) in self.alerts.lock().iter().flatten() {
             problems.extend(builtin::problems(tenant, alerts));
         }
-        let full = self.full_tenants.lock();
-        problems.extend(full.iter().map(|tenant| limit::problem(tenant, self.max_senders(tenant))));
+        for (tenant, reached) in &*self.full_tenants.lock() {
+            problems.push(limit::problem(tenant, *reached, self.max_senders(tenant)));
+        }
         problems
     }
 
@@ -276,7 +281,8 @@ impl SenderMonitor {
         // Rules then wait for the queues of every sender that is listed.
         let (mut poll, _) = join(reports, self.poll_progress()).await;
         self.failed_polls.lock().record(&poll.failures, now);
-        *self.full_tenants.lock() = tracker.apply_limit(&mut poll, now, |id| self.max_senders(id));
+        *self.full_tenants.lock() =
+            tracker.apply_limit(&mut poll, now, self.capacity, |id| self.max_senders(id));
         tracker.record_poll(poll, now);
         self.servers.lock().iter().for_each(|servers| tracker.classify(servers));
         for tenant in tracker.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id))

@@ -148,6 +148,10 @@ fn memory_is_divided_among_the_roles_of_the_process() {
 
     let series = |yaml| bytes(&effective(yaml, &[], &[])["ingester"]["max_series_memory"]);
     assert!(series("querier: {reads: {max_memory: 1MiB}}").0 > series("").0);
+    // The alerts need this memory once, and the queues of the Alertmanagers need it three times.
+    let [more, less] =
+        ["ruler: {max_alert_memory: 1MiB}", "ruler: {max_alert_memory: 2MiB}"].map(series);
+    assert_eq!(more.0 - less.0, 4 << 20);
 
     let dir = tempfile::tempdir().expect("create a temporary directory");
     for (yaml, warns) in [("", false), ("querier: {results_cache_size: 100TiB}", true)] {

@@ -202,9 +202,32 @@ fn canceled_uploads_count_toward_the_group_limit() {
         // The client disconnects at a different stage of each upload.
         std::thread::sleep(Duration::from_micros(300 + 30 * i));
     }
-    let stored = http::get(&varve.url("/config/v1/rules"), &[]).body.matches("- name:").count();
-    // A canceled write can still complete after the next upload has been checked.
-    assert!(stored <= 20, "{stored} groups are stored");
+    // These uploads wait for the canceled uploads, and use any remaining capacity.
+    for i in 0..5 {
+        upload(&varve, "anonymous", &format!("last{i}"), "{alert: A, expr: up}");
+    }
+    let stored = http::get(&varve.url("/config/v1/rules"), &[]).body;
+    assert_eq!(stored.matches("- name:").count(), 5, "{stored}");
+}
+
+#[test]
+fn output_of_a_recording_rule_counts_toward_the_query_memory() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "querier: {reads: {max_memory_per_query: 16MiB}}";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    write(&varve, "a", "input", 0..1_000, 1.0);
+    // The queries are equal, but the second rule adds 20 MB of labels.
+    for (name, length) in [("short", 1), ("long", 20_000)] {
+        let note = "x".repeat(length);
+        let rule = format!("{{record: {name}, expr: input, labels: {{note: {note}}}}}");
+        assert_eq!(upload(&varve, "a", name, &rule).status, 202);
+    }
+    wait_for("only the rule with long labels fails", TIMEOUT, || {
+        let all = groups(&varve, "a");
+        let rule = |name: &str| Some(&all.iter().find(|group| group["name"] == name)?["rules"][0]);
+        let is_refused = rule("long")?["lastError"].as_str()?.contains("max_memory_per_query");
+        (is_refused && rule("short")?["health"] == "ok").then_some(())
+    });
 }
 
 #[test]

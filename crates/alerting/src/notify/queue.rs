@@ -12,13 +12,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use varve_runtime::memory::{Lease, MemoryPool, MemoryUse};
+use varve_runtime::memory::{FULL_ALERT_QUEUES, Lease, MemoryPool, MemoryUse};
 
 use super::PostableAlert;
-
-/// Ratio of the memory of all queues to the memory of one queue. Each replica of an Alertmanager
-/// cluster needs its own copy of the alerts, and a cluster usually has three replicas.
-const FULL_QUEUES: u64 = 3;
 
 /// The sending end of a queue. Dropping it ends the [`Receiver`] once the queue is empty.
 pub(super) struct Sender {
@@ -43,12 +39,13 @@ struct State {
 
 /// Creates the pool for all queues. Each queue may use at most `max_queue_bytes` of this pool.
 pub(super) fn pool(max_queue_bytes: usize) -> MemoryPool {
-    MemoryPool::of_process(MemoryUse::Alerts, FULL_QUEUES.saturating_mul(max_queue_bytes as u64))
+    let limit = FULL_ALERT_QUEUES.saturating_mul(max_queue_bytes as u64);
+    MemoryPool::of_process(MemoryUse::AlertQueues, limit)
 }
 
 /// Creates a queue whose alerts are charged to a [`pool`].
 pub(super) fn channel(pool: &MemoryPool) -> (Sender, Receiver) {
-    let memory = pool.request(pool.limit() / FULL_QUEUES).lease();
+    let memory = pool.request(pool.limit() / FULL_ALERT_QUEUES).lease();
     let state = Arc::new(Mutex::new(State { by_tenant: BTreeMap::new(), memory }));
     let (wake, woken) = mpsc::channel(1);
     let receiver = Receiver { state: Arc::clone(&state), wake: woken, last_tenant: String::new() };

@@ -157,7 +157,7 @@ impl Rules for Fake {
     }
 
     async fn upload(
-        &self,
+        self: Arc<Self>,
         _: TenantId,
         _: String,
         _: &str,
@@ -166,7 +166,12 @@ impl Rules for Fake {
         Ok(())
     }
 
-    async fn remove(&self, _: TenantId, _: String, _: Option<String>) -> Result<(), Error> {
+    async fn remove(
+        self: Arc<Self>,
+        _: TenantId,
+        _: String,
+        _: Option<String>,
+    ) -> Result<(), Error> {
         Ok(())
     }
 }

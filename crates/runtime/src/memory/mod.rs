@@ -12,5 +12,5 @@ pub use lease::Lease;
 pub use limit::{memory_limit, usable_memory};
 #[cfg(feature = "schema")]
 pub use plan::with_assumed_memory;
-pub use plan::{MemoryUse, default_memory, with_roles};
+pub use plan::{FULL_ALERT_QUEUES, MemoryUse, default_memory, with_roles};
 pub use pool::{MemoryPool, PoolExhausted};

@@ -30,6 +30,9 @@ pub enum MemoryUse {
     ResultsCache,
     /// The active alerts of a ruler.
     Alerts,
+    /// The alerts in the queues of all Alertmanagers. The limit is [`FULL_ALERT_QUEUES`] times the
+    /// setting.
+    AlertQueues,
     /// The labels of the series that recording rules have last written.
     RuleOutput,
     /// The blocks that a store-gateway is reading.
@@ -66,6 +69,10 @@ pub(super) struct Row {
     roles: &'static [&'static str],
 }
 
+/// Ratio of the memory of all Alertmanager queues to the memory of one queue. Each replica of an
+/// Alertmanager cluster needs its own copy of the alerts, and a cluster usually has three replicas.
+pub const FULL_ALERT_QUEUES: u64 = 3;
+
 /// The sum of the guaranteed parts of all uses.
 const ALL_PARTS: u64 = 125;
 /// Minimum number of parts into which the memory is divided. In a process with few uses, the rest
@@ -79,7 +86,7 @@ thread_local! {
 
 impl MemoryUse {
     /// All uses.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Series,
         Self::OpenSamples,
         Self::Appends,
@@ -91,6 +98,7 @@ impl MemoryUse {
         Self::Queries,
         Self::ResultsCache,
         Self::Alerts,
+        Self::AlertQueues,
         Self::RuleOutput,
         Self::BlockReads,
         Self::ReaderCache,
@@ -108,7 +116,7 @@ impl MemoryUse {
         const GATEWAY: &[&str] = &["store-gateway"];
         const READERS: &[&str] = &["ingester", "querier", "store-gateway", "compactor", "ruler"];
         let (setting, parts, sharing, roles): (_, _, _, &[&str]) = match self {
-            Self::Series         => ("ingester.max_series_memory",         55, Lending,     INGESTER),
+            Self::Series         => ("ingester.max_series_memory",         49, Lending,     INGESTER),
             Self::OpenSamples    => ("ingester.seal_memory_threshold",      8, Lending,     INGESTER),
             Self::Appends        => ("ingester.max_inflight_append_bytes",  4, Progressing, INGESTER),
             Self::WalQueue       => ("ingester.wal_queue_size",             1, Fixed,       INGESTER),
@@ -119,6 +127,7 @@ impl MemoryUse {
             Self::Queries        => ("querier.reads.max_memory",           32, Borrowing,   QUERIERS),
             Self::ResultsCache   => ("querier.results_cache_size",          2, Fixed,       QUERIERS),
             Self::Alerts         => ("ruler.max_alert_memory",              2, Lending,     &["ruler"]),
+            Self::AlertQueues    => ("ruler.max_alert_memory",              6, Lending,     &["ruler"]),
             Self::RuleOutput     => ("ruler.max_output_memory",             2, Lending,     &["ruler"]),
             Self::BlockReads     => ("store_gateway.max_inflight_bytes",    8, Borrowing,   GATEWAY),
             Self::ReaderCache    => ("store_gateway.reader_cache_size",     4, Fixed,       GATEWAY),

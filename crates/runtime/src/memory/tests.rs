@@ -47,7 +47,7 @@ fn uses_borrow_free_memory_and_keep_their_guarantee() {
 
 #[test]
 fn exhausted_process_leaves_ruler_memory_for_a_quiet_tenant() {
-    for purpose in [MemoryUse::Alerts, MemoryUse::RuleOutput] {
+    for purpose in [MemoryUse::Alerts, MemoryUse::AlertQueues, MemoryUse::RuleOutput] {
         let process = MemoryPool::new(10_000);
         let (pool, queries) = (process.for_use(purpose, 800), process.lease());
         let _noisy = fill(&pool.tenant("noisy"));
@@ -82,6 +82,8 @@ fn guarantees_of_any_roles_fit_the_memory() {
         let roles: Vec<_> = (0..all.len()).filter(|i| set >> i & 1 == 1).map(|i| all[i]).collect();
         assert!(guaranteed(&roles) <= default_memory().0, "{roles:?}");
     }
+    let [alerts, queues] = [MemoryUse::Alerts, MemoryUse::AlertQueues].map(MemoryUse::default_size);
+    assert_eq!(queues.0, FULL_ALERT_QUEUES * alerts.0);
     let queries = || MemoryUse::Queries.default_size();
     assert_eq!(with_roles(&all, queries), queries());
     assert!(with_roles(&["querier"], queries).0 > default_memory().0 / 2);

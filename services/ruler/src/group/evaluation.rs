@@ -14,7 +14,7 @@ use varve_runtime::cpu::CpuShare;
 
 use super::alert_quota::{Growth, Usage};
 use super::failure::{Failure, RuleError};
-use super::results::alert_samples;
+use super::results::{alert_samples, reserve_buffers};
 use super::state::Gap;
 use super::{GroupRunner, GroupState, RuleState};
 use crate::rules::{Group, Kind, Rule};
@@ -89,6 +89,7 @@ impl GroupRunner {
         let mut results = self.shared.storage.query_all(group.scope(), exprs, at - group.offset);
         let (mut outcomes, mut output) = (Vec::with_capacity(rules.len()), Vec::new());
         let (share, mut bytes) = (CpuShare::of(group.key.tenant.as_str()), 0);
+        let mut reserved = Vec::new();
         for (i, rule) in rules.into_iter().enumerate() {
             if bytes >= MAX_BATCH_BYTES {
                 break;
@@ -102,6 +103,12 @@ impl GroupRunner {
             let lacking = later.or_else(|| failed_inputs.error_of(rule));
             let blocking = lacking.clone().filter(RuleError::is_retryable);
             let result = blocking.as_ref().map_or(result, |lacking| Err(lacking.error.clone()));
+            let (is_recording, mut memory) = (matches!(rule.kind, Kind::Record(_)), None);
+            let result = result.and_then(|result| {
+                let buffers = if is_recording { reserve_buffers(rule, &result)? } else { None };
+                memory = Some((result.memory, buffers));
+                Ok(result.samples)
+            });
             let is_large = result.as_ref().is_ok_and(|samples| samples.len() > MAX_INLINE_RESULT);
             share.turn().await;
             let apply = || {
@@ -114,7 +121,9 @@ impl GroupRunner {
                     bytes += samples.iter().map(|s| s.labels.memory()).sum::<usize>();
                     bytes += size_of_val(samples.as_slice());
                     output.push((i, samples));
-                    let is_limited = matches!(rule.kind, Kind::Alert { .. });
+                    // The output of an alerting rule is bounded by `ruler.max_alert_memory`.
+                    reserved.extend(memory.filter(|_| is_recording));
+                    let is_limited = !is_recording;
                     match (refusal, lacking) {
                         (Some(error), Some(lacking)) => {
                             Err(RuleError { error, is_limited, ..lacking })
@@ -131,6 +140,7 @@ impl GroupRunner {
             }
         }
         share.measure(self.write(group, output, &mut outcomes, at, is_live)).await;
+        drop(reserved);
         outcomes
     }
 

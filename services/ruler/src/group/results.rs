@@ -7,12 +7,13 @@ use varve_model::{
     Error, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, RequestMemory, is_metadata_label,
 };
 use varve_promql::parse::parse_expr_within;
+use varve_promql::source::Reservation;
 use varve_promql::value::{InstantSample, Value};
 use varve_template::{Data, Template};
 
 use super::Shared;
 use crate::rules::{Rule, RuleMetadata, Templates};
-use crate::storage::Scope;
+use crate::storage::{RuleResult, Scope};
 use varve_alerting::alerts::{Alerts, Condition, Conditions};
 use varve_service::OutputSample;
 
@@ -23,6 +24,9 @@ const MAX_TEMPLATE_QUERY_MEMORY: usize = 4 << 20;
 const MAX_ADDED_BYTES: usize = 64 << 20;
 /// Size of a recording rule's name and labels that does not count toward [`MAX_ADDED_BYTES`].
 const FREE_BYTES_PER_SERIES: usize = 256;
+/// Memory of an output series apart from its labels, in bytes: its entries in the batch, in the write
+/// and in the sets of written series.
+const BUFFER_BYTES_PER_SERIES: usize = 2 * size_of::<OutputSample>() + 4 * size_of::<Labels>();
 
 /// Adds `bytes` to `total`.
 ///
@@ -37,6 +41,32 @@ fn count_added(total: &mut usize, bytes: usize) -> Result<(), Error> {
         )));
     }
     Ok(())
+}
+
+/// Returns the size of the name and labels that a recording rule adds to `series` series.
+///
+/// # Errors
+/// Fails if the size exceeds [`MAX_ADDED_BYTES`].
+fn added_bytes(rule: &Rule, series: usize) -> Result<usize, Error> {
+    let labels: usize = rule.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let added = rule.name.len() + labels;
+    count_added(&mut 0, added.saturating_sub(FREE_BYTES_PER_SERIES).saturating_mul(series))?;
+    Ok(added * series)
+}
+
+/// Reserves query memory for converting the result of a recording rule to samples, and for encoding
+/// these samples. The samples replace the result, so keep both reservations until they are written.
+///
+/// # Errors
+/// Fails if the output exceeds [`MAX_ADDED_BYTES`] or the query memory.
+pub(super) fn reserve_buffers(
+    rule: &Rule,
+    result: &RuleResult,
+) -> Result<Option<Reservation>, Error> {
+    let Some(memory) = &result.memory else { return Ok(None) };
+    let series = result.samples.len();
+    let bytes = memory.bytes() + 2 * added_bytes(rule, series)? + series * BUFFER_BYTES_PER_SERIES;
+    Ok(Some(Reservation::new(memory.budget(), bytes)?))
 }
 
 impl Shared {
@@ -115,9 +145,7 @@ impl Shared {
         samples: Vec<InstantSample>,
         limit: usize,
     ) -> Result<Vec<OutputSample>, Error> {
-        let added: usize = rule.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-        let added = (rule.name.len() + added).saturating_sub(FREE_BYTES_PER_SERIES);
-        count_added(&mut 0, added.saturating_mul(samples.len()))?;
+        added_bytes(rule, samples.len())?;
         let features = self.metadata_features;
         let mut seen = LabelSet::default();
         let mut output = Vec::with_capacity(samples.len());

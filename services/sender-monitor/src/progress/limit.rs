@@ -1,10 +1,11 @@
-//! Limits the senders whose progress a ruler follows for each tenant (`max_senders`).
+//! Limits the senders whose progress a ruler follows for each tenant (`max_senders`) and in total.
 //!
 //! A ruler follows new senders until it reaches the limit. It then follows the owner's list, which
 //! has the same limit and decides which senders are replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use varve_service::SenderCapacity;
 use varve_wire::v1;
 
 use super::Timing;
@@ -23,6 +24,11 @@ impl Servers {
         })
     }
 
+    /// Returns the number of senders of all tenants.
+    fn count(&self) -> usize {
+        self.tenants.keys().map(|tenant| self.senders_of(tenant).count()).sum()
+    }
+
     fn follows(&self, sender: &v1::Sender) -> bool {
         let server =
             || self.tenants.get(&sender.tenant)?.get(&sender.cluster)?.get(&sender.prometheus);
@@ -33,19 +39,24 @@ impl Servers {
     pub(super) fn limit_reports(
         &self,
         reports: &mut [Vec<v1::Sender>],
+        capacity: SenderCapacity,
         limit_of: impl Fn(&str) -> usize,
     ) {
-        let (mut free, mut admitted) = (BTreeMap::new(), BTreeSet::new());
+        let (mut counts, mut admitted, mut all) = (BTreeMap::new(), BTreeSet::new(), self.count());
         for report in reports {
             report.retain(|sender| {
                 if self.follows(sender) || admitted.contains(&key(sender)) {
                     return true;
                 }
-                let free = free.entry(sender.tenant.clone()).or_insert_with_key(|tenant| {
-                    limit_of(tenant).saturating_sub(self.senders_of(tenant).count())
-                });
-                let Some(rest) = free.checked_sub(1) else { return false };
-                *free = rest;
+                let (own, limit) =
+                    counts.entry(sender.tenant.clone()).or_insert_with_key(|tenant| {
+                        (self.senders_of(tenant).count(), limit_of(tenant))
+                    });
+                if *own >= capacity.limit(*own, all).min(*limit) {
+                    return false;
+                }
+                *own += 1;
+                all += 1;
                 admitted.insert(key(sender))
             });
         }
@@ -57,11 +68,14 @@ impl Servers {
         &mut self,
         listed: &[v1::Sender],
         timing: Timing,
+        capacity: SenderCapacity,
         limit_of: impl Fn(&str) -> usize,
     ) {
+        let all = self.count();
         for listed in listed.chunk_by(|a, b| a.tenant == b.tenant) {
-            let (tenant, limit) = (&listed[0].tenant, limit_of(&listed[0].tenant));
-            if self.senders_of(tenant).count() < limit {
+            let (tenant, own) = (&listed[0].tenant, self.senders_of(&listed[0].tenant).count());
+            let limit = limit_of(tenant).min(capacity.limit(own, all));
+            if own < limit {
                 continue;
             }
             for sender in listed.iter().filter(|sender| !sender.down) {

@@ -90,7 +90,7 @@ impl SenderMonitor {
         let (now, timing) = (self.deps.clock.now_ms(), Timing::from(&self.options));
         let mut servers = self.servers.lock();
         let Some(servers) = &mut *servers else { return 0 };
-        servers.limit_reports(&mut reports, |tenant| self.max_senders(tenant));
+        servers.limit_reports(&mut reports, self.capacity, |tenant| self.max_senders(tenant));
         servers.record(reports, now, timing);
         servers.retain_tenants(|tenant| !self.deps.tenants.deleted.is_purged(tenant));
         self.progress.send_replace(Some(Arc::new(servers.progress(timing))));
@@ -112,7 +112,9 @@ impl SenderMonitor {
         if let Some(servers) = &mut *self.servers.lock() {
             let timing = Timing::from(&self.options);
             servers.adopt_status(status, timing);
-            servers.prefer_listed(&status.senders, timing, |tenant| self.max_senders(tenant));
+            servers.prefer_listed(&status.senders, timing, self.capacity, |tenant| {
+                self.max_senders(tenant)
+            });
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the progress of simulated senders, with the default settings.
 
 use varve_model::TenantId;
-use varve_service::TenantProgress;
+use varve_service::{SenderCapacity, TenantProgress};
 use varve_wire::v1;
 
 use super::{Servers, Timing};
@@ -277,4 +277,19 @@ fn write_that_fails_slowly_starts_an_outage() {
     assert!(fleet.awaited().is_some());
     fleet.run(7 * MINUTE);
     assert_eq!(fleet.awaited(), None);
+}
+
+#[test]
+fn tenants_share_the_capacity_for_senders() {
+    let report = |tenant: &str| -> Vec<v1::Sender> {
+        let sender = |i: u32| v1::Sender {
+            tenant: tenant.to_owned(),
+            cluster: i.to_string(),
+            ..Default::default()
+        };
+        (0..100).map(sender).collect()
+    };
+    let mut reports = ["a", "b", "c", "d"].map(report);
+    Servers::default().limit_reports(&mut reports, SenderCapacity(80), |_| 100);
+    assert_eq!(reports.map(|report| report.len()), [70, 9, 2, 2]);
 }

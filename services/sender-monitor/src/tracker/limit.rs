@@ -1,10 +1,11 @@
-//! Limits the senders that the tracker keeps for each tenant (`max_senders`).
+//! Limits the senders that the tracker keeps for each tenant (`max_senders`) and in total.
 //!
 //! At the limit, a new sender can replace a sender that wrote only briefly and is down, or a silent
 //! replica whose server has another replica. Other senders stay, and so do their alerts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use varve_service::SenderCapacity;
 use varve_wire::v1;
 
 use super::{SenderId, SenderStats, Tracker};
@@ -14,10 +15,11 @@ use crate::rpc::Poll;
 const LONG_LIVED_MS: i64 = 3_600_000;
 
 /// Returns the problem of a tenant that has more than `limit` senders.
-pub(crate) fn problem(tenant: &str, limit: usize) -> v1::ClusterProblem {
+pub(crate) fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::ClusterProblem {
+    let cause = if limit < max_senders { "its share of the memory limit" } else { "max_senders" };
     v1::ClusterProblem {
         summary: format!(
-            "tenant {tenant} has had more than {limit} senders (max_senders) in the last seven days"
+            "tenant {tenant} has had more than {limit} senders ({cause}) in the last seven days"
         ),
         impact: "the newest senders are not monitored".to_owned(),
         remedy:
@@ -31,13 +33,14 @@ pub(crate) fn problem(tenant: &str, limit: usize) -> v1::ClusterProblem {
 
 impl Tracker {
     /// Makes space for the new senders of a poll, and removes those that do not fit from the poll.
-    /// Returns the tenants that have active senders that do not fit.
+    /// Returns the tenants that have active senders that do not fit, each with its limit.
     pub(crate) fn apply_limit(
         &mut self,
         poll: &mut Poll,
         now: i64,
+        capacity: SenderCapacity,
         limit_of: impl Fn(&str) -> usize,
-    ) -> Vec<String> {
+    ) -> Vec<(String, usize)> {
         // The new senders by tenant, each with whether it is still writing.
         let mut new = BTreeMap::<String, BTreeMap<SenderId, bool>>::new();
         for sender in poll.reports.iter().flat_map(|(_, report)| &report.senders) {
@@ -47,11 +50,15 @@ impl Tracker {
                 *is_active |= now - sender.seen_ms <= self.down_after_ms;
             }
         }
-        let (mut refused, mut full) = (BTreeSet::new(), Vec::new());
+        let (mut refused, mut full, mut admitted) = (BTreeSet::new(), Vec::new(), 0);
         for (tenant, new) in new {
-            let (left_over, replaced) = self.admit(&tenant, &new, limit_of(&tenant));
+            let share =
+                capacity.limit(self.senders_of(&tenant).count(), self.senders.len() + admitted);
+            let limit = limit_of(&tenant).min(share);
+            let (left_over, replaced) = self.admit(&tenant, &new, limit);
+            admitted += new.len() - left_over.len();
             if left_over.iter().any(|id| new[*id]) {
-                full.push(tenant);
+                full.push((tenant, limit));
             }
             refused.extend(left_over.into_iter().cloned().chain(replaced));
         }

@@ -1,6 +1,7 @@
 //! Tests for the silence of senders and its alerts.
 
 use varve_model::Error;
+use varve_service::SenderCapacity;
 
 use super::*;
 use crate::liveness::inactive_clusters;
@@ -114,7 +115,7 @@ fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
         senders
             .extend((minute.max(70) - 60..=minute).map(|at| named("t", &format!("new{at}"), at)));
         let mut poll = poll(0, &senders);
-        current.apply_limit(&mut poll, minute * MINUTE, |_| 4);
+        current.apply_limit(&mut poll, minute * MINUTE, SenderCapacity(100), |_| 4);
         current.record_poll(poll, minute * MINUTE);
         let alerts: usize =
             current.update_alerts(minute * MINUTE).values().map(BTreeMap::len).sum();
@@ -138,10 +139,28 @@ fn new_replica_replaces_its_predecessor_at_the_limit() {
     for (replica, minute) in [("a", 0), ("a", 100), ("b", 101), ("b", 103), ("b", 104), ("b", 107)]
     {
         let mut poll = poll(0, &[sender(replica, 1, minute)]);
-        tracker.apply_limit(&mut poll, minute * MINUTE, |_| 1);
+        tracker.apply_limit(&mut poll, minute * MINUTE, SenderCapacity(100), |_| 1);
         tracker.record_poll(poll, minute * MINUTE);
         let alerts = tracker.update_alerts(minute * MINUTE).len();
         assert_eq!((tracker.senders().len(), alerts), (1, 0), "minute {minute}");
     }
     assert_eq!(tracker.senders()[0].replica, "b");
+}
+
+#[test]
+fn tenants_share_the_capacity_and_each_can_track_an_ha_pair() {
+    let mut senders = Vec::new();
+    for (tenant, count) in [("a", 100), ("b", 100), ("c", 100), ("quiet", 2)] {
+        let of_tenant =
+            |i: u32| v1::Sender { tenant: tenant.to_owned(), ..sender(&i.to_string(), 1, 1) };
+        senders.extend((0..count).map(of_tenant));
+    }
+    let mut tracker = tracker(SavedState::default(), 0);
+    for _poll in 0..2 {
+        let mut poll = poll(0, &senders);
+        let full = tracker.apply_limit(&mut poll, MINUTE, SenderCapacity(80), |_| 100);
+        tracker.record_poll(poll, MINUTE);
+        let tracked = ["a", "b", "c", "quiet"].map(|tenant| tracker.senders_of(tenant).count());
+        assert_eq!((tracked, full.len()), ([70, 9, 2, 2], 3));
+    }
 }

@@ -1,7 +1,7 @@
 //! The division of the process's memory according to its settings.
 
 use varve_runtime::config::ByteSize;
-use varve_runtime::memory::{MemoryUse, usable_memory};
+use varve_runtime::memory::{FULL_ALERT_QUEUES, MemoryUse, usable_memory};
 
 use super::Config;
 
@@ -29,6 +29,9 @@ impl Config {
             MemoryUse::Queries => querier.reads.max_memory,
             MemoryUse::ResultsCache => querier.results_cache_size,
             MemoryUse::Alerts => self.ruler.max_alert_memory,
+            MemoryUse::AlertQueues => {
+                ByteSize(FULL_ALERT_QUEUES.saturating_mul(self.ruler.max_alert_memory.0))
+            }
             MemoryUse::RuleOutput => self.ruler.max_output_memory,
             MemoryUse::BlockReads => gateway.max_inflight_bytes,
             MemoryUse::ReaderCache => gateway.reader_cache_size,

@@ -63,7 +63,7 @@ pub(crate) async fn upload(
     let (parts, body) = request.into_parts();
     let scope = RequestScope::of(&parts.extensions);
     let yaml = receive_yaml(&parts.headers, body, &scope).await?;
-    state.rules()?.upload(tenant, namespace, &yaml, scope.memory()).await?;
+    Arc::clone(state.rules()?).upload(tenant, namespace, &yaml, scope.memory()).await?;
     Ok(accepted())
 }
 
@@ -87,6 +87,6 @@ pub(crate) async fn remove(
     Path(mut params): PathParams,
 ) -> Reply {
     let namespace = params.remove("namespace").unwrap_or_default();
-    state.rules()?.remove(tenant, namespace, params.remove("group")).await?;
+    Arc::clone(state.rules()?).remove(tenant, namespace, params.remove("group")).await?;
     Ok(accepted())
 }
