@@ -10,6 +10,7 @@
 //! 3. `routes` is the table that maps the method and path to a permission and a handler.
 //! 4. `handlers` parse the request (`request`), call a service and encode the result (`response`).
 //! 5. `middleware::deliver` encodes large responses on blocking threads while the client reads them.
+//!    [`Delivery`] does the same for the Thanos StoreAPI.
 
 mod handlers;
 mod metrics;
@@ -28,6 +29,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use middleware::deliver::Delivery;
 pub use request::peer::Network;
 pub use request::tenant::TenantHeader;
 pub use request::time::parse_time;

@@ -1,4 +1,4 @@
-//! Metrics for the HTTP server: request counts and durations by route, and aborted responses.
+//! Metrics for the HTTP server: request counts and durations by route.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry};
 pub(crate) struct Metrics {
     requests: IntCounterVec,
     seconds: HistogramVec,
-    aborted: IntCounterVec,
 }
 
 impl Metrics {
@@ -33,27 +32,9 @@ impl Metrics {
             .buckets(vec![0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0]),
             &["route"],
         )?;
-        let aborted = IntCounterVec::new(
-            Opts::new(
-                "varve_api_responses_aborted_total",
-                "Responses that were aborted after their status was sent. The reason is error, \
-                 stalled_client (the client read nothing for querier.timeout) or slow_client (the \
-                 client read slowly while query memory was scarce).",
-            ),
-            &["reason"],
-        )?;
-        for reason in ["error", "slow_client", "stalled_client"] {
-            aborted.with_label_values(&[reason]);
-        }
-        registry.register(Box::new(aborted.clone()))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(seconds.clone()))?;
-        Ok(Self { requests, seconds, aborted })
-    }
-
-    /// Counts a response that was aborted after its status was sent.
-    pub(crate) fn count_aborted(&self, reason: &str) {
-        self.aborted.with_label_values(&[reason]).inc();
+        Ok(Self { requests, seconds })
     }
 
     /// Records one request. `route` must be the route pattern, not the path, to bound cardinality.

@@ -19,7 +19,7 @@ use crate::metrics::Metrics;
 use crate::middleware::audit::{Auditor, audit};
 use crate::middleware::authorize::{Authorizer, authorize};
 use crate::middleware::browser::{BrowserGuard, guard};
-use crate::middleware::deliver::{Delivery, deliver, mark_large};
+use crate::middleware::deliver::{deliver, mark_large};
 use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
@@ -40,11 +40,7 @@ const WRITE_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     let clock = services.clock;
     let metrics = Metrics::new(&services.registry)?;
-    let delivery = Delivery {
-        stall_timeout: services.stall_timeout,
-        metrics: metrics.clone(),
-        requests: services.requests,
-    };
+    let delivery = (Arc::new(services.delivery), services.requests);
     let instrumentation = Arc::new(Instrumentation { metrics, clock: Arc::clone(&clock) });
     let query_state = services.querier.clone().map(|querier| QueryRole {
         querier,
@@ -133,7 +129,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         .layer(CatchPanicLayer::custom(panic_response))
         .layer(map_response(mark_large))
         .layer(CompressionLayer::new().compress_when(should_compress()))
-        .layer(from_fn_with_state(Arc::new(delivery), deliver))
+        .layer(from_fn_with_state(delivery, deliver))
         .layer(from_fn_with_state(Arc::new(browser_guard), guard))
         .layer(from_fn_with_state(Arc::new(auditor), audit))
         .layer(Extension(tenant_sources))

@@ -1,7 +1,6 @@
 //! The services and process information from which the router is built.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use prometheus::Registry;
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,7 @@ use varve_service::{
     Writer,
 };
 
+use crate::middleware::deliver::Delivery;
 use crate::request::peer::Network;
 use crate::request::tenant::TenantHeader;
 
@@ -49,8 +49,8 @@ pub struct Services {
     pub max_write_body: usize,
     /// Memory for all requests other than writes.
     pub requests: RequestPool,
-    /// Time after which a response is aborted if the client reads none of it.
-    pub stall_timeout: Duration,
+    /// Settings for delivering large responses.
+    pub delivery: Delivery,
     /// Header that specifies the tenant, in addition to `X-Scope-OrgID` and `THANOS-TENANT`.
     pub tenant_header: TenantHeader,
     /// Whether the basic auth user name is used as the tenant of requests that specify no tenant.

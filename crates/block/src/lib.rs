@@ -46,4 +46,4 @@ pub use order::{SORT_LABELS, block_order};
 pub use provenance::Provenance;
 pub use read::{BlockReader, ReaderPool, SeriesExemplars, verify};
 pub use rollup::{EncodedRollup, EncodedWindows, IntegerSlice};
-pub use write::{BlockSpec, BlockWriter, FinishedBlock, Layout};
+pub use write::{BlockSpec, BlockWriter, FinishedBlock, Layout, MetadataBatch};

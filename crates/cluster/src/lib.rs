@@ -70,7 +70,7 @@ pub use pool::{Channel, Pool, RpcConfig};
 pub use ranges::TenantRanges;
 pub use reports::ReplicaReport;
 pub use routes::LateRoutes;
-pub use serve::{MAX_MESSAGE, serve_local, serve_tcp};
+pub use serve::{MAX_MESSAGE, serve_external, serve_local, serve_tcp};
 pub use store::TableStore;
 pub use table::{
     FIRST_REPLICA, FormerGroup, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError,

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use varve_runtime::{Connections, ShutdownToken};
@@ -21,6 +22,11 @@ pub const MAX_MESSAGE: usize = 256 << 20;
 /// Maximum number of concurrent calls on one connection. It is high because all tenants share the
 /// connection, so calls must not queue here. Each handler bounds its own memory instead.
 const MAX_STREAMS: u32 = 1 << 16;
+/// Maximum number of concurrent calls on one connection of an external client. Further calls wait in
+/// the client.
+const MAX_EXTERNAL_STREAMS: u32 = 256;
+/// Maximum size of the headers of an external call in bytes, as recommended by gRPC.
+const MAX_EXTERNAL_HEADER_BYTES: u32 = 8 << 10;
 
 fn server() -> Server {
     Server::builder()
@@ -44,7 +50,33 @@ pub fn serve_tcp(
     (connections, tls): (Arc<Connections>, Option<Acceptor>),
     token: ShutdownToken,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-    let routes = routes.into();
+    listen(server(), listener, routes.into(), (connections, tls), token)
+}
+
+/// Like [`serve_tcp`], for clients that are not Varve processes. The request headers of one
+/// connection use at most 2 MiB.
+///
+/// # Errors
+/// Fails if the listener fails.
+pub fn serve_external(
+    listener: TcpListener,
+    routes: Routes,
+    (connections, tls): (Arc<Connections>, Option<Acceptor>),
+    token: ShutdownToken,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    let server = server()
+        .max_concurrent_streams(MAX_EXTERNAL_STREAMS)
+        .http2_max_header_list_size(MAX_EXTERNAL_HEADER_BYTES);
+    listen(server, listener, routes.into(), (connections, tls), token)
+}
+
+fn listen(
+    server: Server,
+    listener: TcpListener,
+    routes: LateRoutes,
+    (connections, tls): (Arc<Connections>, Option<Acceptor>),
+    token: ShutdownToken,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     Box::pin(async move {
         // The server's `tcp_nodelay` setting applies only to sockets that it opens itself. Without
         // TCP_NODELAY, a response of two segments waits 40 ms for the peer's delayed ACK.
@@ -59,7 +91,7 @@ pub fn serve_tcp(
             }),
             Err(error) => Some(Err(error)),
         });
-        server()
+        server
             .serve_with_incoming_shutdown(routes, incoming, async { token.cancelled().await })
             .await
     })

@@ -22,6 +22,7 @@ mod label_origin;
 mod pushes;
 mod querier;
 mod request_pool;
+mod response_memory;
 mod rules;
 mod sender_capacity;
 mod senders;
@@ -47,6 +48,7 @@ pub use querier::{
     SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
 };
 pub use request_pool::{RequestPool, decode_message, parse_request, resize_lease};
+pub use response_memory::ResponseMemory;
 pub use rules::Rules;
 pub use sender_capacity::SenderCapacity;
 pub use senders::{InactiveClusters, Progress, Senders, TenantProgress};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tonic::service::Routes;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 use varve_federation::{Config, ConfigError, SourceLabel};
 use varve_model::{Error, Matcher, RequestMemory, TenantId, TimeRange};
-use varve_service::{Querier, RequestPool, Rules, TenantRegistry, parse_request};
+use varve_service::{Querier, RequestPool, ResponseMemory, Rules, TenantRegistry, parse_request};
 use varve_wire::status::status;
 use varve_wire::thanos::exemplars_server::ExemplarsServer;
 use varve_wire::thanos::info::info_server::InfoServer;
@@ -59,6 +59,9 @@ impl Endpoint {
     }
 
     /// Returns the routes of the gRPC services.
+    ///
+    /// Responses with data have a [`TenantId`] extension, and a [`ResponseMemory`] extension if they
+    /// hold query memory. The server uses both to encode the responses and to abort slow clients.
     pub fn routes(self) -> Routes {
         let limit = (self.requests.request_limit() / MAX_EXPANSION).min(MAX_MESSAGE);
         let mut routes = Routes::builder();
@@ -136,6 +139,20 @@ impl Endpoint {
         let horizon = self.querier.raw_horizon(tenant.clone()).await.map_err(to_status)?;
         Ok(TimeRange::new(first.saturating_sub(1).max(horizon), last))
     }
+}
+
+/// Returns a response with the extensions that [`Endpoint::routes`] describes.
+pub(crate) fn respond<T>(
+    tenant: TenantId,
+    message: T,
+    memory: Option<ResponseMemory>,
+) -> Response<T> {
+    let mut response = Response::new(message);
+    response.extensions_mut().insert(tenant);
+    if let Some(memory) = memory {
+        response.extensions_mut().insert(memory);
+    }
+    response
 }
 
 pub(crate) fn to_status(error: Error) -> Status {

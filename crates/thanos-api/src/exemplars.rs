@@ -12,7 +12,7 @@ use varve_wire::thanos::{
 };
 
 use crate::Endpoint;
-use crate::endpoint::to_status;
+use crate::endpoint::{respond, to_status};
 
 type Frames = BoxStream<'static, Result<ExemplarsResponse, Status>>;
 
@@ -38,7 +38,7 @@ impl Exemplars for Endpoint {
             return Ok(Response::new(stream::empty().boxed()));
         }
         let range = self.raw_range(&tenant, (start, end)).await?;
-        let response = self.querier.exemplars(tenant, selectors, range, Default::default());
+        let response = self.querier.exemplars(tenant.clone(), selectors, range, Default::default());
         let response = response.await.map_err(to_status)?;
         let warnings = response.warnings.into_iter().map(Frame::Warning);
         let labels = |labels: &Labels| Some(LabelSet { labels: to_thanos_labels(labels) });
@@ -57,6 +57,6 @@ impl Exemplars for Endpoint {
         let frames = warnings.chain(response.value.iter().map(data));
         let frames: Vec<_> =
             frames.map(|frame| Ok(ExemplarsResponse { result: Some(frame) })).collect();
-        Ok(Response::new(stream::iter(frames).boxed()))
+        Ok(respond(tenant, stream::iter(frames).boxed(), None))
     }
 }

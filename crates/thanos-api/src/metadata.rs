@@ -10,7 +10,7 @@ use varve_wire::thanos::{
 };
 
 use crate::Endpoint;
-use crate::endpoint::to_status;
+use crate::endpoint::{respond, to_status};
 
 type Frames = BoxStream<'static, Result<MetricMetadataResponse, Status>>;
 
@@ -33,7 +33,7 @@ impl Metadata for Endpoint {
             limit: usize::try_from(limit).unwrap_or(0),
             ..MetadataQuery::default()
         };
-        let response = self.querier.metadata(tenant, query).await.map_err(to_status)?;
+        let response = self.querier.metadata(tenant.clone(), query).await.map_err(to_status)?;
         let meta = |one: &varve_model::Metadata| Meta {
             r#type: one.kind.as_str().to_owned(),
             help: one.help.to_string(),
@@ -47,6 +47,6 @@ impl Metadata for Endpoint {
         let frames = frames.chain([Frame::Metadata(metadata)]);
         let frames: Vec<_> =
             frames.map(|frame| Ok(MetricMetadataResponse { result: Some(frame) })).collect();
-        Ok(Response::new(stream::iter(frames).boxed()))
+        Ok(respond(tenant, stream::iter(frames).boxed(), None))
     }
 }

@@ -15,7 +15,7 @@ use varve_wire::thanos::{
 use varve_wire::v1;
 
 use crate::Endpoint;
-use crate::endpoint::to_status;
+use crate::endpoint::{respond, to_status};
 
 type Frames = BoxStream<'static, Result<RulesResponse, Status>>;
 
@@ -41,9 +41,10 @@ impl Rules for Endpoint {
             last_evaluation: time(group.last_evaluation_ms),
             limit: group.limit,
         };
-        let groups = self.rules.groups(tenant).await.map_err(to_status)?.into_iter().map(group);
+        let groups =
+            self.rules.groups(tenant.clone()).await.map_err(to_status)?.into_iter().map(group);
         let frames: Vec<_> = groups.map(|group| Ok(RulesResponse { group: Some(group) })).collect();
-        Ok(Response::new(stream::iter(frames).boxed()))
+        Ok(respond(tenant, stream::iter(frames).boxed(), None))
     }
 }
 

@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status};
 use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId};
 use varve_promql::source::Reservation;
-use varve_service::{Batches, QueryResponse, SamplesQuery, SeriesQuery};
+use varve_service::{Batches, QueryResponse, ResponseMemory, SamplesQuery, SeriesQuery};
 use varve_tsdb::StartTimestamps;
 use varve_wire::thanos::series_response::Result as Frame;
 use varve_wire::thanos::store_server::Store;
@@ -16,7 +16,7 @@ use varve_wire::thanos::{
 };
 
 use crate::Endpoint;
-use crate::endpoint::to_status;
+use crate::endpoint::{respond, to_status};
 
 type Frames = BoxStream<'static, Result<SeriesResponse, Status>>;
 
@@ -34,11 +34,11 @@ impl Store for Endpoint {
             return Ok(Response::new(stream::empty().boxed()));
         };
         let limit = limit_or_max(request.limit);
-        let frames = match request.skip_chunks {
-            true => self.labels_only(tenant, matchers, request).await?,
-            false => self.samples(tenant, matchers, request).await?,
+        let (frames, memory) = match request.skip_chunks {
+            true => self.labels_only(tenant.clone(), matchers, request).await?,
+            false => self.samples(tenant.clone(), matchers, request).await?,
         };
-        Ok(Response::new(frames.take(limit).boxed()))
+        Ok(respond(tenant, frames.take(limit).boxed(), memory))
     }
 
     async fn label_names(
@@ -54,7 +54,8 @@ impl Store for Endpoint {
             return Ok(Response::new(Default::default()));
         };
         let query = self.series_query(&tenant, matchers, (request.start, request.end)).await?;
-        let (mut names, warnings) = collect_list(self.querier.labels(tenant, query).await).await?;
+        let names = self.querier.labels(tenant.clone(), query).await;
+        let (mut names, warnings, memory) = collect_list(names).await?;
         if !names.is_empty() {
             names.push(self.label.name().to_owned());
         }
@@ -62,7 +63,7 @@ impl Store for Endpoint {
         names.dedup();
         names.retain(|name| !request.without_replica_labels.contains(name));
         names.truncate(limit_or_max(request.limit));
-        Ok(Response::new(LabelNamesResponse { names, warnings }))
+        Ok(respond(tenant, LabelNamesResponse { names, warnings }, memory))
     }
 
     async fn label_values(
@@ -84,17 +85,17 @@ impl Store for Endpoint {
         };
         let query = self.series_query(&tenant, matchers, (request.start, request.end)).await?;
         if request.label != self.label.name() {
-            let values = self.querier.label_values(tenant, request.label, query).await;
-            let (mut values, warnings) = collect_list(values).await?;
+            let values = self.querier.label_values(tenant.clone(), request.label, query).await;
+            let (mut values, warnings, memory) = collect_list(values).await?;
             values.truncate(limit_or_max(request.limit));
-            return Ok(Response::new(LabelValuesResponse { values, warnings }));
+            return Ok(respond(tenant, LabelValuesResponse { values, warnings }, memory));
         }
         // The request is for the values of the cluster label, which has a single value. Return that
         // value if the request has no matchers or if at least one series matches.
         let mut warnings = Vec::new();
         let has_value = query.selectors.is_empty() || {
             let query = SeriesQuery { limit: 1, ..query };
-            let (any, series_warnings) =
+            let (any, series_warnings, _) =
                 collect_list(self.querier.series(tenant, query).await).await?;
             warnings = series_warnings;
             !any.is_empty()
@@ -111,7 +112,7 @@ impl Endpoint {
         tenant: TenantId,
         matchers: Vec<Matcher>,
         request: SeriesRequest,
-    ) -> Result<Frames, Status> {
+    ) -> Result<(Frames, Option<ResponseMemory>), Status> {
         let range = self.raw_range(&tenant, (request.min_time, request.max_time)).await?;
         let query = SamplesQuery {
             selectors: vec![matchers],
@@ -129,7 +130,8 @@ impl Endpoint {
             })
         });
         let frames = stream::iter(incomplete).chain(series.try_flatten());
-        Ok(frames.map(|frame| response(frame.map_err(to_status)?)).boxed())
+        let frames = frames.map(|frame| response(frame.map_err(to_status)?));
+        Ok((frames.boxed(), Some(ResponseMemory::new(read.budget))))
     }
 
     /// Streams series without chunks, sorted by the labels that Thanos sees.
@@ -138,24 +140,24 @@ impl Endpoint {
         tenant: TenantId,
         matchers: Vec<Matcher>,
         request: SeriesRequest,
-    ) -> Result<Frames, Status> {
+    ) -> Result<(Frames, Option<ResponseMemory>), Status> {
         let query =
             self.series_query(&tenant, matchers, (request.min_time, request.max_time)).await?;
         let name = self.relabeler(request.without_replica_labels);
-        let QueryResponse { value, warnings, .. } =
-            self.querier.series(tenant, query).await.map_err(to_status)?;
-        let batches: Vec<(Vec<Labels>, Reservation)> =
-            value.try_collect().await.map_err(to_status)?;
-        let (all, reservations): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
-        let mut all: Vec<Labels> = all.into_iter().flatten().map(|labels| name(&labels)).collect();
-        all.sort_unstable();
-        all.dedup();
-        let series = all.into_iter().map(move |labels| {
-            let _reservation = &reservations;
+        let (all, warnings, memory) =
+            collect_list(self.querier.series(tenant, query).await).await?;
+        // Sort when the stream is first polled, which happens off the serving threads.
+        let series = stream::once(async move {
+            let mut all: Vec<Labels> = all.into_iter().map(|labels| name(&labels)).collect();
+            all.sort_unstable();
+            all.dedup();
+            stream::iter(all)
+        });
+        let series = series.flatten().map(|labels| {
             Frame::Series(thanos::Series { labels: to_thanos_labels(&labels), chunks: Vec::new() })
         });
-        let frames = warnings.into_iter().map(Frame::Warning).chain(series);
-        Ok(stream::iter(frames.map(response)).boxed())
+        let frames = stream::iter(warnings).map(Frame::Warning).chain(series);
+        Ok((frames.map(response).boxed(), memory))
     }
 
     /// Returns a function that adds the cluster label and removes the replica labels in `without`.
@@ -209,11 +211,12 @@ fn series(series: &Series) -> Result<Frame, Error> {
     Ok(Frame::Series(thanos::Series { labels: to_thanos_labels(&series.labels), chunks }))
 }
 
-/// Collects a streamed list and returns it with its warnings.
+/// Collects a streamed list and returns it with its warnings and its reserved memory.
 async fn collect_list<T>(
     response: Result<QueryResponse<Batches<T>>, Error>,
-) -> Result<(Vec<T>, Vec<String>), Status> {
+) -> Result<(Vec<T>, Vec<String>, Option<ResponseMemory>), Status> {
     let QueryResponse { value, warnings, .. } = response.map_err(to_status)?;
     let batches: Vec<(Vec<T>, Reservation)> = value.try_collect().await.map_err(to_status)?;
-    Ok((batches.into_iter().flat_map(|(some, _)| some).collect(), warnings))
+    let (batches, reserved): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
+    Ok((batches.into_iter().flatten().collect(), warnings, ResponseMemory::holding(reserved)))
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use varve_api::Services;
+use varve_api::{Delivery, Services};
 use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::engine::EngineOptions;
 use varve_promql::explain::PlanNode;
@@ -25,6 +25,9 @@ use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 const MAX_BODY: usize = 1 << 20;
 
 pub(super) fn services() -> Services {
+    let registry = prometheus::Registry::new();
+    let delivery =
+        Delivery::new(Duration::from_secs(60), &registry).expect("the registry is empty");
     Services {
         writer: Some(Arc::new(OnceLock::from(Arc::new(Stub) as Arc<dyn Writer>))),
         querier: Some(Arc::new(OnceLock::from(Arc::new(Stub) as Arc<dyn Querier>))),
@@ -34,13 +37,13 @@ pub(super) fn services() -> Services {
         tenants: Arc::default(),
         tenant_registry: Arc::default(),
         admin: Arc::new(Stub),
-        registry: prometheus::Registry::new(),
+        registry,
         clock: Arc::new(ManualClock::new(1_800_000_000_000)),
         build: Default::default(),
         process: Default::default(),
         max_write_body: MAX_BODY,
         requests: Default::default(),
-        stall_timeout: Duration::from_secs(60),
+        delivery,
         tenant_header: Default::default(),
         tenant_from_basic_auth: true,
         authenticator: None,

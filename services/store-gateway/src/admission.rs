@@ -18,8 +18,8 @@ const SERIES_BYTES: u64 = 256;
 pub(crate) const MAX_BLOCK_BYTES: u64 = 8 << 20;
 /// The maximum estimate for a block whose matching series may be scattered over many pages.
 const MAX_SCATTERED_BLOCK_BYTES: u64 = 32 << 20;
-/// The estimated ratio of decoded metric metadata to the size of its file.
-const METADATA_EXPANSION: u64 = 100;
+/// The estimate for the decoded part of a metadata scan: a dictionary page and one batch of entries.
+const METADATA_SCAN_BYTES: u64 = 2 << 20;
 
 /// The share of one request in the bytes in flight.
 pub(crate) struct RequestShare(MemoryPool);
@@ -63,11 +63,11 @@ pub(crate) fn estimate(block: &BlockEntry, max: u64) -> u64 {
         .clamp(MIN_BLOCK_BYTES, max)
 }
 
-/// Estimates the memory of a block's metric metadata. There is no maximum, because all entries are
-/// decoded at once.
+/// Estimates the memory for scanning a block's metric metadata. There is no maximum, because the
+/// file is usually one row group, which is fetched at once.
 pub(crate) fn estimate_metadata(block: &BlockEntry) -> u64 {
     let file_bytes = block.metadata_fingerprint().map_or(0, |(size, _)| size);
-    file_bytes.saturating_mul(METADATA_EXPANSION).max(MIN_BLOCK_BYTES)
+    file_bytes.saturating_add(METADATA_SCAN_BYTES)
 }
 
 #[cfg(test)]
@@ -93,11 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn blocks_with_much_metadata_are_read_one_at_a_time() {
-        let bytes = estimate_metadata(&block(1, "metadata.parquet", 9_000_000));
-        let share = RequestShare::new(&MemoryPool::new(512 << 20), &TenantId::anonymous());
-        let first = share.try_admit(bytes);
-        assert!(first.is_some() && share.try_admit(bytes).is_none());
+    fn metadata_scans_are_admitted_by_the_size_of_their_files() {
+        for (file_bytes, expected) in [(30 << 20, 8), (200 << 20, 1)] {
+            let bytes = estimate_metadata(&block(1, "metadata.parquet", file_bytes));
+            let share = RequestShare::new(&MemoryPool::new(512 << 20), &TenantId::anonymous());
+            let admitted: Vec<_> = std::iter::from_fn(|| share.try_admit(bytes)).collect();
+            assert_eq!(admitted.len(), expected);
+        }
     }
 
     #[test]

@@ -6,31 +6,29 @@
 //! The body holds query memory until it is dropped. The task drops the body and aborts the response
 //! if the client stops reading, or if the client reads slowly while query memory is scarce.
 
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
+use axum::Router;
+use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::middleware::{Next, map_response_with_state};
 use axum::response::Response;
-use futures::stream::{self, Fuse};
-use futures::{FutureExt, StreamExt};
+use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use varve_model::TenantId;
+use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace;
-use varve_service::RequestPool;
+use varve_service::{RequestPool, ResponseMemory};
 
-use crate::metrics::Metrics;
 use crate::request::scope::RequestScope;
+use crate::response::chunks::{self, Chunk, Chunks};
 use crate::response::offload::offload;
-use crate::response::streaming::{MAX_SMALL_BODY, ResponseBudget};
+use crate::response::streaming::MAX_SMALL_BODY;
 
-/// Maximum size of a chunk, in bytes. The allocator serves buffers above 84 KiB from 4 MiB pages per
-/// thread, which would keep much more memory resident.
-const CHUNK_SIZE: usize = 64 << 10;
 /// Read rate below which a client falls behind, in bytes per second.
 const MIN_READ_RATE: f64 = 1_048_576.0;
 /// Maximum time by which a client may fall behind [`MIN_READ_RATE`] while query memory is scarce.
@@ -46,11 +44,46 @@ pub(crate) struct CloseConnection(pub(crate) CancellationToken);
 #[derive(Clone)]
 struct LargeBody;
 
-/// State of the [`deliver`] middleware.
-pub(crate) struct Delivery {
-    pub(crate) stall_timeout: Duration,
-    pub(crate) metrics: Metrics,
-    pub(crate) requests: RequestPool,
+/// The settings and the metric for delivering the responses of the HTTP API and of the StoreAPI.
+#[derive(Clone)]
+pub struct Delivery {
+    stall_timeout: Duration,
+    aborted: IntCounterVec,
+}
+
+impl Delivery {
+    /// Creates a delivery that aborts a response if the client reads nothing for `stall_timeout`.
+    ///
+    /// # Errors
+    /// Fails if its metric is already registered.
+    pub fn new(stall_timeout: Duration, registry: &Registry) -> Result<Self, prometheus::Error> {
+        let aborted = IntCounterVec::new(
+            Opts::new(
+                "varve_api_responses_aborted_total",
+                "Responses that were aborted after their status was sent. The reason is error, \
+                 stalled_client (the client read nothing for querier.timeout) or slow_client (the \
+                 client read slowly while query memory was scarce).",
+            ),
+            &["reason"],
+        )?;
+        for reason in ["error", "slow_client", "stalled_client"] {
+            aborted.with_label_values(&[reason]);
+        }
+        registry.register(Box::new(aborted.clone()))?;
+        Ok(Self { stall_timeout, aborted })
+    }
+
+    /// Returns gRPC routes whose responses are delivered like large HTTP responses.
+    ///
+    /// This applies to each response with a [`TenantId`] extension. That tenant is charged for the
+    /// CPU time. An optional [`ResponseMemory`] extension describes the memory of the response.
+    pub fn wrap_grpc(self, routes: Router) -> Router {
+        routes.layer(map_response_with_state(Arc::new(self), deliver_grpc))
+    }
+
+    fn count_aborted(&self, reason: &str) {
+        self.aborted.with_label_values(&[reason]).inc();
+    }
 }
 
 /// Marks the responses that [`deliver`] handles. Must run before compression hides the body size.
@@ -66,70 +99,28 @@ pub(crate) async fn mark_large(mut response: Response) -> Response {
 ///
 /// Also creates the request's [`RequestScope`], whose memory covers the body until it has been sent.
 pub(crate) async fn deliver(
-    State(delivery): State<Arc<Delivery>>,
+    State((delivery, requests)): State<(Arc<Delivery>, RequestPool)>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let connection = request.extensions_mut().remove();
-    let scope = RequestScope::new(delivery.requests.clone());
+    let scope = RequestScope::new(requests);
     request.extensions_mut().insert(Arc::clone(&scope));
     let mut response = scope.run(next.run(request)).await;
     if response.extensions().get::<LargeBody>().is_none() {
         return response;
     }
-    let budget = response.extensions_mut().remove();
-    let (client, receiver) = mpsc::channel(1);
-    let transfer = Transfer { delivery, client, connection, budget, scope, lag: Duration::ZERO };
-    response.map(|body| {
-        tokio::spawn(trace::inherit(transfer.run(body)));
-        Body::from_stream(stream::try_unfold(Some(receiver), |receiver| async move {
-            let Some(mut receiver) = receiver else { return Ok(None) };
-            match receiver.recv().await {
-                Some(Chunk { bytes, is_last }) => Ok(Some((bytes, (!is_last).then_some(receiver)))),
-                None => Err(io::Error::other("the response was aborted")),
-            }
-        }))
-    })
+    let (transfer, body) = Transfer::new(delivery, &mut response, connection);
+    tokio::spawn(trace::inherit(async move { transfer.run(body, scope.cpu_share()).await }));
+    response
 }
 
-/// A part of a body.
-struct Chunk {
-    bytes: Bytes,
-    is_last: bool,
-}
-
-/// A body that is divided into chunks.
-struct Chunks {
-    frames: Fuse<BodyDataStream>,
-    /// The part of the latest frame that is not in a chunk yet.
-    rest: Bytes,
-    /// The error that ended the body after the data of the latest chunk.
-    error: Option<axum::Error>,
-}
-
-impl Chunks {
-    /// Waits for data, and returns as much as is ready and fits in a chunk.
-    ///
-    /// The data is copied, because a slice would keep a large frame allocated after an abort.
-    async fn next(&mut self) -> Chunk {
-        let mut bytes = Vec::with_capacity(CHUNK_SIZE);
-        while bytes.len() < CHUNK_SIZE && self.error.is_none() {
-            let frame = match (self.rest.is_empty(), bytes.is_empty()) {
-                (false, _) => Some(Ok(std::mem::take(&mut self.rest))),
-                (true, true) => self.frames.next().await,
-                (true, false) => self.frames.next().now_or_never().flatten(),
-            };
-            match frame {
-                Some(Ok(mut frame)) => {
-                    self.rest = frame.split_off(frame.len().min(CHUNK_SIZE - bytes.len()));
-                    bytes.extend_from_slice(&frame);
-                }
-                Some(Err(error)) => self.error = Some(error),
-                None => break,
-            }
-        }
-        Chunk { bytes: bytes.into(), is_last: self.frames.is_done() }
+async fn deliver_grpc(State(delivery): State<Arc<Delivery>>, mut response: Response) -> Response {
+    if let Some(tenant) = response.extensions_mut().remove::<TenantId>() {
+        let (transfer, body) = Transfer::new(delivery, &mut response, None);
+        tokio::spawn(trace::inherit(transfer.run(body, CpuShare::of(tenant.as_str()))));
     }
+    response
 }
 
 /// The transfer of one body to its client.
@@ -137,17 +128,27 @@ struct Transfer {
     delivery: Arc<Delivery>,
     client: mpsc::Sender<Chunk>,
     connection: Option<CloseConnection>,
-    budget: Option<ResponseBudget>,
-    scope: Arc<RequestScope>,
+    memory: Option<ResponseMemory>,
     /// Time by which the client is behind [`MIN_READ_RATE`].
     lag: Duration,
 }
 
 impl Transfer {
-    async fn run(mut self, body: Body) {
-        let frames = body.into_data_stream().fuse();
-        let mut chunks = Chunks { frames, rest: Bytes::new(), error: None };
-        let share = self.scope.cpu_share();
+    /// Replaces the body of `response` with the output of a new transfer. Returns that transfer and
+    /// the original body.
+    fn new(
+        delivery: Arc<Delivery>,
+        response: &mut Response,
+        connection: Option<CloseConnection>,
+    ) -> (Self, Body) {
+        let memory = response.extensions_mut().remove();
+        let (client, receiver) = mpsc::channel(1);
+        let body = std::mem::replace(response.body_mut(), chunks::join(receiver));
+        (Self { delivery, client, connection, memory, lag: Duration::ZERO }, body)
+    }
+
+    async fn run(mut self, body: Body, share: CpuShare) {
+        let mut chunks = Chunks::new(body);
         let last = loop {
             let next = offload(&share, async move { (chunks.next().await, chunks) });
             let chunk;
@@ -164,11 +165,11 @@ impl Transfer {
         };
         if let Some(error) = &chunks.error {
             tracing::warn!(%error, "failed to finish response, aborting it");
-            self.delivery.metrics.count_aborted("error");
+            self.delivery.count_aborted("error");
         }
         // The last chunk is sent without holding query memory.
         drop(chunks);
-        self.budget = None;
+        self.memory = None;
         self.send(last).await;
     }
 
@@ -184,7 +185,9 @@ impl Transfer {
             let lag = (self.lag + waited).saturating_sub(allowance);
             let reason = match sent {
                 Ok(Err(_)) => return false,
-                _ if lag > MAX_LAG && self.budget.as_ref().is_some_and(|b| b.0.is_scarce()) => {
+                _ if lag > MAX_LAG
+                    && self.memory.as_ref().is_some_and(ResponseMemory::is_scarce) =>
+                {
                     "slow_client"
                 }
                 Ok(Ok(())) => {
@@ -195,7 +198,7 @@ impl Transfer {
                 Err(_) => continue,
             };
             tracing::warn!(reason, ?lag, "client is not reading its response in time, aborting it");
-            self.delivery.metrics.count_aborted(reason);
+            self.delivery.count_aborted(reason);
             if let Some(CloseConnection(token)) = &self.connection {
                 token.cancel();
             }

@@ -1,5 +1,6 @@
 //! Response building: the Prometheus envelope, errors, JSON encoding and streamed bodies.
 
+pub(crate) mod chunks;
 pub(crate) mod envelope;
 pub(crate) mod json;
 pub(crate) mod list;

@@ -11,13 +11,10 @@ use futures::{FutureExt, StreamExt, future, stream};
 use tokio::sync::mpsc;
 use varve_model::Error;
 use varve_promql::source::{MemoryBudget, Reservation};
+use varve_service::ResponseMemory;
 
 /// Maximum size of a body that is encoded and compressed on the connection's task, in bytes.
 pub(crate) const MAX_SMALL_BODY: usize = 64 << 10;
-
-/// Response extension with the budget from which the body has reserved memory.
-#[derive(Clone)]
-pub(crate) struct ResponseBudget(pub(crate) Arc<dyn MemoryBudget>);
 
 /// The sending half of a streamed body.
 pub(crate) struct BodySender(mpsc::Sender<(Bytes, Reservation)>);
@@ -49,6 +46,6 @@ where
 
 /// Records that the body of a response holds memory from `budget` until it has been sent.
 pub(crate) fn holding_memory(mut response: Response, budget: Arc<dyn MemoryBudget>) -> Response {
-    response.extensions_mut().insert(ResponseBudget(budget));
+    response.extensions_mut().insert(ResponseMemory::new(budget));
     response
 }

@@ -3,15 +3,21 @@
 use std::io;
 use std::net::IpAddr;
 
-use varve_model::RequestMemory;
+use http::Request;
+use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_service::RequestPool;
 
-/// Maximum length of a head that is not charged, in bytes.
+/// Maximum length of an HTTP/1 head that is not charged, in bytes.
 const MAX_UNCHARGED: usize = 16 << 10;
 /// Maximum ratio of hyper's buffer to the head in it.
 const BUFFER_RATIO: usize = 2;
+/// Memory of each HTTP/2 head that is not charged, in bytes. hyper allows 200 concurrent requests on
+/// a connection, so their uncharged heads use less than 1 MiB.
+const MAX_UNCHARGED_HTTP2: usize = 4 << 10;
+/// Memory of a decoded header without its text, in bytes.
+const HEADER_BYTES: usize = 100;
 
-/// The memory for the longest head of a connection. hyper keeps its buffer until the connection
+/// The memory for the longest head of an HTTP/1 connection. hyper keeps its buffer until the connection
 /// closes.
 pub(super) struct HeadMemory {
     pool: RequestPool,
@@ -39,5 +45,47 @@ impl HeadMemory {
         let memory = self.memory.get_or_insert_with(|| self.pool.admit(&self.client.to_string()));
         let more = (BUFFER_RATIO * self.length).saturating_sub(memory.used());
         memory.charge(more).map_err(io::Error::other)
+    }
+}
+
+/// The charge for the head of one HTTP/2 request. Dropping it releases the memory.
+pub(super) struct HeadCharge {
+    memory: RequestMemory,
+    bytes: usize,
+}
+
+impl HeadCharge {
+    /// Charges the head of `request` to `memory`, the account of its connection. Returns `None` for
+    /// a short head.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if there is too little memory. The connection must then be closed,
+    /// because its account refuses all later charges.
+    pub(super) fn new<B>(
+        memory: &RequestMemory,
+        request: &Request<B>,
+    ) -> Result<Option<Self>, Error> {
+        let uri = request.uri();
+        let head = request.method().as_str().len()
+            + uri.authority().map_or(0, |authority| authority.as_str().len())
+            + uri.path_and_query().map_or(0, |target| target.as_str().len());
+        let headers = request.headers().iter();
+        let headers = headers.map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+        let bytes = (head + headers.sum::<usize>()).saturating_sub(MAX_UNCHARGED_HTTP2);
+        if bytes == 0 {
+            return Ok(None);
+        }
+        memory.charge(bytes).map_err(|error| {
+            let message = format!("failed to accept the request headers: {}", error.message);
+            Error::new(ErrorKind::Unavailable, message)
+        })?;
+        Ok(Some(Self { memory: memory.clone(), bytes }))
+    }
+}
+
+impl Drop for HeadCharge {
+    fn drop(&mut self) {
+        self.memory.refund(self.bytes);
+        self.memory.shrink_to_fit();
     }
 }

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures::TryFutureExt;
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture, Either};
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -28,14 +28,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::{ServiceExt, service_fn};
+use varve_model::RequestMemory;
 use varve_runtime::{Connections, random_fraction};
 use varve_service::RequestPool;
 use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
+use self::head_memory::HeadCharge;
 use crate::middleware::deliver::CloseConnection;
 use crate::request::form::REST_OF_QUERY;
 use crate::request::peer::Peer;
+use crate::response::envelope::ApiError;
 
 /// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
 /// in-flight requests.
@@ -67,6 +70,7 @@ pub fn serve(
             served.spawn(serve_connection(
                 (connection, Peer { address: address.ip(), is_loopback_listener }),
                 router.clone(),
+                acceptor.requests.admit(&address.ip().to_string()),
                 expires_at,
                 shutdown.child_token(),
             ));
@@ -80,6 +84,7 @@ pub fn serve(
 async fn serve_connection(
     (connection, peer): (Connection, Peer),
     router: Router,
+    http2_heads: RequestMemory,
     expires_at: Option<Instant>,
     closing: CancellationToken,
 ) {
@@ -88,9 +93,18 @@ async fn serve_connection(
     let service = service_fn(move |mut request: Request<_>| {
         request.extensions_mut().insert(peer);
         // An HTTP/2 connection stays open after an aborted response, because other requests use it.
-        if request.version() < Version::HTTP_2 {
+        let charge = if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(close.clone());
-        }
+            None
+        } else {
+            match HeadCharge::new(&http2_heads, &request) {
+                Ok(charge) => charge,
+                Err(error) => {
+                    go_away.cancel();
+                    return Either::Left(future::ok(ApiError::from(error).into_response()));
+                }
+            }
+        };
         // Closing the connection frees the buffer that a very long query string has grown.
         let is_last = expires_at.is_some_and(|at| at <= Instant::now())
             || request.headers().contains_key(&*REST_OF_QUERY);
@@ -99,12 +113,13 @@ async fn serve_connection(
         if is_last && !send_close_header {
             go_away.cancel();
         }
-        router.clone().oneshot(request).map_ok(move |mut response: Response| {
+        Either::Right(router.clone().oneshot(request).map_ok(move |mut response: Response| {
+            drop(charge);
             if send_close_header {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response
-        })
+        }))
     });
     let (builder, service) =
         (Builder::new(TokioExecutor::new()), TowerToHyperService::new(service));

@@ -6,21 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::Response;
 use futures::{StreamExt, stream};
-use http::Request;
+use http::{HeaderMap, HeaderValue, Request};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 use prometheus::Registry;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tower::ServiceExt;
+use varve_model::TenantId;
 use varve_promql::source::{MemoryBudget, OverBudget};
+use varve_service::RequestPool;
 
-use crate::metrics::Metrics;
 use crate::middleware::deliver::{Delivery, deliver, mark_large};
 use crate::response::streaming::holding_memory;
-use varve_service::RequestPool;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(3600);
@@ -45,14 +47,11 @@ impl MemoryBudget for Scarcity {
 async fn delivered(body: Body, stall_timeout: Duration, budget: Arc<Scarcity>) -> Body {
     let response = holding_memory(Response::new(body), budget);
     let response = Arc::new(parking_lot::Mutex::new(Some(response)));
-    let metrics = Metrics::new(&Registry::new()).unwrap();
+    let delivery = Arc::new(Delivery::new(stall_timeout, &Registry::new()).unwrap());
     let router = Router::new()
         .fallback(move || std::future::ready(response.lock().take().unwrap()))
         .layer(map_response(mark_large))
-        .layer(from_fn_with_state(
-            Arc::new(Delivery { stall_timeout, metrics, requests: RequestPool::default() }),
-            deliver,
-        ));
+        .layer(from_fn_with_state((delivery, RequestPool::default()), deliver));
     router.oneshot(Request::new(Body::empty())).await.unwrap().into_body()
 }
 
@@ -111,4 +110,27 @@ async fn slow_client_is_aborted_only_while_memory_is_scarce() {
     budget.0.store(true, Ordering::Relaxed);
     timeout(WAIT_TIMEOUT, async { while read_slowly().await.is_ok() {} }).await.unwrap();
     dropped.await.unwrap_err();
+}
+
+#[tokio::test]
+async fn grpc_response_is_encoded_off_the_runtime_and_keeps_its_trailers() {
+    let runtime_thread = std::thread::current().id();
+    let respond = move || {
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", HeaderValue::from_static("14"));
+        let frames = [Frame::data(Bytes::from(vec![1_u8; 100_000])), Frame::trailers(trailers)];
+        let frames = stream::iter(frames).map(move |frame| {
+            assert_ne!(std::thread::current().id(), runtime_thread);
+            Ok::<_, Infallible>(frame)
+        });
+        let mut response = Response::new(Body::new(StreamBody::new(frames)));
+        response.extensions_mut().insert(TenantId::anonymous());
+        std::future::ready(response)
+    };
+    let delivery = Delivery::new(NEVER, &Registry::new()).unwrap();
+    let routes = delivery.wrap_grpc(Router::new().fallback(respond));
+    let response = routes.oneshot(Request::new(Body::empty())).await.unwrap();
+    let received = BodyExt::collect(response.into_body()).await.unwrap();
+    assert_eq!(received.trailers().unwrap()["grpc-status"], "14");
+    assert!(received.to_bytes() == vec![1_u8; 100_000]);
 }

@@ -70,6 +70,8 @@ fn fixture_with_engine(
 ) -> (Router, CallLog) {
     let calls = CallLog::default();
     let fake = Arc::new(Fake(calls.clone(), options));
+    let registry = Registry::new();
+    let delivery = crate::Delivery::new(Duration::from_secs(60), &registry).unwrap();
     let mut services = Services {
         writer: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Writer>))),
         querier: Some(Arc::new(OnceLock::from(fake.clone() as Arc<dyn Querier>))),
@@ -79,13 +81,13 @@ fn fixture_with_engine(
         tenants: Arc::default(),
         tenant_registry: Arc::default(),
         admin: fake,
-        registry: Registry::new(),
+        registry,
         clock: Arc::new(ManualClock::new(1_700_000_000_123)),
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         max_write_body: 1000,
         requests: Default::default(),
-        stall_timeout: Duration::from_secs(60),
+        delivery,
         tenant_header: TenantHeader::default(),
         tenant_from_basic_auth: false,
         authenticator: None,

@@ -8,6 +8,7 @@ mod deletions;
 mod delivery;
 pub(crate) mod fakes;
 mod federate;
+mod http2;
 mod openapi;
 mod ops;
 mod query;

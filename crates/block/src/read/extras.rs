@@ -15,8 +15,10 @@ use super::source::{Source, batches, from_parquet};
 use crate::schema::{EXEMPLARS, METADATA};
 use crate::{BlockError, Result};
 
-/// The number of rows per decoded batch.
+/// The number of exemplars per decoded batch.
 const BATCH_ROWS: usize = 4096;
+/// The number of metadata entries per decoded batch. An entry can have kilobytes of text.
+const METADATA_BATCH_ROWS: usize = 256;
 
 /// Reads the exemplars in `range` for the given series, which are keyed by their row in
 /// `series.parquet`.
@@ -82,7 +84,7 @@ fn parse(
 pub(super) async fn metadata(source: &Source, mut add: impl FnMut(&str, Metadata)) -> Result<()> {
     let stream =
         ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), source.metadata.clone())
-            .with_batch_size(BATCH_ROWS)
+            .with_batch_size(METADATA_BATCH_ROWS)
             .build()
             .map_err(|e| from_parquet(METADATA, e))?;
     let mut stream = batches(METADATA, stream);

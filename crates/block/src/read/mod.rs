@@ -406,8 +406,9 @@ impl BlockReader {
         Ok(all)
     }
 
-    /// Calls `add` for each metadata entry. Only one row group is in memory at a time.
-    pub(crate) async fn scan_metadata(&self, add: impl FnMut(&str, Metadata)) -> Result<()> {
+    /// Calls `add` with the family name of each metadata entry, in order of the names. The scan holds
+    /// one compressed row group and a few hundred decoded entries at a time.
+    pub async fn scan_metadata(&self, add: impl FnMut(&str, Metadata)) -> Result<()> {
         match self.inner.open(METADATA).await? {
             Some(source) => extras::metadata(&source, add).await,
             None => Ok(()),

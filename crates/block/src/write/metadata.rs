@@ -19,14 +19,14 @@ const ENTRY_BYTES: usize = 700;
 
 /// The metadata of a set of metric families, sorted by name.
 #[derive(Default)]
-pub(crate) struct MetadataBatch {
+pub struct MetadataBatch {
     families: BTreeMap<String, BTreeSet<Metadata>>,
     memory: u64,
 }
 
 impl MetadataBatch {
     /// Adds an entry, ignoring duplicates. A family keeps its [`MAX_METADATA`] smallest entries.
-    pub(crate) fn insert(&mut self, metric: &str, metadata: &Metadata) {
+    pub fn insert(&mut self, metric: &str, metadata: &Metadata) {
         let entries = self.families.entry(metric.to_owned()).or_default();
         if entries.insert(metadata.clone()) {
             self.memory += entry_memory(metric, metadata);
@@ -50,8 +50,13 @@ impl MetadataBatch {
         removed
     }
 
-    /// Estimates the peak memory for holding and writing the batch, in bytes.
-    pub(crate) fn memory(&self) -> u64 {
+    /// Returns the name and the distinct entries of each family, sorted by name.
+    pub fn families(&self) -> impl Iterator<Item = (&str, &BTreeSet<Metadata>)> {
+        self.families.iter().map(|(name, entries)| (name.as_str(), entries))
+    }
+
+    /// Estimates the memory of the batch and of one encoded copy of it, in bytes.
+    pub fn memory(&self) -> u64 {
         self.memory
     }
 }
@@ -93,9 +98,8 @@ impl MetadataWriter {
                 self.file.insert(FileWriter::create(&self.dir, name, schema, p.build())?)
             }
         };
-        let families = batch.families.iter();
         let rows: Vec<(&str, &Metadata)> =
-            families.flat_map(|(k, all)| all.iter().map(|v| (k.as_str(), v))).collect();
+            batch.families().flat_map(|(k, all)| all.iter().map(move |v| (k, v))).collect();
         let texts = |rows: &[(&str, &Metadata)], get: fn(&Metadata) -> &str| -> ArrayRef {
             Arc::new(StringArray::from_iter_values(rows.iter().map(|(_, m)| get(m))))
         };

@@ -30,7 +30,7 @@ use varve_model::{Exemplar, FloatSamples, HashRange, HistogramSamples, Labels, M
 use self::columns::SeriesSpool;
 use self::exemplars::ExemplarWriter;
 use self::filters::Filters;
-pub(crate) use self::metadata::MetadataBatch;
+pub use self::metadata::MetadataBatch;
 use self::metadata::MetadataWriter;
 use self::rollup::RollupSpool;
 use self::samples::SamplesSpool;

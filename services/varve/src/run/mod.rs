@@ -155,6 +155,7 @@ pub(crate) async fn serve(
     let tenants = tenants::registry(&config, overrides.clone(), authenticator.clone());
     let tenants_slot = ServiceSlot::<dyn Tenants>::default();
     let requests = varve_service::RequestPool::new(config.server.max_inflight_request_bytes);
+    let delivery = varve_api::Delivery::new(config.querier.timeout.0, &registry)?;
     let router = varve_api::router(varve_api::Services {
         writer: slots.writer.clone(),
         querier: slots.querier.clone(),
@@ -173,7 +174,7 @@ pub(crate) async fn serve(
         process: process_info()?,
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
         requests: requests.clone(),
-        stall_timeout: config.querier.timeout.0,
+        delivery: delivery.clone(),
         tenant_header: config.server.tenant_header.clone(),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
         authenticator,
@@ -289,7 +290,7 @@ pub(crate) async fn serve(
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
-        store_api::start(listener, roles, grpc_connections, requests, &shared)?;
+        store_api::start(listener, roles, grpc_connections, (requests, delivery), &shared)?;
     }
     // The process can be stopped while it waits for the warm-up.
     let become_ready = async {

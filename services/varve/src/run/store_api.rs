@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use varve_cluster::serve_tcp;
+use tonic::service::Routes;
+use varve_api::Delivery;
+use varve_cluster::serve_external;
 use varve_runtime::Connections;
 use varve_service::{Querier, RequestPool, Rules};
 use varve_thanos_api::Endpoint;
@@ -30,19 +32,19 @@ pub(super) fn start(
     listener: TcpListener,
     (querier, rules): (Arc<dyn Querier>, Arc<dyn Rules>),
     connections: Arc<Connections>,
-    requests: RequestPool,
+    (requests, delivery): (RequestPool, Delivery),
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
     let tenants = Arc::clone(&shared.tenants);
     let endpoint = Endpoint::new(querier, rules, tenants, requests, &shared.config.federation)?;
+    let routes = Routes::from(delivery.wrap_grpc(endpoint.routes().into_axum_router()));
     let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");
     let shutdown = shared.shutdown.clone();
     tracing::info!(address = %listener.local_addr()?, "Thanos StoreAPI is listening");
     tokio::spawn(async move {
-        if let Err(error) = serve_tcp(listener, endpoint.routes(), (connections, tls), token).await
-        {
+        if let Err(error) = serve_external(listener, routes, (connections, tls), token).await {
             tracing::error!(%error, "Thanos StoreAPI server failed");
             shutdown.fail(format!("Thanos StoreAPI server failed: {error}"));
         }
