@@ -1,6 +1,10 @@
 //! Places partition replicas on ingesters. Placement aims to give each partition the configured
-//! number of replicas, in different zones where possible. It also balances the number of replicas
-//! per node while moving as few partitions as possible. `series_balance.rs` balances their sizes.
+//! number of replicas. It also balances the number of replicas per node while moving as few
+//! partitions as possible. `series_balance.rs` balances their sizes.
+//!
+//! Every new group is spread over the zones (`zones.rs`), or keeps all nodes of the group that it
+//! replaces (rule T-12). A zone still counts while its nodes are down, until their replicas are
+//! reassigned.
 //!
 //! To move a partition, the controller assigns it a new replica group, and the former group then
 //! ships its data. A partition can therefore move only while more than half of its replicas are up.
@@ -9,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Table;
 use crate::table::Replica;
+use crate::zones::Zones;
 
 /// Maximum number of non-empty partitions that move in one table version. If there are more
 /// ingesters than this, the limit is the number of ingesters. Each move forces the partition to
@@ -17,10 +22,10 @@ const MAX_MOVES_PER_VERSION: usize = 16;
 
 /// The state of the ingesters, as input for placement.
 pub(crate) struct Hosts<'a> {
-    /// The nodes that can receive replicas, with their zones.
-    pub(crate) eligible: BTreeMap<u64, &'a str>,
+    /// The nodes that can receive replicas.
+    pub(crate) eligible: BTreeSet<u64>,
     /// The nodes that may keep their replicas. This includes all `eligible` nodes.
-    pub(crate) staying: BTreeSet<u64>,
+    pub(crate) staying: Zones<'a>,
     /// The nodes that are up.
     pub(crate) live: BTreeSet<u64>,
     /// The replicas that hold data.
@@ -32,19 +37,27 @@ pub(crate) struct Hosts<'a> {
 }
 
 impl Hosts<'_> {
-    /// Returns whether `group` has a replica on `from` that can move to `to` without reducing the
-    /// group's zone diversity.
+    /// Returns whether `group` has a replica on `from` that can move to `to`. The resulting group
+    /// must be spread, and all its nodes must be staying.
     pub(crate) fn may_move(&self, group: &[Replica], (from, to): (u64, u64)) -> bool {
-        let others: Vec<u64> = group.iter().map(|r| r.node).filter(|node| *node != from).collect();
-        let [here, there] = [from, to].map(|node| self.same_zone_count(node, &others));
-        others.len() < group.len() && !others.contains(&to) && there <= here
+        let is_member = |node| group.iter().any(|replica| replica.node == node);
+        if !is_member(from) || is_member(to) {
+            return false;
+        }
+        let nodes = nodes_after_move(group, (from, to));
+        nodes.iter().all(|node| self.staying.contains(*node)) && self.staying.is_spread(&nodes)
     }
 
-    /// Returns how many of `others` are in the same zone as `node`.
-    fn same_zone_count(&self, node: u64, others: &[u64]) -> usize {
-        let zone = self.eligible.get(&node);
-        others.iter().filter(|other| **other != node && self.eligible.get(other) == zone).count()
+    /// Returns whether more than half of `nodes` are up.
+    fn has_live_majority(&self, nodes: impl ExactSizeIterator<Item = u64>) -> bool {
+        let count = nodes.len();
+        nodes.filter(|node| self.live.contains(node)).count() * 2 > count
     }
+}
+
+/// Returns the nodes of `group`, with `to` in place of `from`.
+pub(crate) fn nodes_after_move(group: &[Replica], (from, to): (u64, u64)) -> Vec<u64> {
+    group.iter().map(|replica| if replica.node == from { to } else { replica.node }).collect()
 }
 
 /// Returns the partitions to move next, each with the nodes of its new group.
@@ -94,8 +107,6 @@ struct Move {
 
 struct Plan<'a> {
     hosts: &'a Hosts<'a>,
-    /// The eligible nodes of each zone.
-    zones: BTreeMap<&'a str, Vec<u64>>,
     loads: BTreeMap<u64, Load>,
     moves: Vec<(u32, Vec<u64>)>,
     /// Number of partitions with samples that may still move in this version.
@@ -104,11 +115,9 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     fn new(table: &Table, hosts: &'a Hosts<'a>) -> Self {
-        let loads = hosts.eligible.keys().map(|node| (*node, Load::default())).collect();
+        let loads = hosts.eligible.iter().map(|node| (*node, Load::default())).collect();
         let remaining_moves = MAX_MOVES_PER_VERSION.max(hosts.eligible.len());
-        let mut zones = BTreeMap::<_, Vec<u64>>::new();
-        hosts.eligible.iter().for_each(|(node, zone)| zones.entry(*zone).or_default().push(*node));
-        let mut plan = Self { hosts, zones, loads, moves: Vec::new(), remaining_moves };
+        let mut plan = Self { hosts, loads, moves: Vec::new(), remaining_moves };
         for (number, partition) in (0..).zip(&table.partitions) {
             let replicas = &partition.replicas;
             let (has_data, can_move) = (plan.has_data(replicas), plan.can_move(replicas));
@@ -130,52 +139,70 @@ impl<'a> Plan<'a> {
 
     /// Returns whether enough replicas of a group are up to ship its data.
     fn can_move(&self, replicas: &[Replica]) -> bool {
-        let live = replicas.iter().filter(|r| self.hosts.live.contains(&r.node));
-        replicas.is_empty() || live.count() * 2 > replicas.len()
+        replicas.is_empty() || self.hosts.has_live_majority(replicas.iter().map(|r| r.node))
     }
 
-    /// Moves a partition that has too few or too many replicas, or has replicas that must be
-    /// replaced. If `is_outdated` is set, the partition gets a new group in any case.
+    /// Moves a partition that has too few or too many replicas, is not spread, or has replicas that
+    /// must be replaced. If `is_outdated` is set, the partition gets a new group in any case.
     fn repair(&mut self, partition: u32, replicas: &[Replica], is_outdated: bool) {
         if !self.can_move(replicas) {
             return;
         }
         let Hosts { staying, lost, replication_factor, .. } = self.hosts;
         let before: Vec<u64> = replicas.iter().map(|replica| replica.node).collect();
-        let mut nodes: Vec<u64> = before.iter().copied().filter(|n| staying.contains(n)).collect();
-        nodes.truncate(*replication_factor);
-        if let Some(node_in_shared_zone) = self.node_in_shared_zone(&nodes) {
-            nodes.retain(|node| *node != node_in_shared_zone);
-        }
-        while nodes.len() < *replication_factor {
-            let Some(node) = self.pick(&nodes) else { break };
-            nodes.push(node);
-        }
+        let nodes = self.best_group(&before);
+        let keeps_all = before.iter().all(|node| *node == 0 || nodes.contains(node));
         let is_whole = !is_outdated && !replicas.iter().any(|replica| lost.contains(&replica.id));
-        let is_better = nodes.len() >= before.len().min(*replication_factor) && !nodes.is_empty();
-        if is_better && (!is_whole || BTreeSet::from_iter(&nodes) != BTreeSet::from_iter(&before)) {
+        let is_needed = !is_whole || BTreeSet::from_iter(&nodes) != BTreeSet::from_iter(&before);
+        if is_needed
+            && nodes.len() >= before.len().min(*replication_factor)
+            && self.hosts.has_live_majority(nodes.iter().copied())
+            && (keeps_all || staying.is_spread(&nodes))
+        {
             self.plan_move(partition, nodes, replicas);
         }
     }
 
-    /// Returns the node whose replica should move to another zone: the most loaded of `nodes` that
-    /// shares its zone with another of `nodes`. Returns `None` if every zone already has a replica.
-    fn node_in_shared_zone(&self, nodes: &[u64]) -> Option<u64> {
-        let zones = nodes.iter().map(|node| self.hosts.eligible.get(node));
-        if zones.collect::<Option<BTreeSet<_>>>()?.len() == self.zones.len() {
-            return None;
+    /// Returns the best group that the staying nodes of `before` and the eligible nodes can form.
+    /// The group keeps as many nodes of `before` as possible.
+    fn best_group(&self, before: &[u64]) -> Vec<u64> {
+        let Hosts { staying, replication_factor, .. } = self.hosts;
+        let mut nodes: Vec<u64> = before.iter().copied().filter(|n| staying.contains(*n)).collect();
+        while nodes.len() > *replication_factor
+            && let Some(surplus) = self.most_dispensable(&nodes)
+        {
+            nodes.retain(|node| *node != surplus);
         }
-        let sharing = nodes.iter().filter(|node| self.hosts.same_zone_count(**node, nodes) > 0);
-        sharing.max_by_key(|node| self.loads[*node].replicas).copied()
+        while nodes.len() < *replication_factor
+            && let Some(node) = self.pick(&nodes)
+        {
+            nodes.push(node);
+        }
+        while !staying.is_spread(&nodes)
+            && let Some((from, to)) = self.most_dispensable(&nodes).zip(self.pick(&nodes))
+            && staying.count_in_zone_of(to, &nodes) + 1 < staying.count_in_zone_of(from, &nodes)
+        {
+            nodes.retain(|node| *node != from);
+            nodes.push(to);
+        }
+        nodes
+    }
+
+    /// Returns a node in the zone that has the most of `nodes`. Prefers a node that is down, and
+    /// then the most loaded node.
+    fn most_dispensable(&self, nodes: &[u64]) -> Option<u64> {
+        nodes.iter().copied().max_by_key(|node| {
+            let load = self.loads.get(node).map_or(usize::MAX, |load| load.replicas);
+            (self.hosts.staying.count_in_zone_of(*node, nodes), load)
+        })
     }
 
     /// Picks the node for an additional replica of a group that already has replicas on the nodes
     /// in `others`.
     fn pick(&self, others: &[u64]) -> Option<u64> {
-        let eligible = self.hosts.eligible.keys().filter(|node| !others.contains(node));
-        eligible
-            .min_by_key(|n| (self.hosts.same_zone_count(**n, others), self.loads[*n].replicas))
-            .copied()
+        let Hosts { eligible, staying, .. } = self.hosts;
+        let unused = eligible.iter().copied().filter(|node| !others.contains(node));
+        unused.min_by_key(|n| (staying.count_in_zone_of(*n, others), self.loads[n].replicas))
     }
 
     /// Plans the move of a partition to a new group. Returns `false` if the move limit is reached.
@@ -209,8 +236,7 @@ impl<'a> Plan<'a> {
     fn balance(&mut self, table: &Table) {
         while let Some(Move { partition, kind, from, to }) = self.next_move(table) {
             let replicas = &table.partitions[partition as usize].replicas;
-            let nodes = replicas.iter().map(|r| if r.node == from { to } else { r.node });
-            if !self.plan_move(partition, nodes.collect(), replicas) {
+            if !self.plan_move(partition, nodes_after_move(replicas, (from, to)), replicas) {
                 return;
             }
             // A partition moves at most once per version.
@@ -227,12 +253,14 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the next balancing move, from the most loaded node of a zone to the least loaded
-    /// node of any zone. The move never reduces a group's zone diversity.
+    /// node of any zone. The group stays spread.
     fn next_move(&self, table: &Table) -> Option<Move> {
         let load = |node: &u64| self.loads[node].replicas;
         let first_of_each_zone = |key: fn(isize) -> isize| {
             let key = |node: &u64| (key(load(node).cast_signed()), *node);
-            let first = self.zones.values().filter_map(|nodes| nodes.iter().map(key).min());
+            let first = self.hosts.staying.members().filter_map(|nodes| {
+                nodes.iter().filter(|node| self.hosts.eligible.contains(*node)).map(key).min()
+            });
             first.collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node)
         };
         let emptiest: Vec<u64> = first_of_each_zone(|load| load).collect();
@@ -242,8 +270,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Finds a replica that can move from `from` to `to` without reducing its group's zone
-    /// diversity.
+    /// Finds a replica that can move from `from` to `to`.
     fn move_between(&self, table: &Table, from: u64, to: u64) -> Option<Move> {
         let can_go = |partition: &&u32| {
             self.hosts.may_move(&table.partitions[**partition as usize].replicas, (from, to))

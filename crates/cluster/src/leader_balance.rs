@@ -81,7 +81,7 @@ impl TenantLoads {
     /// change must be eligible, so that a node that restarts keeps its leaders.
     fn candidates(&self, table: &Table, hosts: &Hosts<'_>) -> BTreeMap<u64, Vec<LeaderChange>> {
         let mut changes = BTreeMap::<u64, Vec<LeaderChange>>::new();
-        let is_eligible = |node: &u64| hosts.eligible.contains_key(node);
+        let is_eligible = |node: &u64| hosts.eligible.contains(node);
         for &partition in self.ranges.keys() {
             let mut nodes = table.partitions[partition].replicas.iter().map(|r| r.node);
             if let Some(from) = nodes.next().filter(is_eligible) {

@@ -58,6 +58,7 @@ mod topology;
 mod unshipped;
 mod upgrade;
 mod versions;
+mod zones;
 
 pub use address::{Address, AddressError};
 pub use credentials::{Credentials, Secret};

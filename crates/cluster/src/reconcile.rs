@@ -185,7 +185,7 @@ fn remove_drained_nodes(next: &mut Table, reports: &Reports, now: Instant) {
 }
 
 /// Collects the state of the ingesters that partition placement needs.
-fn hosts_of<'a>(table: &'a Table, reports: &'a Reports, now: Instant) -> Hosts<'a> {
+fn hosts_of<'a>(table: &'a Table, reports: &Reports, now: Instant) -> Hosts<'a> {
     let stays = |node: &&Node| node.info.roles.contains(INGESTER) && !node.leaving;
     let staying: Vec<&Node> = table.nodes.iter().filter(stays).collect();
     let live: Vec<_> = reports.live(table, now).collect();
@@ -198,10 +198,11 @@ fn hosts_of<'a>(table: &'a Table, reports: &'a Reports, now: Instant) -> Hosts<'
 
     let eligible = staying.iter().filter(|node| live.contains(&node.number));
     let is_recent =
-        |node: &&&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
+        |node: &&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
+    let recent = staying.iter().copied().filter(is_recent);
     Hosts {
-        eligible: eligible.map(|node| (node.number, node.info.zone.as_str())).collect(),
-        staying: staying.iter().filter(is_recent).map(|node| node.number).collect(),
+        eligible: eligible.map(|node| node.number).collect(),
+        staying: recent.map(|node| (node.number, node.info.zone.as_str())).collect(),
         with_data: replica_reports()
             .flat_map(|replica_report| &replica_report.replicas)
             .copied()

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use varve_runtime::failpoint;
 
 use crate::Table;
-use crate::balance::Hosts;
+use crate::balance::{Hosts, nodes_after_move};
 use crate::leader_balance::{LeaderChange, TenantLoads};
 
 /// Minimum time between a move or a split and the next balancing, in milliseconds. By then, moved
@@ -66,7 +66,7 @@ fn partition_sizes(
     let sizes = table.partitions.iter().map(|partition| {
         let replicas = || partition.replicas.iter();
         let is_stable = partition.former.is_empty()
-            && replicas().all(|replica| hosts.eligible.contains_key(&replica.node));
+            && replicas().all(|replica| hosts.eligible.contains(&replica.node));
         let is_empty = !replicas().any(|replica| hosts.with_data.contains(&replica.id));
         let reported = replicas().filter_map(|replica| series.get(&replica.id).copied()).max();
         reported.or(is_empty.then_some(0)).filter(|_| is_stable)
@@ -76,7 +76,7 @@ fn partition_sizes(
 
 /// Returns the series on each node, counting the first `replicas` replicas of each group.
 fn loads(table: &Table, hosts: &Hosts<'_>, sizes: &[u64], replicas: usize) -> Loads {
-    let mut loads: Loads = hosts.eligible.keys().map(|node| (*node, 0)).collect();
+    let mut loads: Loads = hosts.eligible.iter().map(|node| (*node, 0)).collect();
     for (partition, size) in table.partitions.iter().zip(sizes) {
         for replica in partition.replicas.iter().take(replicas) {
             *loads.entry(replica.node).or_default() += size;
@@ -135,8 +135,7 @@ fn exchange_replicas(table: &mut Table, hosts: &Hosts<'_>, sizes: &[u64]) -> boo
 }
 
 fn move_replica(table: &mut Table, partition: u32, (from, to): (u64, u64)) {
-    let replicas = table.partitions[partition as usize].replicas.iter();
-    let nodes: Vec<u64> = replicas.map(|r| if r.node == from { to } else { r.node }).collect();
+    let nodes = nodes_after_move(&table.partitions[partition as usize].replicas, (from, to));
     table.host(partition, &nodes);
 }
 

@@ -13,3 +13,7 @@ mod table;
 mod table_guard;
 mod tcp;
 mod world;
+mod zone_spread;
+mod zones;
+
+use crate::Table;

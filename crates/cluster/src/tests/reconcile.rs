@@ -457,8 +457,8 @@ proptest! {
             let held = loaded.iter().filter_map(|p| table.partitions.get(*p as usize));
             let held = held.flat_map(|partition| &partition.replicas).map(|replica| replica.id);
             let hosts = Hosts {
-                eligible: eligible.iter().map(|node| (*node, "")).collect(),
-                staying: (1..=6).collect(),
+                eligible: eligible.iter().copied().collect(),
+                staying: (1..=6).map(|node| (node, "")).collect(),
                 live: eligible.iter().copied().collect(),
                 with_data: held.collect(),
                 lost: BTreeSet::new(),
