@@ -35,25 +35,15 @@ pub(crate) fn controllers(table: &Table) -> Vec<u64> {
     table.nodes.iter().map(|node| node.number).collect()
 }
 
-/// Returns whether more than half of the nodes that host partitions are up. If two controllers
-/// cannot reach each other, at most one has this majority.
-pub(crate) fn has_majority(table: &Table, reports: &Reports, now: Instant) -> bool {
-    let (live, all) = hosts(table, reports, now);
-    all == 0 || live * 2 > all
+/// Returns the IDs of the nodes that are up.
+fn live_nodes(table: &Table, reports: &Reports, now: Instant) -> BTreeSet<u64> {
+    reports.live(table, now).map(|(node, _)| node.number).collect()
 }
 
 /// Returns whether all nodes that host partitions are up.
 pub(crate) fn all_hosts_live(table: &Table, reports: &Reports, now: Instant) -> bool {
-    let (live, all) = hosts(table, reports, now);
-    live == all
-}
-
-/// Returns how many of the nodes that host partitions are up, and their total number.
-fn hosts(table: &Table, reports: &Reports, now: Instant) -> (usize, usize) {
-    let hosts = table.hosted();
-    let live = reports.live(table, now);
-    let live = live.filter(|(node, _)| hosts.contains_key(&node.number)).count();
-    (live, hosts.len())
+    let live = live_nodes(table, reports, now);
+    table.hosted().keys().all(|node| live.contains(node))
 }
 
 /// Computes the next version of the table. Returns `None` if no change is needed or allowed.
@@ -67,7 +57,8 @@ pub(crate) fn next_table(
     now: Instant,
     now_ms: i64,
 ) -> Option<Table> {
-    if !has_majority(table, reports, now) {
+    let live = live_nodes(table, reports, now);
+    if !table.is_majority(|node| live.contains(&node)) {
         return None;
     }
     let mut next = table.clone();

@@ -149,9 +149,8 @@ impl Member {
         }
         let under_replicated = table.under_replicated(|r| live_reports.contains_key(&r.node));
         status.under_replicated = u32::try_from(under_replicated).unwrap_or(u32::MAX);
-        let up = hosted.keys().filter(|node| live_reports.contains_key(node)).count();
-        if up * 2 <= hosted.len() && !hosted.is_empty() {
-            let summary = "no majority: at least half of the nodes that host partitions are down";
+        if !table.is_majority(|node| live_reports.contains_key(&node)) {
+            let summary = "no majority: too many of the nodes that host partitions are down";
             let impact = "nodes cannot join or leave, and partitions cannot move";
             status.problems.push(problem(summary, impact, "start the nodes that are down"));
         }

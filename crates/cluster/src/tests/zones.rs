@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::RngExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::reconcile::{converge, table};
+use super::reconcile::{build_report, converge, info, report, table};
 use super::world::{ALL, World, simulate};
 use super::zone_spread::{assert_zone_spread, is_crowded};
+use crate::reconcile::next_table;
 use crate::{Cluster, Partition, Table};
 
 /// Layouts with three zones.
@@ -103,6 +104,29 @@ fn groups_are_spread_again_after_a_node_changes_its_zone() {
     assert_eq!(group_zones(&converge(table, &[], Instant::now())), "abc");
 }
 
+/// Returns whether a controller without reports from the nodes in `down` admits a new process.
+fn admits_without(table: &Table, down: &[u64]) -> bool {
+    let now = Instant::now();
+    let mut reports = report(table, down, now);
+    reports.record(build_report(info("new", &["querier"]), 0, 0, &[]), now);
+    next_table(table, &reports, now, 1).is_some()
+}
+
+#[test]
+fn at_most_one_side_of_a_network_partition_changes_the_table() {
+    for layout in LAYOUTS.into_iter().chain(["aaaaabc", "aaabcd", "aab", "----", "---ab"]) {
+        let table = placed(layout, 3);
+        for side in 0..1_u32 << layout.len() {
+            let nodes = table.nodes.iter().map(|node| node.number);
+            let (one, other): (Vec<u64>, Vec<u64>) =
+                nodes.partition(|node| side & (1_u32 << (*node - 1)) == 0);
+            let both_admit = admits_without(&table, &one) && admits_without(&table, &other);
+            assert!(!both_admit, "{layout}: {one:?} and {other:?}");
+            assert!(one.len() > 1 || admits_without(&table, &one), "{layout} without {one:?}");
+        }
+    }
+}
+
 async fn start_in_zone(world: &mut World, roles: &'static [&'static str], zone: char) -> Cluster {
     let machine = world.add(roles);
     world.machines[machine].zone = zone_name(zone);
@@ -145,6 +169,30 @@ fn replicas_leave_a_lost_zone_after_five_minutes_and_return_with_it() {
         sleep(Duration::from_secs(60)).await;
         assert_eq!(group_zones(&world.newest()), "abc");
     });
+}
+
+#[test]
+fn workers_and_ingesters_join_after_the_loss_of_any_zone() {
+    for (seed, layout) in (0..).zip(LAYOUTS) {
+        for (lost, other) in [("a", 'b'), ("b", 'c'), ("c", 'a')] {
+            simulate(seed, |mut world| async move {
+                start_layout(&mut world, layout).await;
+                kill_zone(&mut world, lost).await;
+                sleep(Duration::from_secs(10)).await;
+                for roles in [&ALL[1..], ALL] {
+                    let new = start_in_zone(&mut world, roles, other).await;
+                    let joined = timeout(Duration::from_secs(30), new.joined()).await;
+                    assert!(joined.is_ok_and(|joined| joined.is_ok()), "{layout} without {lost}");
+                }
+                sleep(Duration::from_secs(20)).await;
+                for cluster in world.running() {
+                    let view = cluster.majority_view("querier");
+                    assert!(view.is_some_and(|view| view.is_current), "{layout} without {lost}");
+                }
+                assert_eq!(group_zones(&world.newest()), "abc");
+            });
+        }
+    }
 }
 
 /// Injects one random fault, or performs one random operation on the cluster.
