@@ -11,7 +11,7 @@ use varve_runtime::Clock;
 
 /// The start time of every schedule, in milliseconds. It is chosen so that a two-hour window ends
 /// during the run.
-const START_MS: i64 = 238_889 * WINDOW_MS - 20_000;
+pub(crate) const START_MS: i64 = 238_889 * WINDOW_MS - 20_000;
 
 thread_local! {
     /// The elapsed time of the simulation that runs on this thread.

@@ -21,8 +21,10 @@ use varve_testkit::FaultyStore;
 
 use crate::clients::{Clients, Command, tenant};
 use crate::clock;
+use crate::history::table_versions;
 use crate::ledger::{Ledger, Stats};
 use crate::process::{self, Machine, PARTITIONS};
+use crate::zone_spread::assert_zone_spread;
 
 /// The number of ingesters. They are the first machines, followed by the distributor and the
 /// querier.
@@ -30,6 +32,8 @@ const INGESTERS: usize = 5;
 const TICK: Duration = Duration::from_millis(10);
 /// The maximum simulated time for the cluster to recover after all faults have ended.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The downtime after which placement ignores the zone of a node, in milliseconds.
+const REASSIGN_AFTER_MS: i64 = 300_000;
 
 /// The reason why the tenant's only partition is split.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +47,7 @@ pub(crate) enum Split {
 /// A simulated cluster with its machines, network and clients.
 pub(crate) struct SimCluster {
     sim: Sim<'static>,
+    bucket: Arc<InMemory>,
     machines: Vec<Rc<Machine>>,
     clients: Rc<Clients>,
     random: StdRng,
@@ -63,6 +68,11 @@ impl SimCluster {
     /// Like [`Self::start`], but with the given `partitions` limit. With 0, the tenant has one
     /// partition until [`Self::split`] is called.
     pub(crate) fn start_with_limit(seed: u64, partitions_limit: u32) -> Result<Self> {
+        Self::start_in_zones(seed, partitions_limit, "")
+    }
+
+    /// Like [`Self::start_with_limit`], but each letter of `zones` is the zone of one ingester.
+    pub(crate) fn start_in_zones(seed: u64, partitions_limit: u32, zones: &str) -> Result<Self> {
         SimScheduler::new(seed).enter();
         clock::set_system_time(Duration::ZERO);
         let mut random = StdRng::seed_from_u64(seed);
@@ -75,6 +85,7 @@ impl SimCluster {
         for index in 0..INGESTERS + 2 {
             let machine = Rc::new(Machine {
                 name: format!("machine-{index}"),
+                zone: zones.chars().nth(index).map(String::from).unwrap_or_default(),
                 disk: SimDisk::new(random.random()).into(),
                 store: Arc::new(FaultyStore::new(bucket.clone())),
                 is_full: false.into(),
@@ -93,7 +104,7 @@ impl SimCluster {
         }
         let loses_disks = random.random_bool(0.4);
         let mut cluster =
-            Self { sim, machines, clients, random, loses_disks, lost_nodes: Vec::new() };
+            Self { sim, bucket, machines, clients, random, loses_disks, lost_nodes: Vec::new() };
         cluster.recover()?;
         Ok(cluster)
     }
@@ -102,7 +113,7 @@ impl SimCluster {
     pub(crate) fn inject_fault(&mut self) -> Result {
         let ingester = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS)]);
         let any = Rc::clone(&self.machines[self.random.random_range(0..INGESTERS + 2)]);
-        let fault = self.random.random_range(0..21);
+        let fault = self.random.random_range(0..23);
         tracing::info!(time = ?self.sim.elapsed(), fault, ingester = ingester.name, any = any.name);
         match fault {
             0 => self.kill(&ingester, Crash::Process),
@@ -126,6 +137,8 @@ impl SimCluster {
             // One bad disk must lose nothing, so flip bits only in schedules without lost disks.
             13 if !self.loses_disks => self.flip_bit(),
             14..18 => self.heal(),
+            18 => self.kill_zone(&ingester.zone),
+            19 => self.disconnect_zone(&ingester.zone),
             _ => self.restart(),
         }
         let ticks = self.random.random_range(0..300);
@@ -275,6 +288,16 @@ impl SimCluster {
         Ok(())
     }
 
+    /// Asserts that the table versions spread replicas over zones. Skips the versions of a long
+    /// schedule from the time at which a node could have been down for five minutes.
+    pub(crate) fn check_zone_spread(&self) -> Result {
+        let mut versions = table_versions(&self.bucket)?;
+        assert!(!versions.is_empty(), "the bucket has no cluster table");
+        versions.retain(|table| table.moved_ms < clock::START_MS + REASSIGN_AFTER_MS);
+        assert_zone_spread(&versions);
+        Ok(())
+    }
+
     fn ledger(&self) -> std::cell::RefMut<'_, Ledger> {
         self.clients.ledger.borrow_mut()
     }
@@ -286,6 +309,30 @@ impl SimCluster {
     fn kill(&mut self, machine: &Machine, crash: Crash) {
         machine.disk.borrow().crash(crash);
         self.sim.crash(&*machine.name);
+    }
+
+    /// Cuts the power of all ingesters in a zone.
+    fn kill_zone(&mut self, zone: &str) {
+        let machines = self.machines.clone();
+        for machine in machines[..INGESTERS].iter().filter(|machine| machine.zone == zone) {
+            self.kill(machine, Crash::Power);
+        }
+    }
+
+    /// Drops the packets that leave a zone, the packets that enter it, or both.
+    fn disconnect_zone(&mut self, zone: &str) {
+        let directions = [(true, false), (false, true), (true, true)];
+        let (outgoing, incoming) = directions[self.random.random_range(0..directions.len())];
+        for inside in self.machines.iter().filter(|machine| machine.zone == zone) {
+            for outside in self.machines.iter().filter(|machine| machine.zone != zone) {
+                if outgoing {
+                    self.sim.partition_oneway(&*inside.name, &*outside.name);
+                }
+                if incoming {
+                    self.sim.partition_oneway(&*outside.name, &*inside.name);
+                }
+            }
+        }
     }
 
     fn lose_disk(&mut self, machine: &Machine) {

@@ -10,7 +10,7 @@
 //!
 //! Each query must return every sample that was acknowledged before it started. The only exception
 //! is data on lost disks, whose time range the result must report. Writes and reads must resume
-//! after the faults end.
+//! after the faults end. Every table version must spread the replicas over the zones.
 //!
 //! A *schedule* is the sequence of faults for one seed. It includes a split of the tenant's
 //! partition. `VARVE_CASES` sets the number of schedules, and `VARVE_SEED` sets the first seed.
@@ -24,20 +24,26 @@
 mod clients;
 mod clock;
 mod faults;
+mod history;
 mod ledger;
 mod process;
 #[path = "../../services/varve/src/run/table_store.rs"]
 mod table_store;
+#[path = "../../crates/cluster/src/tests/zone_spread.rs"]
+mod zone_spread;
 
 use std::process::Command;
 use std::thread;
 
 use faults::{SimCluster, Split};
+use varve_cluster::Table;
 use varve_runtime::{LogFormat, init_tracing};
 use varve_tests::seed;
 
 /// The number of faults injected per schedule.
 const FAULTS: usize = 24;
+/// The zones of the five ingesters, one letter each. The seed selects the layout.
+const LAYOUTS: [&str; 5] = ["aabbc", "aaabc", "bcaaa", "aabcd", ""];
 
 /// Overrides libc's `getrandom`, which seeds hash maps and Tokio's scheduler, to make runs
 /// deterministic.
@@ -66,14 +72,16 @@ mod subprocess {
     fn one_schedule() -> turmoil::Result {
         init_tracing("info,turmoil=warn", LogFormat::Text)?;
         let seed = seed::seed("one_schedule");
-        let mut cluster = SimCluster::start_with_limit(seed, 0)?;
+        let zones = LAYOUTS[seed as usize % LAYOUTS.len()];
+        let mut cluster = SimCluster::start_in_zones(seed, 0, zones)?;
         // The split happens in the first half, so that many faults affect several partitions.
         let faults_before_split = (seed / 2) as usize % (FAULTS / 2);
         (0..faults_before_split).try_for_each(|_| cluster.inject_fault())?;
         cluster.split(if seed.is_multiple_of(2) { Split::Growth } else { Split::Limit });
         (faults_before_split..FAULTS).try_for_each(|_| cluster.inject_fault())?;
         eprintln!("{:?}", cluster.recover_after_split()?);
-        cluster.wait_for_former_groups()
+        cluster.wait_for_former_groups()?;
+        cluster.check_zone_spread()
     }
 }
 

@@ -33,6 +33,8 @@ const PORT: u16 = 9095;
 /// The state of a machine, which persists across process restarts.
 pub(crate) struct Machine {
     pub(crate) name: String,
+    /// The machine's zone; may be empty.
+    pub(crate) zone: String,
     pub(crate) disk: RefCell<SimDisk>,
     pub(crate) is_full: Cell<bool>,
     /// The machine's connection to the bucket, with fault injection.
@@ -102,7 +104,11 @@ pub(crate) async fn run(
         data_dir: machine.dir.path().to_owned(),
         address: format!("{}:{PORT}", machine.name).parse()?,
         roles: [role.to_owned()].into(),
-        cluster: ClusterConfig { partitions: PARTITIONS, ..ClusterConfig::default() },
+        cluster: ClusterConfig {
+            partitions: PARTITIONS,
+            zone: machine.zone.clone(),
+            ..ClusterConfig::default()
+        },
         host_name: machine.name.clone(),
         ingester_dir: machine.dir.path().join("ingester"),
     };
