@@ -53,7 +53,13 @@ impl Member {
             self.adopt(newer).await?;
             return Ok(true);
         }
-        let Some(number) = number else { return self.enter(&table).await };
+        let Some(number) = number else {
+            // A process that was removed from its saved table has not written a request yet.
+            if !self.state.lock().has_join_request {
+                self.write_join_request().await?;
+            }
+            return self.enter(&table).await;
+        };
         if self.guard_table(&table).await? {
             return Ok(true);
         }
@@ -98,7 +104,9 @@ impl Member {
     /// cluster's bucket and not a copy of it.
     async fn write_join_request(&self) -> Result<(), Error> {
         let process = self.process.clone().into_bytes();
-        self.store.write_note(&join_request_name(&self.info.data_dir_id), process.into()).await
+        self.store.write_note(&join_request_name(&self.info.data_dir_id), process.into()).await?;
+        self.state.lock().has_join_request = true;
+        Ok(())
     }
 
     /// Returns whether the reporting process has written a join request to this bucket.

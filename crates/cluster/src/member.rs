@@ -102,6 +102,8 @@ pub(crate) struct State {
     pub(crate) behind: bool,
     /// Whether the bucket has been verified to belong to this cluster.
     pub(crate) bucket_checked: bool,
+    /// Whether this process has written a join request since it was last in the table.
+    pub(crate) has_join_request: bool,
     /// The earliest time for the next periodic poll of the bucket.
     pub(crate) next_bucket_poll: Instant,
     /// The time until which a node backs off after a bucket failure.
@@ -138,6 +140,7 @@ impl State {
             alone: false,
             behind: false,
             bucket_checked: false,
+            has_join_request: false,
             next_bucket_poll: now,
             bucket_retry_at: now,
             lease_renewed_at: None,
@@ -392,6 +395,7 @@ impl Member {
             "applied cluster table"
         );
         let (table, mut state) = (Arc::new(table), self.state.lock());
+        state.has_join_request &= own.is_none();
         if let Some(old) = state.table.replace(Arc::clone(&table)) {
             state.deltas.push(&old, &table);
         }

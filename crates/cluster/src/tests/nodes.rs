@@ -37,6 +37,23 @@ async fn wait_for_exit(world: &mut World, number: usize, within: u64) -> Cluster
 }
 
 #[test]
+fn removed_worker_joins_again_with_its_data_dir() {
+    simulate(1, |mut world| async move {
+        start_three_nodes(&mut world).await;
+        let worker = world.add(&["querier"]);
+        world.start(worker).await;
+        world.settle(60).await;
+        world.kill(worker).await;
+        sleep(Duration::from_secs(320)).await;
+        assert_eq!(world.newest().nodes.len(), 3);
+
+        world.start(worker).await;
+        world.settle(60).await;
+        assert_eq!(world.newest().nodes.len(), 4);
+    });
+}
+
+#[test]
 fn node_restarts_without_peers_or_bucket() {
     simulate(1, |mut world| async move {
         start_three_nodes(&mut world).await;
