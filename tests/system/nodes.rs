@@ -343,3 +343,24 @@ fn cluster_status_reports_down_node() {
     assert_eq!(json["data"]["nodes"].as_array().map(Vec::len), Some(2));
     assert_ne!(json["data"]["nodes"][0]["partitions"], Value::Array(Vec::new()));
 }
+
+#[test]
+fn worker_is_reported_as_down_only_after_a_crash() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let cluster = Cluster::new(dir.path(), "{}").with("a", "all");
+    let mut cluster = cluster.with("stopped", "querier").with("killed", "querier").started();
+    let killed = status(&cluster.all[2]).expect("get the cluster status").node;
+    cluster.all[1].terminate();
+    cluster.all[2].kill();
+    // The first worker has been silent for longer than the second.
+    let reported = wait_for("the status reports a problem", TIMEOUT, || {
+        status(&cluster.all[0]).filter(|status| !status.problems.is_empty())
+    });
+    let down = reported.nodes.iter().filter(|node| !node.up).map(|node| node.node);
+    assert_eq!(down.collect::<Vec<_>>(), [killed]);
+    let [problem] = &reported.problems[..] else { panic!("{:?}", reported.problems) };
+    assert!(problem.summary.starts_with(&format!("node {killed} (")), "{problem:?}");
+
+    cluster.all[1..].iter_mut().for_each(Varve::start);
+    cluster.settle();
+}

@@ -16,7 +16,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Cluster {
     /// Calls the nodes in the cluster table that `select` accepts, concurrently and with a timeout.
-    /// `call` receives the ID of a node and a channel to it.
+    /// `call` receives the ID of a node and a channel to it. Workers that have stopped cleanly are
+    /// skipped.
     ///
     /// Each selected node appears either with its response or in the list of unreachable nodes.
     /// The [`NodeStatus`] values contain only the identity, address and roles of a node.
@@ -32,7 +33,7 @@ impl Cluster {
         let mut calls = Vec::new();
         for node @ Node { number, info, .. } in &table.nodes {
             let status = table_status(node, &BTreeMap::new());
-            if select(&status) {
+            if select(&status) && !self.0.state.lock().stopped_workers.contains(number) {
                 let response = self.0.pool.channel(&info.address).map(|to| call(*number, to));
                 calls.push(async move { (status, wait(response).await) });
             }

@@ -64,7 +64,7 @@ impl Member {
         request: v1::ReportRequest,
     ) -> Result<v1::ReportResponse, Status> {
         let v1::ReportRequest { to, wants_checkpoints, accepts_deltas, clock_ms, .. } = request;
-        let failure = request.failure.clone();
+        let (failure, has_stopped) = (request.failure.clone(), request.has_stopped);
         let report = Report::try_from(request);
         let mut report = report.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
         report.clock_offset_ms = clock_ms.saturating_sub(self.clock.now_ms());
@@ -105,6 +105,10 @@ impl Member {
                 if !failure.is_empty() {
                     state.failures.insert(node, failure);
                 }
+                let stopped = &mut state.stopped_workers;
+                stopped.retain(|other| *other != node && table.node(*other).is_some());
+                stopped.extend(has_stopped.then_some(node));
+                response.stopped_workers = stopped.iter().copied().collect();
                 let known = &mut state.checkpoints;
                 merge_checkpoints(known, [(node, report.checkpoint_ms)]);
                 response.checkpoint_ms = known[&node];

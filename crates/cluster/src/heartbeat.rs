@@ -175,6 +175,10 @@ impl Member {
             let mut state = self.state.lock();
             state.controller = controller;
             state.clock_offset_ms = response.clock_offset_ms;
+            // A restarted controller receives the stopped workers from any other node.
+            if !oldest_ms.is_empty() || !self.pool.is_confirmed() {
+                state.stopped_workers = response.stopped_workers.into_iter().collect();
+            }
             if !oldest_ms.is_empty() {
                 state.oldest = oldest_ms;
                 state.confirm_majority(table, Instant::now());
@@ -219,11 +223,21 @@ impl Member {
     pub(crate) async fn report_failure(&self, cause: &str) {
         let cause = self.data_dir.missing_error().await.unwrap_or_else(|| cause.to_owned());
         let _ = self.failure.set(cause);
+        self.send_last_report(false).await;
+    }
+
+    /// Sends a report to the controller and to the next controller candidates, and ignores their
+    /// responses. `has_stopped` is whether this process is a worker that has stopped cleanly.
+    pub(crate) async fn send_last_report(&self, has_stopped: bool) {
         let Some(table) = self.table() else { return };
-        let others = controllers(&table).into_iter().filter(|to| Some(*to) != self.number(&table));
-        let calls = others.take(MAX_CANDIDATES_PER_ROUND).filter_map(|to| {
+        let controller = self.state.lock().controller;
+        let mut others = controllers(&table);
+        others.retain(|to| Some(*to) != self.number(&table));
+        others.sort_by_key(|to| *to != controller);
+        let calls = others.into_iter().take(MAX_CANDIDATES_PER_ROUND).filter_map(|to| {
             let address = &table.node(to)?.info.address;
-            Some(with_timeout(self.peers.report(address, self.request(&table, to))))
+            let report = v1::ReportRequest { has_stopped, ..self.request(&table, to) };
+            Some(with_timeout(self.peers.report(address, report)))
         });
         futures::future::join_all(calls).await;
     }

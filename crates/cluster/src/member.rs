@@ -1,6 +1,6 @@
 //! A process's membership state, and the loop that keeps its cluster table up to date.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -96,6 +96,9 @@ pub(crate) struct State {
     pub(crate) wants_checkpoints: bool,
     /// The failure reasons that stopped nodes have reported, by node ID.
     pub(crate) failures: BTreeMap<u64, String>,
+    /// IDs of the nodes without the ingester role that have stopped cleanly. All nodes keep a copy,
+    /// so that the set outlives the controller.
+    pub(crate) stopped_workers: BTreeSet<u64>,
     /// Whether no other node responded in the last heartbeat round.
     pub(crate) alone: bool,
     /// Whether the bucket may have a newer table.
@@ -137,6 +140,7 @@ impl State {
             checkpoints,
             wants_checkpoints: false,
             failures: BTreeMap::new(),
+            stopped_workers: BTreeSet::new(),
             alone: false,
             behind: false,
             bucket_checked: false,

@@ -449,6 +449,15 @@ impl Cluster {
         self.0.report_failure(cause).await;
     }
 
+    /// Notifies other nodes that this process has stopped cleanly, so that they do not report it as
+    /// down. Does nothing for an ingester, whose replicas are missing while it is stopped. Call this
+    /// after [`Cluster::run`] has returned.
+    pub async fn report_clean_stop(&self) {
+        if !self.0.is_ingester() {
+            self.0.send_last_report(true).await;
+        }
+    }
+
     /// Records in the bucket that this process has stopped with no unshipped data, so that
     /// forgetting the node records no loss. In a single-node cluster, a process with a different
     /// data directory can then take over immediately. Call this last during shutdown.

@@ -109,7 +109,7 @@ impl Member {
         live_reports.insert(own.node, &own);
         status.problems.extend(live_reports.values().flat_map(|report| report.problems.clone()));
         let median_offset_ms = median_offset_ms(&table, reports, now);
-        for node in &table.nodes {
+        for node in table.nodes.iter().filter(|n| !state.stopped_workers.contains(&n.number)) {
             let mut node_status = table_status(node, &hosted);
             let groups = partitions_on(&table, node.number, &live_reports);
             node_status.at_risk = groups.at_risk.into_iter().collect();

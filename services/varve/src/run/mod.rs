@@ -334,6 +334,7 @@ pub(crate) async fn serve(
     if started.ingester.is_some_and(|ingester| ingester.has_stopped_empty()) {
         shared.cluster.stopped_empty().await;
     }
+    shared.cluster.report_clean_stop().await;
     tracing::info!("stopped");
     Ok(())
 }
