@@ -105,6 +105,14 @@ groups:
           summary: "One Varve process cannot reach the bucket."
           description: "{{ $labels.instance }} cannot reach the bucket, but other processes can."
           runbook_url: docs/operations/runbooks.md#varvenodecannotreachbucket
+      - alert: VarveLinkBroken
+        expr: varve_cluster_broken_links > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A Varve process cannot connect to another process."
+          description: "{{ $labels.instance }} cannot connect directly to {{ $value }} of the running processes."
+          runbook_url: docs/operations/runbooks.md#varvelinkbroken
       - alert: VarveClockSkew
         expr: abs(varve_cluster_clock_offset_seconds) >= 10
         for: 15s

@@ -45,6 +45,7 @@ mod kubernetes;
 mod layouts;
 mod limit_alerts;
 mod metric_limit;
+mod network_faults;
 mod nodes;
 mod objstore;
 mod open_files;

@@ -8,7 +8,7 @@
 //! - [`Topology`] is the view of the table that the process's roles use.
 //! - [`TenantRanges`] assigns a tenant's series to its partitions.
 //! - [`Pool`] provides the channels between roles. Roles use them even within one process, so that
-//!   there is a single code path.
+//!   there is a single code path. If a [`Link`] breaks, another node relays its calls.
 
 mod address;
 mod admission;
@@ -29,6 +29,8 @@ mod grpc;
 mod heartbeat;
 mod leader_balance;
 mod lease;
+mod link;
+mod link_monitor;
 mod local;
 mod majority;
 mod member;
@@ -43,8 +45,10 @@ mod problems;
 mod ranges;
 mod reach;
 mod reconcile;
+mod relay;
 mod replication;
 mod reports;
+mod route;
 mod routes;
 mod series_balance;
 mod serve;
@@ -62,6 +66,7 @@ mod zones;
 
 pub use address::{Address, AddressError};
 pub use credentials::{Credentials, Secret};
+pub use link::Link;
 pub use local::LocalNetwork;
 pub use majority::{MajorityView, MajorityViewFn};
 pub use node::{Cluster, ClusterConfig, ClusterError, ClusterHealth, Deps, NodeConfig};

@@ -305,6 +305,7 @@ impl Member {
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let mut all = self.problems.get().map(|problems| problems()).unwrap_or_default();
         all.splice(..0, self.blocking_problem().into_iter().chain(self.missing_table_problem()));
+        all.extend(self.link_problems());
         let mut all = group_problems(all);
         all.truncate(MAX_PROBLEMS);
         all

@@ -17,8 +17,10 @@ use varve_wire::v1::{ClusterProblem, ClusterStatus};
 
 use crate::data_dir::DataDir;
 use crate::grpc::Service;
+use crate::link_monitor::monitor_links;
 use crate::member::{Member, Phase, State, new_id};
 use crate::peers::Peers;
+use crate::relay::Relay;
 use crate::replication::MAX_FACTOR;
 use crate::table::{INGESTER, MAX_PARTITIONS, NodeInfo};
 use crate::upgrade::check_max_format;
@@ -129,6 +131,8 @@ pub struct ClusterHealth {
     pub clock_offset_ms: i64,
     /// Whether this node cannot reach the bucket while other nodes can.
     pub bucket_isolated: bool,
+    /// Number of running nodes to which this node cannot connect directly.
+    pub broken_links: usize,
 }
 
 /// The dependencies of a [`Cluster`].
@@ -258,7 +262,8 @@ impl Cluster {
     /// it is reachable.
     pub fn routes(&self) -> LateRoutes {
         let service = ClusterServer::new(Service(Arc::clone(&self.0)));
-        LateRoutes::new(service, self.0.pool.credentials().clone())
+        let relay = Relay(Arc::clone(&self.0.pool));
+        LateRoutes::new(service, relay, self.0.pool.credentials().clone())
     }
 
     /// Joins or bootstraps the cluster and maintains the membership until shutdown.
@@ -274,6 +279,11 @@ impl Cluster {
         let ended = ended.unwrap_or(ClusterError::Stopped);
         self.0.phase.send_replace(Phase::Ended(ended.clone()));
         if ended == ClusterError::Stopped { Ok(()) } else { Err(ended) }
+    }
+
+    /// Probes the links to the other nodes, and routes calls around broken links. Never returns.
+    pub async fn monitor_network(self) {
+        monitor_links(&self.0).await;
     }
 
     /// Waits until the process has joined, and returns a receiver of topology updates.

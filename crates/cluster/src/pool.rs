@@ -21,7 +21,9 @@ use varve_model::Error;
 use varve_runtime::config::HumanDuration;
 use varve_tls::{Connector, PeerTls};
 
-use crate::{Address, Credentials, LocalNetwork, TableStore, Topology};
+use crate::link::SUSPECT_AFTER;
+use crate::route::Route;
+use crate::{Address, Credentials, Link, LocalNetwork, TableStore, Topology};
 
 /// HTTP/2 flow control window of one call, in bytes.
 const CALL_WINDOW: u32 = 4 << 20;
@@ -57,7 +59,7 @@ impl Default for RpcConfig {
 }
 
 /// A gRPC channel. Calls to other processes carry the cluster secret.
-pub type Channel = InterceptedService<Bare, Credentials>;
+pub type Channel = InterceptedService<Link, Credentials>;
 
 /// A connection to another process.
 trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -80,14 +82,14 @@ pub struct Pool {
     pub(crate) behind: Notify,
     /// The store of cluster table versions; unset if the topology is fixed.
     pub(crate) tables: OnceLock<Arc<dyn TableStore>>,
-    channels: Mutex<HashMap<Address, Channel>>,
+    links: Mutex<HashMap<Address, Link>>,
 }
 
 impl Pool {
     /// Creates an empty pool. [`Address::Local`] connects to `local`.
     pub fn new(config: RpcConfig, local: Arc<LocalNetwork>) -> Self {
         let (credentials, own) = (Credentials::default(), OnceLock::new());
-        let (confirmed, channels) = (AtomicBool::new(true), Mutex::default());
+        let (confirmed, links) = (AtomicBool::new(true), Mutex::default());
         Self {
             config,
             dialer: None,
@@ -97,7 +99,7 @@ impl Pool {
             confirmed,
             behind: Notify::new(),
             tables: OnceLock::new(),
-            channels,
+            links,
         }
     }
 
@@ -124,7 +126,7 @@ impl Pool {
     /// Sets this process's advertised address. Calls to that address then use the in-process
     /// network. Only the first address is kept.
     pub fn set_own_address(&self, address: Address) {
-        self.channels.lock().remove(&address);
+        self.links.lock().remove(&address);
         let _ = self.own.set(address);
     }
 
@@ -194,38 +196,65 @@ impl Pool {
         &self.credentials
     }
 
-    /// Drops the channels to all addresses for which `keep` returns false. In-flight calls
+    /// Drops the unused channels to all addresses for which `keep` returns false. In-flight calls
     /// continue.
     pub(crate) fn retain_channels(&self, keep: impl Fn(&Address) -> bool) {
-        self.channels.lock().retain(|address, _| keep(address));
+        // A channel that is in use must follow the changes of its route if the address returns.
+        self.links.lock().retain(|address, link| keep(address) || link.is_shared());
     }
 
     /// Returns the channel to an address. It connects lazily and reconnects automatically. Calls
-    /// fail with UNAVAILABLE while it cannot connect.
+    /// fail with UNAVAILABLE while it cannot connect, and when its route changes.
     ///
     /// # Errors
     /// Fails if the address is not valid in a URI.
     pub fn channel(&self, address: &Address) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
+        let credentials =
+            if self.is_own(address) { Credentials::default() } else { self.credentials.clone() };
+        Ok(Channel::new(self.link(address)?, credentials))
+    }
+
+    /// Returns whether the response to a probe of the node at `address` is overdue.
+    pub fn is_suspect(&self, address: &Address) -> bool {
+        self.silence(address) >= SUSPECT_AFTER
+    }
+
+    /// Returns for how long the probes of an address have had no response.
+    fn silence(&self, address: &Address) -> Duration {
+        self.existing_link(address).map_or(Duration::ZERO, |link| link.silence())
+    }
+
+    /// Returns the link to an address, and creates it if necessary.
+    pub(crate) fn link(&self, address: &Address) -> Result<Link, tonic::transport::Error> {
+        let mut links = self.links.lock();
+        if let Some(link) = links.get(address) {
+            return Ok(link.clone());
         }
-        let channel = match address {
+        let link = Link::new(self.connect(address)?);
+        links.insert(address.clone(), link.clone());
+        Ok(link)
+    }
+
+    pub(crate) fn existing_link(&self, address: &Address) -> Option<Link> {
+        self.links.lock().get(address).cloned()
+    }
+
+    /// Returns a direct route to an address, with a connection of its own that opens on first use.
+    pub(crate) fn connect(&self, address: &Address) -> Result<Arc<Route>, tonic::transport::Error> {
+        let connection = match address {
             Address::Remote(host) if !self.is_own(address) => {
                 let endpoint = self.endpoint(format!("http://{host}"))?;
                 let host = host.clone();
-                let bare = match self.dialer.clone() {
+                match self.dialer.clone() {
                     None => endpoint.connect_lazy(),
                     Some(dial) => endpoint.connect_with_connector_lazy(service_fn(move |_| {
                         dial(host.clone()).map_ok(TokioIo::new)
                     })),
-                };
-                Channel::new(bare, self.credentials.clone())
+                }
             }
-            _ => Channel::new(self.local_channel(), Credentials::default()),
+            _ => self.local_channel(),
         };
-        channels.insert(address.clone(), channel.clone());
-        Ok(channel)
+        Ok(Arc::new(Route::direct(connection)))
     }
 
     fn endpoint(&self, uri: String) -> Result<Endpoint, tonic::transport::Error> {

@@ -16,6 +16,7 @@ use varve_runtime::trace::Span;
 use varve_wire::status::status;
 
 use crate::Credentials;
+use crate::relay::Relay;
 
 /// Maximum length of the span name that is taken from the path of a call.
 const MAX_SPAN_NAME_CHARS: usize = 100;
@@ -23,16 +24,16 @@ const MAX_SPAN_NAME_CHARS: usize = 100;
 /// A set of gRPC routes that can be extended after the server has started. Clones share the routes.
 #[derive(Clone, Debug)]
 pub struct LateRoutes {
-    /// The service that is available from the start, and its name.
-    first: Option<(&'static str, Routes)>,
+    /// The services that are available from the start, and their names.
+    first: Option<([&'static str; 2], Routes)>,
     rest: Arc<OnceLock<Routes>>,
     /// The credentials that calls must carry, or `None` if calls are not authenticated.
     credentials: Option<Credentials>,
 }
 
 impl LateRoutes {
-    /// Creates authenticated routes on which only `service` is available at first.
-    pub(crate) fn new<S>(service: S, credentials: Credentials) -> Self
+    /// Creates authenticated routes on which only `service` and `relay` are available at first.
+    pub(crate) fn new<S>(service: S, relay: Relay, credentials: Credentials) -> Self
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
             + NamedService
@@ -42,7 +43,7 @@ impl LateRoutes {
             + 'static,
         S::Future: Send + 'static,
     {
-        let first = Some((S::NAME, Routes::new(service)));
+        let first = Some(([S::NAME, Relay::NAME], Routes::new(service).add_service(relay)));
         Self { first, rest: Arc::default(), credentials: Some(credentials) }
     }
 
@@ -62,8 +63,10 @@ impl LateRoutes {
         if let Some(credentials) = &self.credentials {
             credentials.check(request.headers())?;
         }
-        let service = request.uri().path().split('/').nth(1);
-        if let Some((_, routes)) = self.first.as_ref().filter(|(name, _)| service == Some(name)) {
+        let service = request.uri().path().split('/').nth(1).unwrap_or_default();
+        if let Some((names, routes)) = &self.first
+            && names.contains(&service)
+        {
             return Ok(routes.clone());
         }
         let starting = || {

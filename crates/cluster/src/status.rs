@@ -58,6 +58,7 @@ impl Member {
             losses: table.map_or(0, |table| table.losses.len()),
             clock_offset_ms,
             bucket_isolated: self.is_bucket_isolated(),
+            broken_links: self.link_problems().len(),
         }
     }
 

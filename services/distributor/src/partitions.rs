@@ -199,7 +199,8 @@ impl GrpcPartitions {
     ) -> (Address, AppendResponse) {
         let hedge_delay = HEDGE_DELAY.min(self.deadline / 4);
         loop {
-            sleep(hedge_delay).await;
+            // If the leader does not respond to probes either, an election is probably in progress.
+            sleep(if self.pool.is_suspect(leader) { hedge_delay / 4 } else { hedge_delay }).await;
             for member in group.members.iter().filter(|member| member.address != *leader) {
                 let response = timeout(hedge_delay, self.append_to(&member.address, request)).await;
                 if let Ok(Ok(response)) = response

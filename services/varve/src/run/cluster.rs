@@ -46,6 +46,7 @@ pub(super) async fn open(
 /// Runs the cluster membership protocol until shutdown. Stops the process if the node leaves the
 /// cluster or is not allowed to be a member.
 pub(super) async fn run_membership(cluster: Cluster, token: ShutdownToken, process: Shutdown) {
+    tokio::spawn(cluster.clone().monitor_network());
     match cluster.run(token).await {
         Ok(()) => {}
         Err(left @ ClusterError::Left(_)) => {
@@ -103,6 +104,10 @@ pub(super) fn export_metrics(
         "varve_cluster_bucket_isolated",
         "1 if this node cannot reach the bucket while other nodes can, and 0 otherwise.",
     )?;
+    let broken_links = gauge(
+        "varve_cluster_broken_links",
+        "Number of running nodes to which this node cannot connect directly.",
+    )?;
     tokio::spawn(async move {
         loop {
             let health = cluster.health();
@@ -111,6 +116,7 @@ pub(super) fn export_metrics(
             losses.set(health.losses as f64);
             clock_offset.set(health.clock_offset_ms as f64 / 1000.0);
             bucket_isolated.set(u8::from(health.bucket_isolated).into());
+            broken_links.set(health.broken_links as f64);
             tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
         }
     });

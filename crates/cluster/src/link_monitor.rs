@@ -1,0 +1,235 @@
+//! Probes the links to all other nodes, and routes calls around a broken link.
+//!
+//! A link is broken if its target responds through a relay, but neither on the link's connection
+//! nor on a new one. A target that is merely slow or stopped fails that test, so its calls are not
+//! disturbed. See docs/decisions/0066-relays-and-isolation.md.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use varve_runtime::random_bytes;
+use varve_wire::v1::cluster_client::ClusterClient;
+use varve_wire::v1::{ClusterProblem, HelloRequest};
+
+use crate::link::{SUSPECT_AFTER, UNREACHABLE_AFTER};
+use crate::member::Member;
+use crate::problems::problem;
+use crate::route::Route;
+use crate::{Address, Channel, Link};
+
+/// Interval between the probes of one link.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for the probe of a route that may replace the current route.
+const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of relays that are probed at once.
+const MAX_RELAY_CANDIDATES: usize = 3;
+/// Minimum time for which a working relay is used. It limits the pauses that a flapping link causes.
+const MIN_RELAY_TIME: Duration = Duration::from_secs(10);
+/// Time after which a link without any route is reported, unless its target is down. The controller
+/// needs less time to detect that a node is down.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
+
+/// Monitors the link to each other node in the table, for as long as the process runs.
+pub(crate) async fn monitor_links(member: &Arc<Member>) {
+    let mut monitors: HashMap<Address, AbortOnDropHandle<()>> = HashMap::new();
+    loop {
+        let mut former = std::mem::take(&mut monitors);
+        for target in member.peer_addresses() {
+            let Ok(link) = member.pool.link(&target) else { continue };
+            let monitor = former.remove(&target).unwrap_or_else(|| {
+                let (member, target) = (Arc::clone(member), target.clone());
+                AbortOnDropHandle::new(tokio::spawn(LinkMonitor { member, target, link }.run()))
+            });
+            monitors.insert(target, monitor);
+        }
+        drop(former);
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+impl Member {
+    /// Returns one problem for each broken link from this node.
+    pub(crate) fn link_problems(&self) -> Vec<ClusterProblem> {
+        let peers = self.peer_addresses();
+        peers.iter().filter_map(|peer| self.pool.existing_link(peer)?.problem()).collect()
+    }
+
+    /// Returns the addresses of the other nodes in the table.
+    fn peer_addresses(&self) -> Vec<Address> {
+        let Some(table) = self.table() else { return Vec::new() };
+        let others = table.nodes.iter().filter(|n| n.info.data_dir_id != self.info.data_dir_id);
+        let addresses = others.map(|node| node.info.address.clone());
+        addresses.filter(|address| !self.pool.is_own(address)).collect()
+    }
+}
+
+/// The task that maintains the route of one link.
+struct LinkMonitor {
+    member: Arc<Member>,
+    target: Address,
+    link: Link,
+}
+
+impl LinkMonitor {
+    async fn run(self) {
+        // The last time at which the target responded or was known to be down.
+        let mut explained_at = Instant::now();
+        loop {
+            self.check_route().await;
+            if self.link.silence().is_zero() || self.is_target_down() {
+                explained_at = Instant::now();
+            }
+            self.link.set_problem(self.problem(explained_at.elapsed() >= REPORT_AFTER));
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    /// Probes the current route once, and switches to a better route if there is one.
+    async fn check_route(&self) {
+        let route = self.link.route();
+        self.link.record_probe();
+        let has_responded = tokio::select! {
+            biased;
+            has_responded = self.probe(&route, UNREACHABLE_AFTER) => has_responded,
+            detour = self.wait_for_detour(&route) => return self.switch_to(detour),
+        };
+        if !has_responded {
+            return self.replace_failed(&route).await;
+        }
+        self.link.record_response();
+        if route.relay().is_some()
+            && route.age() >= MIN_RELAY_TIME
+            && let Some(direct) = self.connect(&self.target)
+            && self.probe(&direct, CANDIDATE_TIMEOUT).await
+        {
+            self.switch_to(direct);
+        }
+    }
+
+    /// Looks for a replacement of a route that has failed its probe.
+    async fn replace_failed(&self, route: &Arc<Route>) {
+        if let Some(detour) = self.find_detour(route).await {
+            return self.switch_to(detour);
+        }
+        let Some(direct) = self.connect(&self.target) else { return };
+        if self.probe(&direct, UNREACHABLE_AFTER).await {
+            self.link.record_response();
+            // After an outage, TCP can take long to resume an old connection.
+            if !self.probe(route, SUSPECT_AFTER).await {
+                self.switch_to(direct);
+            }
+        } else if route.relay().is_some() {
+            // A relay that is shutting down waits for the end of the streams that it forwards.
+            self.link.switch_to(direct);
+        }
+    }
+
+    /// Looks for a detour for as long as the probe of `route` is overdue.
+    async fn wait_for_detour(&self, route: &Route) -> Arc<Route> {
+        loop {
+            sleep(SUSPECT_AFTER).await;
+            if let Some(detour) = self.find_detour(route).await {
+                return detour;
+            }
+        }
+    }
+
+    /// Returns a route through another relay than that of `route`, if the target responds on it but
+    /// not on a new direct connection.
+    async fn find_detour(&self, route: &Route) -> Option<Arc<Route>> {
+        let mut probes = self.probe_relays(route.relay());
+        let relay = loop {
+            if let Some(relay) = probes.next().await? {
+                break relay;
+            }
+        };
+        let direct = self.connect(&self.target)?;
+        if self.probe(&direct, SUSPECT_AFTER).await {
+            return None;
+        }
+        // Relayed calls get a connection of their own. If the target hangs, they would otherwise
+        // use up the flow control window of the calls to the relay itself.
+        Some(Arc::new(self.connect(&relay)?.extended(&relay, &self.target)))
+    }
+
+    /// Probes the target through random nodes to which this node has a working direct link. Each
+    /// probe returns its relay if the target responds.
+    fn probe_relays(
+        &self,
+        excluded: Option<&Address>,
+    ) -> FuturesUnordered<BoxFuture<'static, Option<Address>>> {
+        let mut relays = self.member.peer_addresses();
+        relays.retain(|relay| *relay != self.target && Some(relay) != excluded);
+        relays.sort_by_cached_key(|_| random_bytes::<4>());
+        let probes = relays.into_iter().filter_map(|relay| {
+            let link = self.member.pool.existing_link(&relay)?;
+            let route = link.route();
+            if route.relay().is_some() || link.silence() >= SUSPECT_AFTER {
+                return None;
+            }
+            let route = Arc::new(route.extended(&relay, &self.target));
+            let probe = self.probe(&route, CANDIDATE_TIMEOUT);
+            Some(probe.map(move |has_responded| has_responded.then_some(relay)).boxed())
+        });
+        probes.take(MAX_RELAY_CANDIDATES).collect()
+    }
+
+    /// Returns whether a node responds on `route` within `limit`.
+    fn probe(&self, route: &Arc<Route>, limit: Duration) -> BoxFuture<'static, bool> {
+        let credentials = self.member.pool.credentials().clone();
+        let mut client =
+            ClusterClient::new(Channel::new(Link::new(Arc::clone(route)), credentials));
+        async move { matches!(timeout(limit, client.hello(HelloRequest {})).await, Ok(Ok(_))) }
+            .boxed()
+    }
+
+    /// Returns a direct route with a new connection.
+    fn connect(&self, address: &Address) -> Option<Arc<Route>> {
+        self.member.pool.connect(address).ok()
+    }
+
+    /// Switches to a route on which the target has responded.
+    fn switch_to(&self, route: Arc<Route>) {
+        let node = &self.target;
+        match route.relay() {
+            Some(relay) => {
+                tracing::warn!(%node, %relay, "failed to connect to a node, relaying calls")
+            }
+            None => tracing::info!(%node, "restored the direct connection to a node"),
+        }
+        self.link.record_response();
+        self.link.switch_to(route);
+    }
+
+    /// Returns whether the controller considers the target down.
+    fn is_target_down(&self) -> bool {
+        let state = self.member.state.lock();
+        let mut nodes = state.table.iter().flat_map(|table| &table.nodes);
+        let target = nodes.find(|node| node.info.address == self.target).map(|node| node.number);
+        target.is_none_or(|node| node != state.controller && state.oldest.contains_key(&node))
+    }
+
+    /// Returns the problem to report if the link is relayed, or if it `has_no_route`.
+    fn problem(&self, has_no_route: bool) -> Option<ClusterProblem> {
+        let route = self.link.route();
+        let (detour, impact) = match route.relay() {
+            Some(relay) => (format!(", so the node at {relay} relays its calls"), ""),
+            None if has_no_route => {
+                (String::new(), "writes and queries that need both nodes may fail")
+            }
+            None => return None,
+        };
+        let (table, address) = (self.member.table()?, &self.target);
+        let target = table.nodes.iter().find(|node| node.info.address == *address)?.label();
+        let own = self.member.label();
+        let summary = format!("{own} cannot connect to {target} at {address}{detour}");
+        let remedy = "check the network, the firewall rules and DNS between the two nodes";
+        let group = "links between nodes are broken".to_owned();
+        Some(ClusterProblem { group, ..problem(summary, impact, remedy) })
+    }
+}
