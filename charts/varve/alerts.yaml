@@ -113,6 +113,13 @@ groups:
           summary: "A Varve process cannot connect to another process."
           description: "{{ $labels.instance }} cannot connect directly to {{ $value }} of the running processes."
           runbook_url: docs/operations/runbooks.md#varvelinkbroken
+      - alert: VarveNodeIsolated
+        expr: varve_cluster_isolated == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A Varve process is cut off from its cluster."
+          description: "{{ $labels.instance }} cannot reach the other processes, which are running."
+          runbook_url: docs/operations/runbooks.md#varvenodeisolated
       - alert: VarveClockSkew
         expr: abs(varve_cluster_clock_offset_seconds) >= 10
         for: 15s

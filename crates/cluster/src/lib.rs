@@ -27,6 +27,7 @@ mod digests;
 mod growth;
 mod grpc;
 mod heartbeat;
+mod isolation;
 mod leader_balance;
 mod lease;
 mod link;

@@ -101,6 +101,8 @@ pub(crate) struct State {
     pub(crate) stopped_workers: BTreeSet<u64>,
     /// Whether no other node responded in the last heartbeat round.
     pub(crate) alone: bool,
+    /// The last time at which the bucket proved that other nodes do this node's work.
+    pub(crate) replaced_at: Option<Instant>,
     /// Whether the bucket may have a newer table.
     pub(crate) behind: bool,
     /// Whether the bucket has been verified to belong to this cluster.
@@ -142,6 +144,7 @@ impl State {
             failures: BTreeMap::new(),
             stopped_workers: BTreeSet::new(),
             alone: false,
+            replaced_at: None,
             behind: false,
             bucket_checked: false,
             has_join_request: false,
@@ -298,7 +301,9 @@ impl Member {
         let incompatible = peer.map(|summary| {
             problem(summary, "this node cannot store or query samples", "finish the upgrade")
         });
-        incompatible.or_else(|| self.bucket_isolation_problem())
+        incompatible
+            .or_else(|| self.isolation_problem())
+            .or_else(|| self.bucket_isolation_problem())
     }
 
     /// Returns this process's current problems, excluding problems with cluster membership.

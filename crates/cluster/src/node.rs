@@ -133,6 +133,8 @@ pub struct ClusterHealth {
     pub bucket_isolated: bool,
     /// Number of running nodes to which this node cannot connect directly.
     pub broken_links: usize,
+    /// Whether this node is cut off from the cluster while other nodes do its work.
+    pub is_isolated: bool,
 }
 
 /// The dependencies of a [`Cluster`].
@@ -281,9 +283,10 @@ impl Cluster {
         if ended == ClusterError::Stopped { Ok(()) } else { Err(ended) }
     }
 
-    /// Probes the links to the other nodes, and routes calls around broken links. Never returns.
+    /// Probes the links to the other nodes, routes calls around broken links, and detects
+    /// whether this node is isolated. Never returns.
     pub async fn monitor_network(self) {
-        monitor_links(&self.0).await;
+        tokio::join!(monitor_links(&self.0), self.0.watch_isolation());
     }
 
     /// Waits until the process has joined, and returns a receiver of topology updates.

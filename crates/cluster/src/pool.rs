@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel as Bare, Endpoint};
 use tower::service_fn;
@@ -21,9 +21,9 @@ use varve_model::Error;
 use varve_runtime::config::HumanDuration;
 use varve_tls::{Connector, PeerTls};
 
-use crate::link::SUSPECT_AFTER;
+use crate::link::{SUSPECT_AFTER, UNREACHABLE_AFTER};
 use crate::route::Route;
-use crate::{Address, Credentials, Link, LocalNetwork, TableStore, Topology};
+use crate::{Address, Credentials, Group, Link, LocalNetwork, TableStore, Topology};
 
 /// HTTP/2 flow control window of one call, in bytes.
 const CALL_WINDOW: u32 = 4 << 20;
@@ -33,6 +33,9 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// How long a call waits for this process to receive a newer topology version that another process
 /// already has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
+/// Interval at which a waiting request checks whether its replica groups are reachable. The first
+/// check is delayed as well, so that the probes can detect a node that has just returned.
+const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Settings for gRPC connections between processes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -217,6 +220,24 @@ impl Pool {
     /// Returns whether the response to a probe of the node at `address` is overdue.
     pub fn is_suspect(&self, address: &Address) -> bool {
         self.silence(address) >= SUSPECT_AFTER
+    }
+
+    /// Returns once this process cannot reach a majority of one of the replica groups that `groups`
+    /// returns, but not before one second. A request that needs these groups should then fail.
+    pub async fn wait_until_unreachable(&self, groups: impl Fn() -> Vec<Arc<Group>>) {
+        loop {
+            sleep(REACHABILITY_CHECK_INTERVAL).await;
+            if groups().iter().any(|group| !self.reaches_majority(group)) {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether a majority of a group has responded to recent probes, on any route.
+    pub(crate) fn reaches_majority(&self, group: &Group) -> bool {
+        let reachable =
+            group.members.iter().filter(|m| self.silence(&m.address) < UNREACHABLE_AFTER);
+        reachable.count() * 2 > group.members.len()
     }
 
     /// Returns for how long the probes of an address have had no response.

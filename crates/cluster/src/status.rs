@@ -59,6 +59,7 @@ impl Member {
             clock_offset_ms,
             bucket_isolated: self.is_bucket_isolated(),
             broken_links: self.link_problems().len(),
+            is_isolated: self.is_isolated(),
         }
     }
 

@@ -165,22 +165,35 @@ impl Session {
             let ingesters = topology.ingesters();
             let partitions = topology.partitions_to_read(self.tenant.as_str());
             let mut poll = LeaderPoll { partitions, ..LeaderPoll::default() };
+            let mut is_unreachable = false;
             if poll.has_unassigned_partition(&topology) && self.is_outdated(&topology).await? {
                 poll.version = topology.version() + 1;
             } else if ingesters.iter().all(|address| pool.is_own(address)) {
                 return Ok(ingesters.iter().map(|address| (address.clone(), Vec::new())).collect());
             } else {
-                let _ = timeout_at(deadline, self.poll_replicas(&topology, &mut poll)).await;
+                is_unreachable = tokio::select! {
+                    biased;
+                    _ = timeout_at(deadline, self.poll_replicas(&topology, &mut poll)) => false,
+                    () = pool.wait_until_unreachable(|| self.unshipped_groups()) => true,
+                };
             }
             let Some(missing) = poll.missing(&topology, &self.topology) else {
                 return Ok(poll.into_leaders());
             };
-            if Instant::now() >= deadline {
+            if is_unreachable || Instant::now() >= deadline {
                 let text = format!("failed to read recent samples: {missing}");
                 return Err(Error::new(ErrorKind::Unavailable, text));
             }
             topology = pool.catch_up(&self.reader.topology, poll.version).await;
         }
+    }
+
+    /// Returns the groups that may hold unshipped samples of the tenant, in the newest topology.
+    fn unshipped_groups(&self) -> Vec<Arc<Group>> {
+        let topology = self.reader.topology();
+        let partitions = topology.partitions_to_read(self.tenant.as_str());
+        let poll = LeaderPoll { partitions, ..LeaderPoll::default() };
+        poll.groups(&topology).filter(|group| !group.has_shipped).cloned().collect()
     }
 
     /// Returns whether the bucket has a newer version than `topology`.

@@ -125,7 +125,14 @@ impl Forwarder<'_> {
                 let request = self.encode(route, &pending);
                 (request.clone(), self.partitions.append(partition, request))
             });
-            let response = self.append(attempt).await?;
+            let response = tokio::select! {
+                biased;
+                response = self.append(attempt) => response?,
+                () = self.partitions.wait_until_unreachable(partition) => {
+                    let message = "this node cannot reach a majority of its replicas".to_owned();
+                    return Err(WriteError::Unavailable { partition, message });
+                }
+            };
             if response.unknown.is_empty() {
                 self.record_response(route, &pending, response, out);
                 return Ok(());

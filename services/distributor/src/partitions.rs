@@ -63,6 +63,12 @@ pub trait Partitions: Send + Sync {
     /// Sends several batches with as few calls as possible. Returns one future per batch, which
     /// behaves like [`Partitions::append`] and is independent of the other futures.
     fn append_all(&self, requests: Vec<AppendRequest>) -> Vec<AppendFuture<'_>>;
+
+    /// Returns once appends to a partition cannot succeed, because this process does not reach a
+    /// majority of its replicas. By default, all partitions are always reachable.
+    async fn wait_until_unreachable(&self, _partition: u32) {
+        std::future::pending::<()>().await;
+    }
 }
 
 /// A gRPC client that sends each append to the ingester that leads the partition.
@@ -311,5 +317,10 @@ impl Partitions for GrpcPartitions {
         let attempts = self.start_shared_calls(&requests);
         let appends = requests.into_iter().zip(attempts);
         appends.map(|(r, attempt)| self.append_to_leader(r.partition, r, attempt).boxed()).collect()
+    }
+
+    async fn wait_until_unreachable(&self, partition: u32) {
+        let group = || Vec::from_iter(self.topology.borrow().group(partition).cloned());
+        self.pool.wait_until_unreachable(group).await;
     }
 }

@@ -66,8 +66,8 @@ pub(crate) struct ProcessAdmin {
 impl Admin for ProcessAdmin {
     /// Checks readiness. A process stays ready while its bucket is unavailable, because it can
     /// still store writes on its disk and serve recent data. All processes share the bucket, so
-    /// marking them unready would stop all traffic. A process that alone cannot reach the bucket is
-    /// not ready.
+    /// marking them unready would stop all traffic. A process that alone cannot reach the bucket or
+    /// the other nodes is not ready.
     async fn ready(&self) -> Result<Option<String>, String> {
         if !self.ready.load(Ordering::Acquire) {
             let failure = self

@@ -108,6 +108,10 @@ pub(super) fn export_metrics(
         "varve_cluster_broken_links",
         "Number of running nodes to which this node cannot connect directly.",
     )?;
+    let isolated = gauge(
+        "varve_cluster_isolated",
+        "1 if this node is cut off from the cluster while other nodes do its work, and 0 otherwise.",
+    )?;
     tokio::spawn(async move {
         loop {
             let health = cluster.health();
@@ -117,6 +121,7 @@ pub(super) fn export_metrics(
             clock_offset.set(health.clock_offset_ms as f64 / 1000.0);
             bucket_isolated.set(u8::from(health.bucket_isolated).into());
             broken_links.set(health.broken_links as f64);
+            isolated.set(u8::from(health.is_isolated).into());
             tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
         }
     });
