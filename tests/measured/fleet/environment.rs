@@ -18,7 +18,7 @@ use super::nodes::{self, Nodes};
 use super::noisy_tenant::overload::{self, Overload};
 use super::options::Options;
 use super::scale::Scale;
-use super::schedule::{Fault, NODES, Schedule};
+use super::schedule::{Fault, Schedule};
 use super::senders::{Sender, SenderSetup};
 use super::sites::{HA_PAIR, SITES, Site};
 use super::targets::Targets;
@@ -70,7 +70,7 @@ impl Environment {
         incidents: Vec<Incident>,
         dir: &Path,
     ) -> Option<Self> {
-        let (scale, network) = (options.scale, Network::new(NODES)?);
+        let (scale, network) = (options.scale, Network::new(options.zones.len())?);
         let containers = if options.has_limits { nodes::containers()? } else { Vec::new() };
         let (expected, actual) = (Receiver::start(), Receiver::start());
         let of_senders = Alertmanager::start("alertmanager-expected", dir, &expected, &[])?;
@@ -94,7 +94,7 @@ impl Environment {
         let alertmanager_link = Link::start(host, Route::To(vec![address]));
         let values = chart::values(scale, bucket_link.address, alertmanager_link.address);
         let pod = chart::render(programs.helm, dir, &values);
-        let nodes = Nodes::new(&options.binary, dir, network, &containers, &pod);
+        let nodes = Nodes::new(options, dir, network, &containers, &pod);
         let mut fleet = Self {
             origin_ms: 0,
             expected,

@@ -12,9 +12,9 @@
 //!
 //! | Part | Modules |
 //! |---|---|
-//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`] |
+//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`], [`zones`] |
 //! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
-//! | The comparison | [`checks`], [`report`] |
+//! | The comparison | [`checks`], [`probe`], [`report`] |
 //!
 //! docs/development/fleet-test.md describes how to run the test.
 
@@ -26,6 +26,7 @@ mod link;
 mod nodes;
 mod noisy_tenant;
 mod options;
+mod probe;
 mod report;
 mod rules;
 mod scale;
@@ -33,6 +34,7 @@ mod schedule;
 mod senders;
 mod sites;
 mod targets;
+mod zones;
 
 use std::time::Duration;
 

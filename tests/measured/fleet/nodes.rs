@@ -1,4 +1,4 @@
-//! The Varve cluster: one node per zone, each on its own emulated machine.
+//! The Varve cluster: nodes in three zones, each on its own emulated machine.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,6 +11,7 @@ use varve_tests::network::Network;
 use varve_tests::varve::{Varve, status};
 
 use super::chart::Pod;
+use super::options::Options;
 use super::schedule::{Fault, NODES};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,7 +49,12 @@ struct Node {
 
 pub(super) struct Nodes {
     nodes: Vec<Node>,
+    /// The zone of each node.
+    zones: &'static [usize],
+    /// The nodes that the load balancer avoids, because they are cut off from the majority.
     isolated: Vec<usize>,
+    /// The senders and receivers of the packets that are being dropped.
+    broken_links: Vec<(usize, usize)>,
     /// One message for each time that a node exited without a signal.
     pub(super) unexpected_exits: Vec<String>,
     network: Network,
@@ -58,7 +64,7 @@ impl Nodes {
     /// Configures one node on each machine, in the container with the same index if there is one.
     /// [`Self::apply`] starts the nodes.
     pub(super) fn new(
-        binary: &str,
+        options: &Options,
         dir: &Path,
         network: Network,
         containers: &[Arc<Container>],
@@ -66,12 +72,12 @@ impl Nodes {
     ) -> Self {
         let node = |(index, machine): (usize, _)| {
             let name = format!("varve-{index}");
-            let mut varve = Varve::new(binary, &name, dir)
+            let mut varve = Varve::new(&options.binary, &name, dir)
                 .on_machine(machine)
                 .config(&pod.config)
                 .bucket(&pod.bucket_url)
                 .env("VARVE_NODE_NAME", &name)
-                .env("VARVE_ZONE", &format!("zone-{index}"))
+                .env("VARVE_ZONE", &format!("zone-{}", options.zones[index]))
                 .env("AWS_ACCESS_KEY_ID", "test")
                 .env("AWS_SECRET_ACCESS_KEY", "test");
             if let Some(container) = containers.get(index) {
@@ -80,7 +86,14 @@ impl Nodes {
             Node { varve, state: State::Stopped, killed_peak_memory: 0, startup: Duration::ZERO }
         };
         let nodes = network.machines().iter().enumerate().map(node).collect();
-        Self { nodes, isolated: Vec::new(), unexpected_exits: Vec::new(), network }
+        Self {
+            nodes,
+            zones: options.zones,
+            isolated: Vec::new(),
+            broken_links: Vec::new(),
+            unexpected_exits: Vec::new(),
+            network,
+        }
     }
 
     /// Stops, starts and isolates nodes so that exactly the given faults are in effect.
@@ -98,19 +111,34 @@ impl Nodes {
                 node.keep_running();
             }
         }
-        let all = 0..self.nodes.len();
-        let isolated: Vec<_> =
-            all.clone().filter(|index| faults.contains(&Fault::Isolation(*index))).collect();
-        if isolated != self.isolated {
+        self.apply_network_faults(faults);
+    }
+
+    fn apply_network_faults(&mut self, faults: &[Fault]) {
+        let (count, zones) = (self.nodes.len(), self.zones);
+        let is_alone = |node: usize| faults.contains(&Fault::Isolation(node));
+        let is_cut_off = |node: usize| faults.contains(&Fault::ZoneCutOff(zones[node]));
+        let is_broken = |&(from, to): &(usize, usize)| {
+            is_alone(from)
+                || is_alone(to)
+                || is_cut_off(from) != is_cut_off(to)
+                || faults.contains(&Fault::BrokenLink(from, to))
+        };
+        let links = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        let broken_links: Vec<_> =
+            links.filter(|(from, to)| from != to).filter(is_broken).collect();
+        if broken_links != self.broken_links {
             self.network.heal();
-            for &index in &isolated {
-                for other in all.clone().filter(|other| *other != index) {
-                    self.network.drop_packets(index, other);
-                    self.network.drop_packets(other, index);
-                }
-            }
-            self.isolated = isolated;
+            broken_links.iter().for_each(|(from, to)| self.network.drop_packets(*from, *to));
+            self.broken_links = broken_links;
         }
+        // A node returns to the load balancer once it is ready again.
+        let was_isolated = std::mem::take(&mut self.isolated);
+        let is_recovering =
+            |node: usize| was_isolated.contains(&node) && !self.nodes[node].is_ready();
+        let is_avoided =
+            |node: &usize| is_alone(*node) || is_cut_off(*node) || is_recovering(*node);
+        self.isolated = (0..count).filter(is_avoided).collect();
     }
 
     /// Returns the HTTP addresses of the nodes that are ready and not isolated.
@@ -170,6 +198,11 @@ impl Node {
         self.should_run().then(|| self.varve.process().status()).flatten()
     }
 
+    fn is_ready(&self) -> bool {
+        let probe = http::client().get(self.varve.url("/-/ready"));
+        http::send_within(probe, PROBE_TIMEOUT).status == 200
+    }
+
     fn should_run(&self) -> bool {
         matches!(self.state, State::Starting(_) | State::Ready)
     }
@@ -203,8 +236,7 @@ impl Node {
                 self.state = State::Starting(Instant::now());
             }
             State::Starting(launched) => {
-                let probe = http::client().get(self.varve.url("/-/ready"));
-                if http::send_within(probe, PROBE_TIMEOUT).status == 200 {
+                if self.is_ready() {
                     (self.state, self.startup) = (State::Ready, launched.elapsed());
                 }
             }

@@ -3,6 +3,7 @@
 use varve_tests::seed::seed;
 
 use super::scale::Scale;
+use super::schedule::NODES;
 use crate::BINARY;
 
 /// Length of the short variant's scenario, in scaled minutes.
@@ -11,12 +12,16 @@ const SHORT_MINUTES: f64 = 30.0;
 const SETUP_MINUTES: f64 = 4.5;
 /// Length of the short variant's overload, in scaled minutes.
 const SHORT_OVERLOAD_MINUTES: f64 = 20.0;
+/// The zone of each node, unless the scenario has other zones.
+const ONE_NODE_PER_ZONE: [usize; NODES] = [0, 1, 2];
 
 pub(super) struct Options {
     pub(super) seed: u64,
     pub(super) scale: Scale,
     /// Length of the scenario, or of its overload, in scaled minutes.
     pub(super) minutes: f64,
+    /// The zone of each node.
+    pub(super) zones: &'static [usize],
     /// Whether each node has CPU and memory limits.
     pub(super) has_limits: bool,
     /// Path of the Varve binary.
@@ -48,11 +53,17 @@ impl Options {
         Self { has_limits: true, ..Self::new(scale, minutes) }
     }
 
+    /// Returns the options of the zone scenario, whose schedule determines its length.
+    pub(super) fn for_zones() -> Self {
+        Self { zones: &[0, 1, 2, 0, 1], ..Self::new(Scale::TENTH, 0.0) }
+    }
+
     fn new(scale: Scale, minutes: f64) -> Self {
         Self {
             seed: seed("fleet"),
             scale,
             minutes,
+            zones: &ONE_NODE_PER_ZONE,
             has_limits: false,
             binary: variable("VARVE_FLEET_BINARY").unwrap_or_else(|| BINARY.to_owned()),
             is_control_run: false,

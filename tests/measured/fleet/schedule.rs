@@ -1,8 +1,9 @@
 //! The seeded schedule of faults.
 //!
 //! A schedule is a sequence of episodes. An episode is one fault or several overlapping faults.
-//! Only an outage takes more than one node away.
+//! Only an outage takes more than one zone away.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ use rand::seq::SliceRandom;
 use super::scale::Scale;
 use super::sites::{HA_PAIR, SINGLE_SERVERS, Site};
 
-/// Number of Varve nodes.
+/// Number of Varve nodes, except in the zone scenario.
 pub(super) const NODES: usize = 3;
 /// Minutes before the first episode.
 const LEAD_IN: f64 = 0.5;
@@ -21,6 +22,8 @@ const LEAD_IN: f64 = 0.5;
 const PAUSE: f64 = 2.0;
 /// Minutes after the last episode.
 const LEAD_OUT: f64 = 4.0;
+/// Minutes that each fault of the zone scenario lasts, and minutes between two of them.
+const ZONE_FAULT_MINUTES: f64 = 3.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -38,6 +41,10 @@ pub(super) enum Fault {
     Crash(usize),
     /// The node receives SIGTERM. If the node still runs when the fault ends, it is killed.
     Shutdown(usize),
+    /// The nodes of the zone reach each other and the bucket, but no node of another zone.
+    ZoneCutOff(usize),
+    /// The packets from the first node to the second node are lost.
+    BrokenLink(usize, usize),
     /// A noisy tenant overloads all nodes.
     Overload,
 }
@@ -56,7 +63,7 @@ struct Episode {
 }
 
 /// Returns one episode of each kind, by priority and with random victims. The first two contain
-/// every kind of fault except an overload. A site stays cut off into the following pause, so that
+/// every kind of fault of this scenario. A site stays cut off into the following pause, so that
 /// `SenderDown` fires.
 fn episodes(random: &mut StdRng) -> Vec<Episode> {
     use Fault::{Crash, HangingBucket, Isolation, Outage, ReplicaCutOff, Shutdown, SiteCutOff};
@@ -135,6 +142,32 @@ impl Schedule {
             (Fault::Crash(random.random_range(0..NODES)), span(crash, crash + 0.5)),
         ];
         Self { scale, length_ms: scale.minutes(end + LEAD_OUT), faults }
+    }
+
+    /// Returns a schedule in which the zones are lost one after another, and two links break. The
+    /// nodes of one zone are killed, and the other zones are cut off. `zones` has the zone of each
+    /// node.
+    pub(super) fn with_zone_faults(scale: Scale, zones: &[usize], random: &mut StdRng) -> Self {
+        let mut nodes: Vec<usize> = (0..zones.len()).collect();
+        nodes.shuffle(random);
+        let killed_zone = zones[nodes[0]];
+        let killed = nodes.iter().filter(|node| zones[**node] == killed_zone);
+        let mut episodes: Vec<Vec<Fault>> = vec![
+            killed.map(|node| Fault::Crash(*node)).collect(),
+            vec![Fault::BrokenLink(nodes[0], nodes[1])],
+            vec![Fault::BrokenLink(nodes[2], nodes[3])],
+        ];
+        let cut_off: BTreeSet<usize> =
+            zones.iter().copied().filter(|z| *z != killed_zone).collect();
+        episodes.extend(cut_off.into_iter().map(|zone| vec![Fault::ZoneCutOff(zone)]));
+        episodes.shuffle(random);
+        let (mut start, mut faults) = (LEAD_IN, Vec::new());
+        for episode in episodes {
+            let span = scale.minutes(start)..scale.minutes(start + ZONE_FAULT_MINUTES);
+            faults.extend(episode.into_iter().map(|fault| (fault, span.clone())));
+            start += 2.0 * ZONE_FAULT_MINUTES;
+        }
+        Self { scale, length_ms: scale.minutes(start - ZONE_FAULT_MINUTES + LEAD_OUT), faults }
     }
 
     pub(super) fn active_at(&self, time_ms: i64) -> Vec<Fault> {

@@ -2,11 +2,10 @@
 //! node crashes during the overload.
 //!
 //! The sites are the quiet tenants, and must pass the same checks as in the scenario with faults.
-//! [`overload`] sends the [`requests`] of the noisy tenant, and [`probe`] measures the latency of a
+//! [`overload`] sends the [`requests`] of the noisy tenant, and a [`Probe`] measures the latency of a
 //! quiet tenant.
 
 pub(super) mod overload;
-mod probe;
 mod requests;
 
 use rand::SeedableRng;
@@ -15,12 +14,12 @@ use varve_tests::report::report;
 
 use super::environment::{Environment, Programs};
 use super::options::Options;
+use super::probe::Probe;
 use super::report::Report;
 use super::scale::FAILOVER_MS;
 use super::schedule::{Fault, Schedule};
 use super::{incidents, run_until_clean, with_fleet};
 use crate::exclusive_machine;
-use probe::Probe;
 
 /// Maximum time from the start of the overload until the status reports the noisy tenant.
 const STATUS_DEADLINE_MS: i64 = 60_000;

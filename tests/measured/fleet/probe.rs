@@ -14,8 +14,8 @@ use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{self, Response};
 use varve_tests::remote_write::{body, send, series};
 
-use crate::fleet::report::Report;
-use crate::fleet::sites::QUIET_TENANT;
+use super::report::Report;
+use super::sites::QUIET_TENANT;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of series in each write.
@@ -132,6 +132,16 @@ impl History {
         if response.json()["data"]["result"][0]["value"][1] != expected.to_string().as_str() {
             section.differences.push(format!("expected {expected}, got {:.300}", response.body));
         }
+    }
+
+    /// Checks that no write took longer than `limit`, including its retries. Returns the longest time.
+    pub(super) fn check_write_pauses(&self, limit: Duration, report: &mut Report) -> Duration {
+        let section = report.section("write pauses of the probe");
+        section.compared += self.writes.len();
+        for Request { time_ms, latency, .. } in self.writes.iter().filter(|w| w.latency > limit) {
+            section.differences.push(format!("at {time_ms} ms: the write took {latency:?}"));
+        }
+        self.writes.iter().map(|write| write.latency).max().unwrap_or_default()
     }
 
     /// Returns a Markdown table of the latencies before the overload, during the overload and during
