@@ -13,6 +13,7 @@ mod label_scale;
 mod lists;
 mod overload;
 mod query_limits;
+mod zone_loss;
 
 /// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");
