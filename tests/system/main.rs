@@ -6,6 +6,7 @@
 //! Tests that measure CPU time, memory or latency belong in `tests/measured`.
 
 mod access;
+mod admin_requests;
 mod api_parameters;
 mod backlog;
 mod bad_input;

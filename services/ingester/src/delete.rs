@@ -65,10 +65,7 @@ impl SelectedSamples {
 impl Ingester {
     /// Drops shipped samples immediately from each partition that this ingester leads and that
     /// holds any of the selected samples. If a whole tenant is selected, also drops its metadata.
-    pub(crate) async fn run_release(
-        &self,
-        request: v1::ReleaseRequest,
-    ) -> Result<v1::ReleaseResponse> {
+    pub(crate) async fn run_release(&self, request: v1::ReleaseRequest) -> Result<()> {
         let samples = SelectedSamples::read(&request.samples.unwrap_or_default())?;
         // The release also removes series that were not deleted. Only they keep their places under
         // the series limits.
@@ -82,7 +79,7 @@ impl Ingester {
             }
             self.release(&hosted).await?;
         }
-        Ok(v1::ReleaseResponse::default())
+        Ok(())
     }
 
     async fn release(&self, hosted: &Arc<HostedReplica>) -> Result<()> {

@@ -55,14 +55,18 @@ impl Ingest for Ingester {
         &self,
         request: Request<v1::ShipRequest>,
     ) -> Result<Response<v1::ShipResponse>, Status> {
-        self.respond("ship", self.run_ship(request.into_inner()).await)
+        let shipped = self.with_leadership(Box::pin(self.run_ship(request.into_inner()))).await;
+        let response = |(blocks, led)| v1::ShipResponse { blocks, leadership: Some(led) };
+        self.respond("ship", shipped.map(response))
     }
 
     async fn release(
         &self,
         request: Request<v1::ReleaseRequest>,
     ) -> Result<Response<v1::ReleaseResponse>, Status> {
-        self.respond("release", self.run_release(request.into_inner()).await)
+        let released = self.with_leadership(Box::pin(self.run_release(request.into_inner()))).await;
+        let response = |((), led)| v1::ReleaseResponse { leadership: Some(led) };
+        self.respond("release", released.map(response))
     }
 
     async fn lookup(

@@ -31,6 +31,7 @@ mod health;
 mod host;
 mod hosted;
 mod ingester;
+mod leadership;
 mod links;
 mod lookups;
 mod metrics;

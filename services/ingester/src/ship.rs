@@ -46,8 +46,9 @@ pub(crate) type PendingBlocks = BTreeMap<(Cut, TenantId), BuiltBlock>;
 
 impl Ingester {
     /// Ships all samples, regardless of age, of the partitions that this ingester leads. If the
-    /// request selects samples, ships only the partitions that hold them.
-    pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<v1::ShipResponse> {
+    /// request selects samples, ships only the partitions that hold them. Returns the IDs of the new
+    /// blocks.
+    pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<Vec<String>> {
         let mut hosted = self.hosted();
         // A group that is electing a leader would otherwise be skipped by all its replicas.
         let deadline = Instant::now() + LEADER_TIMEOUT;
@@ -63,8 +64,7 @@ impl Ingester {
         // Ship concurrently, so that the commits can share catalog versions.
         let shipped = join_all(hosted.iter().map(|hosted| self.ship_all(hosted))).await;
         let shipped = shipped.into_iter().collect::<Result<Vec<_>>>()?;
-        let blocks = shipped.iter().flatten().map(Ulid::to_string).collect();
-        Ok(v1::ShipResponse { blocks })
+        Ok(shipped.iter().flatten().map(Ulid::to_string).collect())
     }
 
     /// Returns the backoff between failed attempts to ship.

@@ -95,7 +95,7 @@ impl TenantManager {
     }
 
     /// Returns whether the tenant has series in an ingester or blocks in its catalog. Ships its
-    /// series first, which fails unless all ingesters are up and all partitions have a leader.
+    /// series first, which fails unless its partitions have leaders.
     pub(crate) async fn has_data(&self, tenant: &TenantId) -> Result<bool, Error> {
         self.deps.roles.ship_samples(whole_tenant(tenant)).await?;
         let (usage, _) = self.gather(tenant.as_str()).await;

@@ -22,7 +22,8 @@ use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Setti
 use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
 
-use super::delete::{Ingesters, delete_series};
+use super::delete::delete_series;
+use super::ingesters::Ingesters;
 use super::ruler::RulerServices;
 use super::{diagnostics, memory, tasks};
 use crate::config::{Config, Role};
@@ -294,8 +295,7 @@ impl ProcessAdmin {
         let message = "this process has not joined the cluster yet";
         let topology =
             self.topology.get().ok_or_else(|| Error::new(ErrorKind::Unavailable, message))?;
-        let topology = Arc::clone(&topology.borrow());
-        Ok(Ingesters { topology, pool: Arc::clone(&self.pool) })
+        Ok(Ingesters { topology: topology.clone(), pool: Arc::clone(&self.pool) })
     }
 
     fn cluster(&self) -> Result<&Cluster, Error> {

@@ -15,6 +15,7 @@ mod check;
 mod cluster;
 mod delete;
 mod diagnostics;
+mod ingesters;
 mod limits;
 mod listen;
 mod memory;

@@ -1,0 +1,40 @@
+//! Tests manual shipping and series deletion while ingesters are down.
+
+use varve_tests::client::Client;
+use varve_tests::process::wait_for;
+
+use crate::cluster::Cluster;
+use crate::tenants::{SERIES, TIMEOUT, count, tenants, write};
+
+#[test]
+fn shipping_and_deletion_need_only_a_majority_of_replicas() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "{cluster: {partitions: 4}, server: {admin_api: true}}";
+    let mut cluster = Cluster::of_three(dir.path(), config).started();
+    write(&cluster.all[0], 0);
+    cluster.all[2].kill();
+    wait_for("shipping succeeds", TIMEOUT, || {
+        (cluster.all[0].try_ship().status == 200).then_some(())
+    });
+    for tenant in tenants() {
+        assert!(dir.path().join("bucket").join(&tenant).join("blocks").exists(), "{tenant}");
+    }
+
+    write(&cluster.all[0], 1);
+    let tenant = tenants().next().expect("a tenant");
+    let url = cluster.all[0].url("/api/v1/admin/tsdb/delete_series");
+    wait_for("the deletion succeeds", TIMEOUT, || {
+        let response = Client::new(&tenant, TIMEOUT).post_form(&url, &[("match[]", "{id='0'}")]);
+        (response.status == 204).then_some(())
+    });
+    // The ingester that has missed the deletion does not return the deleted samples.
+    cluster.all[2].start();
+    for varve in &cluster.all {
+        let found = wait_for("the query succeeds", TIMEOUT, || count(varve, &tenant));
+        assert_eq!(found, 2 * (SERIES - 1));
+    }
+
+    cluster.all[1].kill();
+    cluster.all[2].kill();
+    assert_eq!(cluster.all[0].try_ship().status, 503);
+}
