@@ -335,6 +335,11 @@ impl Cluster {
         nodes.map(|node| (node.number, node.info.address.clone())).collect()
     }
 
+    /// Returns whether the cluster table lists a node with `role`, which may be down.
+    pub fn has_node_with(&self, role: &str) -> bool {
+        self.0.table().is_some_and(|table| table.nodes.iter().any(|n| n.info.roles.contains(role)))
+    }
+
     /// Returns the nodes with `role` as a majority of the cluster last confirmed them, or `None` if
     /// this node has had no contact with a majority yet.
     pub fn majority_view(&self, role: &str) -> Option<MajorityView> {

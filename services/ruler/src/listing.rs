@@ -3,7 +3,7 @@
 //! Every ruler knows all group definitions, and each group's alerts are in the state store. A
 //! group whose owner is restarting or changing is therefore listed from its saved state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -80,19 +80,37 @@ impl Ruler {
     /// starting or is only a querier, requests the list from a ruler.
     pub(crate) async fn list_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
         if !self.knows_all_groups.load(Ordering::Acquire) {
-            let mut result = Ok(Vec::new());
+            let mut failure = None;
             for address in self.other_rulers() {
-                result = self.remote_all_groups(&address, tenant).await;
-                if result.is_ok() {
-                    return result;
+                match self.remote_all_groups(&address, tenant).await {
+                    Ok(groups) => return Ok(groups),
+                    Err(error) => failure = Some(error),
                 }
             }
             if !self.has_role {
-                return result;
+                return match failure {
+                    Some(error) => Err(error),
+                    None => Box::pin(self.require_no_rules(tenant)).await.map(|()| Vec::new()),
+                };
             }
             let _ = timeout(ALL_GROUPS_TIMEOUT, self.shared.ready()).await;
         }
         self.all_groups(tenant).await
+    }
+
+    /// Fails if the tenant may have rules although no ruler is running. An empty list would then
+    /// wrongly show that no alert is firing.
+    async fn require_no_rules(&self, tenant: &TenantId) -> Result<(), Error> {
+        if !(self.has_rulers)() && self.uploaded_groups(tenant).await?.is_empty() {
+            // A stopped ruler is eventually removed from the cluster table, but its state remains.
+            self.shared.refresh_state().await;
+            let prefix = format!("{tenant}\n");
+            if !self.shared.saved_ids(&BTreeSet::new()).iter().any(|id| id.starts_with(&prefix)) {
+                return Ok(());
+            }
+        }
+        let message = "failed to list rule groups: no process with the ruler role is running";
+        Err(Error::new(ErrorKind::Unavailable, message))
     }
 
     async fn remote_groups(

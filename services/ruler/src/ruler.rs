@@ -58,6 +58,8 @@ pub struct Deps {
     pub store: Arc<StateStore>,
     /// The live nodes with the ruler role, to which API requests are sent.
     pub rulers: RoleMembersFn,
+    /// A function that returns whether any node has the ruler role, even if that node is down.
+    pub has_rulers: Box<dyn Fn() -> bool + Send + Sync>,
     /// Connections to other rulers.
     pub pool: Arc<Pool>,
     /// The source of evaluation times.
@@ -100,6 +102,7 @@ pub struct Ruler {
     pub(crate) config: Config,
     pub(crate) shared: Arc<Shared>,
     pub(crate) rulers: RoleMembersFn,
+    pub(crate) has_rulers: Box<dyn Fn() -> bool + Send + Sync>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) builtin_group: Box<dyn BuiltinGroup>,
     pub(crate) backfiller: Backfiller,
@@ -167,6 +170,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         uploaded: Uploaded::new(deps.bucket, deps.store),
         upload_locks: Mutex::default(),
         rulers: deps.rulers,
+        has_rulers: deps.has_rulers,
         pool: deps.pool,
         builtin_group: deps.builtin_group,
         backfiller: deps.backfiller,

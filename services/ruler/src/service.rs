@@ -142,7 +142,7 @@ impl Ruler {
     }
 
     /// Reads the tenant's uploaded groups from the bucket, keyed by namespace.
-    async fn uploaded_groups(
+    pub(crate) async fn uploaded_groups(
         &self,
         tenant: &TenantId,
     ) -> Result<BTreeMap<String, Vec<GroupConfig>>, Error> {

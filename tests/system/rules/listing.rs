@@ -2,10 +2,11 @@
 
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::alertmanager::Receiver;
+use varve_tests::http;
 use varve_tests::process::wait_for;
-use varve_tests::varve::Varve;
+use varve_tests::varve::{Varve, status};
 
-use super::setup::{TIMEOUT, alerts, config, write, write_rules};
+use super::setup::{TIMEOUT, alerts, config, groups, write, write_rules};
 use crate::BINARY;
 
 #[test]
@@ -47,4 +48,38 @@ fn alerts_stay_listed_while_rulers_restart() {
             (counts[0] + counts[1] == 24.0 && counts[i] > 0.0).then_some(())
         });
     }
+}
+
+#[test]
+fn rules_api_fails_while_no_ruler_is_running() {
+    let (temporary, receiver) =
+        (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let dir = temporary.path();
+    write_rules(dir, "rules", &[("g", &["{alert: A, expr: vector(1)}"])]);
+    let bucket = dir.join("bucket").display().to_string();
+    let node = |name, roles| Varve::new(BINARY, name, dir).roles(roles).bucket(&bucket);
+    let querier = node("querier", "distributor,ingester,querier,store-gateway").started();
+    assert!(groups(&querier).is_empty(), "a cluster that has never had a ruler has no rules");
+
+    let mut ruler = node("ruler", "ruler").config(&config(dir, &receiver, "", "")).started();
+    let number = status(&ruler).expect("get the cluster status").node;
+    wait_for("the alert is saved", TIMEOUT, || {
+        let saved = std::fs::read_dir(dir.join("bucket/__varve/rules-state")).ok()?.flatten();
+        let mut texts = saved.filter_map(|entry| std::fs::read_to_string(entry.path()).ok());
+        texts.any(|text| text.contains("alertname")).then_some(())
+    });
+    ruler.kill();
+    let error = || {
+        let response = http::get(&querier.url("/api/v1/alerts"), &[]);
+        assert_eq!(response.status, 503, "{}", response.body);
+        response.body
+    };
+    wait_for("the ruler is considered down", TIMEOUT, || {
+        error().contains("no process with the ruler role").then_some(())
+    });
+    querier.cluster(&["forget", &number.to_string(), "--yes"]).expect("forget the ruler");
+    wait_for("the ruler is removed", TIMEOUT, || {
+        (status(&querier)?.nodes.len() == 1).then_some(())
+    });
+    assert!(error().contains("no process with the ruler role"));
 }

@@ -89,7 +89,9 @@ impl RulerServices {
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
         let features = &shared.config.querier.features;
+        let cluster = shared.cluster.clone();
         let deps = varve_ruler::Deps {
+            has_rulers: Box::new(move || cluster.has_node_with(Role::Ruler.name())),
             querier,
             writer,
             notifier,
