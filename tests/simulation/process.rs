@@ -87,6 +87,11 @@ pub(crate) async fn run(
     machine.has_started.set(false);
     let disk = Arc::new(machine.disk.borrow().reboot());
     disk.create_dir_all(machine.dir.path())?;
+    // The administrator restarts a drained machine in order to add it again.
+    let drained = machine.dir.path().join("drained");
+    if machine.drained.get().is_some() && disk.stat(&drained).is_ok() {
+        disk.remove(&drained)?;
+    }
     let metrics = varve_bucket::Metrics::new(&Registry::new());
     let bucket = Bucket::from_store(machine.store.clone(), &BucketConfig::default(), metrics);
     let catalog_config = CatalogConfig {

@@ -234,6 +234,11 @@ impl Varve {
         self.dir.join(format!("{}-data", self.name))
     }
 
+    /// Deletes the record of a drain, if there is one, so that the next start joins as a new node.
+    pub fn allow_rejoin(&self) {
+        let _ = std::fs::remove_file(self.data_dir().join("drained"));
+    }
+
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {

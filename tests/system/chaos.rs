@@ -184,6 +184,7 @@ impl Environment {
         ingester.set_failpoints("log.sync=off");
         let state = std::mem::replace(&mut self.states[index], State::Running);
         if state == State::Killed || ingester.process().has_exited() {
+            ingester.allow_rejoin();
             ingester.launch();
         } else if state == State::Paused {
             ingester.process().signal("CONT");

@@ -3,9 +3,11 @@
 
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use varve_tests::process::wait_for;
 use varve_tests::seed::seed;
 use varve_tests::varve::status;
 
@@ -43,7 +45,12 @@ fn ingesters_join_and_leave_without_data_loss() {
         // The process exits once no other node needs its data.
         cluster.all[drained].wait_for_exit();
         workload.wait_for_progress(&threads);
-        // After a restart with the same data directory, it joins as a new node.
+        // A restart, such as by a supervisor, does not undo the drain.
+        cluster.all[drained].launch();
+        let process = cluster.all[drained].process();
+        wait_for("the start fails", Duration::from_secs(60), || process.has_exited().then_some(()));
+        assert!(process.output().contains("was drained"), "{}", process.output());
+        cluster.all[drained].allow_rejoin();
         cluster.all[drained].start();
         cluster.settle();
         let node = status(&cluster.all[drained]).expect("get the cluster status").node;
@@ -75,6 +82,7 @@ fn partition_move_survives_crash_of_either_ingester() {
         cluster.all[victim].launch();
         cluster.all[drained].wait_for_exit();
         workload.wait_for_progress(&threads);
+        cluster.all[drained].allow_rejoin();
         cluster.all[drained].start();
         thread::sleep(random_delay(&mut random, 0..4000));
         cluster.all[victim].kill();

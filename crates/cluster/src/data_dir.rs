@@ -29,6 +29,8 @@ const MAX_BYTES: u64 = 64 << 20;
 const CHECKPOINTS_FILE: &str = "checkpoints.json";
 /// Name of the file in the ingester's directory that holds the data directory's ID.
 const OWNER_FILE: &str = "owner";
+/// Name of the file that holds the data directory's ID after its node was drained.
+const DRAINED_FILE: &str = "drained";
 
 /// How long a new table waits to be saved before it takes effect anyway. A node with a stalled disk
 /// must keep reporting and following the table.
@@ -83,6 +85,11 @@ impl DataDir {
         let bytes = read(&disk, path.clone()).await.map_err(|e| failed(&path, &e))?;
         let parsed = bytes.map(|bytes| serde_json::from_slice::<ClusterFile>(&bytes));
         let is_saved = matches!(parsed, Some(Ok(_)));
+        let saved_id = match &parsed {
+            Some(Ok(content)) => Some(content.data_dir_id.as_str()),
+            _ => owner.as_deref(),
+        };
+        check_not_drained(&disk, dir, saved_id).await?;
         let content = match (parsed, &owner) {
             (Some(Ok(content)), _) => content,
             (_, Some(owner)) => {
@@ -206,9 +213,13 @@ impl DataDir {
         })
     }
 
-    /// Removes the node's identity, so that the next process in this directory joins as a new node.
+    /// Records the drain, and then removes the node's identity. No process starts in this directory
+    /// until an operator deletes the record. The next process then joins as a new node.
     pub(crate) async fn leave(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
+        let (disk, id) = (Arc::clone(&self.disk), self.id.clone());
+        let path = self.path.with_file_name(DRAINED_FILE);
+        blocking(move || write_file_atomic(&*disk, &path, id.as_bytes())).await?;
         let (disk, paths) = (Arc::clone(&self.disk), [self.path.clone(), self.owner_path.clone()]);
         // A leftover owner file restores the old ID, which is harmless after the node has left.
         let remove = move |path: &PathBuf| match disk.remove(path) {
@@ -217,6 +228,26 @@ impl DataDir {
         };
         blocking(move || paths.iter().try_for_each(remove)).await
     }
+}
+
+/// Fails if the node of the data directory `dir` was drained. `id` is the directory's saved ID.
+async fn check_not_drained(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    id: Option<&str>,
+) -> Result<(), String> {
+    let path = dir.join(DRAINED_FILE);
+    let drained = read(disk, path.clone()).await;
+    let drained = drained.map_err(|e| format!("failed to load {}: {e}", path.display()))?;
+    // Release 0.1.0 ignores the file, so it may have joined under a new ID after a rollback.
+    if drained.is_some_and(|drained| id.is_none_or(|id| id.as_bytes() == drained.as_slice())) {
+        return Err(format!(
+            "the node of this data directory was drained and has left its cluster. To join as a \
+             new node, delete {} or start with an empty data directory",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 fn disk_too_slow() -> io::Error {

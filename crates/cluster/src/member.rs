@@ -367,8 +367,7 @@ impl Member {
         let left = old.node(number).is_some_and(|node| node.leaving);
         if left && !old.hosted().contains_key(&number) {
             if let Err(error) = self.data_dir.leave().await {
-                tracing::warn!(%error, "failed to remove cluster.json from the data directory after leaving the \
-                     cluster");
+                tracing::warn!(%error, "failed to record the drain in the data directory");
             }
             return ClusterError::Left(number);
         }

@@ -11,6 +11,7 @@ use varve_disk::{Disk, SimDisk, read_file};
 use varve_model::ErrorKind;
 
 use super::world::{ALL, Machine, World, simulate};
+use crate::data_dir::DataDir;
 use crate::{Address, ClusterError, Table, Topology};
 
 /// Returns the number of partitions that an ingester hosts.
@@ -224,7 +225,12 @@ fn drained_node_leaves_once_it_holds_no_data() {
         let newest = world.newest();
         assert!(newest.node(number).is_none());
         assert_eq!(newest.hosted().values().map(Vec::len).collect::<Vec<_>>(), [32, 32]);
-        // The drained data directory joins as a new node.
+        // The drained data directory joins again only on request, and as a new node.
+        let disk = world.machines[0].disk.clone();
+        let dirs = (Path::new("/data"), Path::new("/data/ingester"));
+        let opened = DataDir::open(Arc::new(disk.clone()), dirs, String::new()).await;
+        assert!(opened.is_err_and(|error| error.contains("delete /data/drained")));
+        disk.remove(Path::new("/data/drained")).unwrap();
         let again = world.start(0).await;
         world.settle(60).await;
         assert_eq!(again.node(), Some(4));
