@@ -15,7 +15,9 @@ use varve_tests::write_load::pod_request;
 use crate::BINARY;
 use crate::cluster::Cluster;
 use crate::storage_failures::ProxiedBucket;
-use crate::tenants::{SERIES, T0, TENANTS, TIMEOUT, assert_sample_count, count, tenants, write};
+use crate::tenants::{
+    SERIES, T0, TENANTS, TIMEOUT, assert_sample_count, count, tenants, try_write, write,
+};
 
 #[test]
 fn large_tenant_is_spread_over_more_partitions() {
@@ -91,6 +93,25 @@ fn cluster_restarts_while_bucket_is_unavailable() {
     remote.proxy.reconnect();
     cluster.all.iter().for_each(|varve| assert_sample_count(varve, 3));
     cluster.settle();
+}
+
+#[test]
+#[ignore = "long tier"]
+fn node_accepts_no_write_while_the_bucket_records_its_clean_shutdown() {
+    let remote = ProxiedBucket::start();
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = format!("distributor: {{request_timeout: 3s}}\n{}", remote.bucket);
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).bucket("gs://away");
+    let mut varve = varve.started();
+    varve.terminate();
+
+    remote.proxy.disconnect();
+    varve.start();
+    let response = try_write(&varve, "team", 0);
+    assert_eq!(response.status, 503, "{}", response.body);
+    remote.proxy.reconnect();
+    write(&varve, 0);
+    assert_sample_count(&varve, 1);
 }
 
 #[test]

@@ -31,6 +31,8 @@ const CHECKPOINTS_FILE: &str = "checkpoints.json";
 const OWNER_FILE: &str = "owner";
 /// Name of the file that holds the data directory's ID after its node was drained.
 const DRAINED_FILE: &str = "drained";
+/// Name of the file that exists while the bucket may record a clean shutdown of this node.
+const STOPPED_EMPTY_FILE: &str = "stopped-empty";
 
 /// How long a new table waits to be saved before it takes effect anyway. A node with a stalled disk
 /// must keep reporting and following the table.
@@ -200,6 +202,26 @@ impl DataDir {
         let bytes = serde_json::to_vec(checkpoints)?;
         let (disk, path) = (Arc::clone(&self.disk), self.path.with_file_name(CHECKPOINTS_FILE));
         blocking(move || write_file_atomic(&*disk, &path, &bytes)).await
+    }
+
+    /// Returns whether the bucket may record a clean shutdown of this node.
+    ///
+    /// # Errors
+    /// Returns a message with the file path and the cause.
+    pub(crate) async fn has_stopped_empty(&self) -> Result<bool, String> {
+        let path = self.path.with_file_name(STOPPED_EMPTY_FILE);
+        let content = read(&self.disk, path.clone()).await;
+        Ok(content.map_err(|e| format!("failed to load {}: {e}", path.display()))?.is_some())
+    }
+
+    /// Sets the result of [`Self::has_stopped_empty`]. The value `true` is durable on return.
+    pub(crate) async fn set_stopped_empty(&self, stopped_empty: bool) -> io::Result<()> {
+        let (disk, path) = (Arc::clone(&self.disk), self.path.with_file_name(STOPPED_EMPTY_FILE));
+        blocking(move || match stopped_empty {
+            true => write_file_atomic(&*disk, &path, b"\n"),
+            false => disk.remove(&path),
+        })
+        .await
     }
 
     /// Returns an error message if the data directory has disappeared. `cluster.json` is replaced

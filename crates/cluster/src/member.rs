@@ -71,6 +71,8 @@ pub(crate) struct Member {
     pub(crate) topology: watch::Sender<Arc<Topology>>,
     /// Whether this node cannot reach the bucket while other nodes can.
     pub(crate) bucket_isolated: watch::Sender<bool>,
+    /// Whether the bucket may still record the clean shutdown of the previous process.
+    pub(crate) has_shutdown_record: watch::Sender<bool>,
     pub(crate) log: RateLimitedLog,
 }
 

@@ -205,6 +205,7 @@ impl Cluster {
             check_max_format(table, max_format).map_err(ClusterError::Refused)?;
         }
         let checkpoints = data_dir.checkpoints().await.map_err(ClusterError::Refused)?;
+        let stopped_empty = data_dir.has_stopped_empty().await.map_err(ClusterError::Refused)?;
         let node = table.as_ref().and_then(|table| table.node_of(&data_dir.id));
         if let Some((table, node)) = table.as_ref().zip(node)
             && let Some(hosted) = table.hosted().get(&node.number)
@@ -249,6 +250,7 @@ impl Cluster {
             phase: watch::channel(starting).0,
             topology: watch::channel(Arc::default()).0,
             bucket_isolated: watch::Sender::new(false),
+            has_shutdown_record: watch::Sender::new(stopped_empty),
             log: RateLimitedLog::new(Duration::from_secs(10)),
         };
         if let Some(table) = table {
@@ -480,7 +482,9 @@ impl Cluster {
     /// forgetting the node records no loss. In a single-node cluster, a process with a different
     /// data directory can then take over immediately. Call this last during shutdown.
     pub async fn stopped_empty(&self) {
-        tokio::join!(self.0.publish_stopped_empty(), self.0.release_lease());
+        if let Err(error) = self.0.record_clean_shutdown().await {
+            tracing::warn!(%error, "failed to record the clean shutdown in the bucket");
+        }
         // No other node relies on the votes of a single node, so its directory is now dispensable.
         if self.0.table().is_some_and(|table| table.nodes.len() == 1) {
             self.0.set_has_replicas(false).await;

@@ -52,6 +52,7 @@ impl Member {
     /// Keeps this ingester's record in the bucket up to date for as long as the process runs. The
     /// record changes about once every two hours, unless old samples are written.
     pub(crate) async fn publish_unshipped(&self) -> ClusterError {
+        self.revoke_clean_shutdown().await;
         let mut published: Option<UnshippedRecord> = None;
         loop {
             sleep(REPORT_INTERVAL).await;
@@ -74,13 +75,10 @@ impl Member {
         }
     }
 
-    /// Records in the bucket that this ingester has stopped with no unshipped samples.
-    pub(crate) async fn publish_stopped_empty(&self) {
+    /// Records in the bucket that this ingester has no unshipped samples, and whether it has stopped.
+    pub(crate) async fn publish_stopped_empty(&self, stopped_empty: bool) -> Result<(), Error> {
         let written_ms = self.clock.now_ms();
-        let record = UnshippedRecord { written_ms, oldest_ms: None, stopped_empty: true };
-        if let Err(error) = self.write_record(record).await {
-            tracing::warn!(%error, "failed to record the clean shutdown in the bucket");
-        }
+        self.write_record(UnshippedRecord { written_ms, oldest_ms: None, stopped_empty }).await
     }
 
     async fn write_record(&self, record: UnshippedRecord) -> Result<(), Error> {
@@ -100,7 +98,7 @@ impl Member {
         let status = self.status().await.nodes.into_iter().find(|other| other.node == node.number);
         let (reported, last_seen_ms) =
             status.map_or((i64::MIN, 0), |s| (s.oldest_ms, s.down_since_ms));
-        // A node that restarted during a bucket outage could not replace the record of its shutdown.
+        // Release 0.1.0 accepts writes even if it cannot revoke the record of its shutdown.
         let has_restarted =
             |record: UnshippedRecord| last_seen_ms > record.written_ms + SHUTDOWN_SLACK_MS;
         Ok(match (record, reported) {

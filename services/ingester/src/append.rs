@@ -55,6 +55,11 @@ impl Ingester {
                 return Ok(self.not_leader(Some(group)));
             }
         }
+        if let Some(cluster) = &self.cluster
+            && !cluster.is_shutdown_revoked().await
+        {
+            return Err(crate::IngesterError::ShutdownRecorded);
+        }
         let limits = AppendLimits {
             max_series: request.max_series,
             groups: group_limits(&request),

@@ -39,6 +39,12 @@ pub enum IngesterError {
         /// The partition that the tenant has not used before.
         partition: u32,
     },
+    /// The bucket still records that this ingester has stopped with no unshipped samples.
+    #[error(
+        "failed to revoke the record of this ingester's clean shutdown: the bucket is unavailable; \
+         writes resume when it recovers"
+    )]
+    ShutdownRecorded,
     /// The WAL or a sealed file is corrupt or missing, and no other node has some of its samples.
     #[error(
         "{0}. No other node has these samples. Restore the files, or abandon the node's unshipped \
@@ -146,6 +152,7 @@ impl IngesterError {
             | Self::NoLeader(_)
             | Self::Moving(_)
             | Self::OutOfReach { .. }
+            | Self::ShutdownRecorded
             | Self::DiskFull { .. }
             | Self::Overloaded(_)
             | Self::SealsBehind { .. }

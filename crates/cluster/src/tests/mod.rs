@@ -1,6 +1,7 @@
 //! Multi-node cluster tests in one process, over TCP and over a simulated network, bucket and disks
 //! with fault injection.
 
+mod clean_shutdown;
 mod healing;
 mod leader_balance;
 mod nodes;
