@@ -1,6 +1,8 @@
 //! Cluster table operations on the bucket: bootstrapping a cluster, updating the table as the
 //! controller, and reloading the table when no node is reachable.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 use varve_model::Error;
 
@@ -9,6 +11,11 @@ use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
 use crate::upgrade::UNSUPPORTED_FORMAT;
 use crate::{ClusterError, Table};
+
+/// The start of the object name of a join request. The ID of the data directory follows.
+pub(crate) const JOIN_REQUEST_PREFIX: &str = "applicant-";
+/// Time for which a join request is certain not to have been garbage collected.
+const JOIN_REQUEST_VALIDITY: Duration = Duration::from_secs(60);
 
 impl Member {
     /// Runs one round of cluster table maintenance in the bucket: loading, polling or updating the
@@ -55,7 +62,7 @@ impl Member {
         }
         let Some(number) = number else {
             // A process that was removed from its saved table has not written a request yet.
-            if !self.state.lock().has_join_request {
+            if self.state.lock().join_requested_at.is_none() {
                 self.write_join_request().await?;
             }
             return self.enter(&table).await;
@@ -105,8 +112,21 @@ impl Member {
     async fn write_join_request(&self) -> Result<(), Error> {
         let process = self.process.clone().into_bytes();
         self.store.write_note(&join_request_name(&self.info.data_dir_id), process.into()).await?;
-        self.state.lock().has_join_request = true;
+        self.state.lock().join_requested_at = Some(Instant::now());
         Ok(())
+    }
+
+    /// Writes a join request after the controller has found none. Returns `false` if this process
+    /// has just written one, which shows that the controller uses another bucket.
+    pub(crate) async fn renew_join_request(&self) -> bool {
+        let requested_at = self.state.lock().join_requested_at;
+        if requested_at.is_some_and(|at| at.elapsed() < JOIN_REQUEST_VALIDITY) {
+            return false;
+        }
+        if let Err(error) = self.write_join_request().await {
+            self.wait_for_bucket(&error);
+        }
+        true
     }
 
     /// Returns whether the reporting process has written a join request to this bucket.
@@ -222,7 +242,7 @@ impl Member {
 
 /// Returns the object name of the join request for a data directory.
 fn join_request_name(data_dir_id: &str) -> String {
-    format!("applicant-{data_dir_id}")
+    format!("{JOIN_REQUEST_PREFIX}{data_dir_id}")
 }
 
 /// The reason why a round of bucket operations failed.

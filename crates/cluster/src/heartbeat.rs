@@ -118,7 +118,6 @@ impl Member {
         let Some(node) = table.node(to) else { return Ok(false) };
         let (address, label) = (&node.info.address, node.label());
         let wants_checkpoints = self.state.lock().wants_checkpoints;
-        let has_join_request = self.state.lock().has_join_request;
         let report = v1::ReportRequest { wants_checkpoints, ..self.request(table, to) };
         let response = match with_timeout(self.peers.report(address, report)).await {
             Ok(response) => response,
@@ -157,7 +156,10 @@ impl Member {
                  create-if-absent and remove the setting from all servers"
             )));
         }
-        if response.has_other_bucket && has_join_request {
+        if response.has_other_bucket {
+            if self.renew_join_request().await {
+                return Ok(true);
+            }
             return Err(ClusterError::Refused(format!(
                 "this process's bucket is a copy of the bucket used by {label} at {address}: \
                  to join that cluster, use its bucket; to start a separate cluster, delete \

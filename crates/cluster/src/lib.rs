@@ -25,6 +25,7 @@ mod damage;
 mod data_dir;
 mod delta;
 mod digests;
+mod gc;
 mod growth;
 mod grpc;
 mod heartbeat;

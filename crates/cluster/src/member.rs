@@ -109,12 +109,12 @@ pub(crate) struct State {
     pub(crate) behind: bool,
     /// Whether the bucket has been verified to belong to this cluster.
     pub(crate) bucket_checked: bool,
-    /// Whether this process has written a join request since it was last in the table.
-    pub(crate) has_join_request: bool,
     /// The earliest time for the next periodic poll of the bucket.
     pub(crate) next_bucket_poll: Instant,
     /// The time until which a node backs off after a bucket failure.
     pub(crate) bucket_retry_at: Instant,
+    /// The time when this process last wrote its join request.
+    pub(crate) join_requested_at: Option<Instant>,
     /// The time when this node last renewed its lease. Used only in a single-node cluster.
     pub(crate) lease_renewed_at: Option<Instant>,
     /// The last observed state of the lease, while this process waits to replace the node of a
@@ -149,9 +149,9 @@ impl State {
             replaced_at: None,
             behind: false,
             bucket_checked: false,
-            has_join_request: false,
             next_bucket_poll: now,
             bucket_retry_at: now,
+            join_requested_at: None,
             lease_renewed_at: None,
             lease_watch: None,
             controller_probes: 0,
@@ -213,6 +213,7 @@ impl Member {
             ended = report => ended,
             ended = change => ended,
             ended = self.write_checkpoints() => ended,
+            ended = self.collect_garbage() => ended,
             ended = self.watch_data_dir() => ended,
             ended = self.watch_bucket_isolation() => ended,
             ended = self.publish_unshipped() => ended,
@@ -406,7 +407,6 @@ impl Member {
             "applied cluster table"
         );
         let (table, mut state) = (Arc::new(table), self.state.lock());
-        state.has_join_request &= own.is_none();
         if let Some(old) = state.table.replace(Arc::clone(&table)) {
             state.deltas.push(&old, &table);
         }

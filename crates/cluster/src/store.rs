@@ -27,6 +27,9 @@ pub trait TableStore: Send + Sync {
     /// Creates or replaces an object.
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error>;
 
+    /// Deletes an object. Succeeds if the object does not exist.
+    async fn delete(&self, name: &str) -> Result<(), Error>;
+
     /// Writes a marker that shows that the bucket has a cluster. It is stored outside the table's
     /// directory, so that it outlives the table.
     async fn write_marker(&self) -> Result<(), Error>;

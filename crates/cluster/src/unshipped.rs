@@ -15,6 +15,8 @@ use crate::reports::oldest_since;
 use crate::table::Node;
 use crate::{ClusterError, Table};
 
+/// The start of the object name of a record. The ID of the data directory follows.
+pub(crate) const RECORD_PREFIX: &str = "unshipped-";
 /// Minimum interval between two records that only raise the bound, in milliseconds.
 const MIN_RAISE_INTERVAL_MS: i64 = 60_000;
 /// How long after a recorded shutdown the controller may still have seen the node, without that
@@ -45,7 +47,7 @@ impl UnshippedRecord {
 }
 
 fn record_name(data_dir_id: &str) -> String {
-    format!("unshipped-{data_dir_id}")
+    format!("{RECORD_PREFIX}{data_dir_id}")
 }
 
 impl Member {

@@ -11,25 +11,50 @@ use crate::{Table, TableError, TableStore};
 
 /// Timeout for one bucket request.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of recent versions that garbage collection keeps. It must be the same in all versions of
+/// Varve (rule T-13).
+pub(crate) const RETAINED_VERSIONS: u64 = 100;
 
 impl dyn TableStore {
     /// Returns the newest version, or `None` if there is no table.
     pub(crate) async fn newest(&self) -> Result<Option<Table>, Error> {
-        let names = with_timeout(self.names()).await?;
-        match names.iter().filter_map(|name| version(name)).max() {
-            Some(newest) => self.version(newest).await,
-            None => Ok(None),
+        match self.newest_number().await? {
+            0 => Ok(None),
+            newest => self.version(newest).await,
         }
     }
 
-    /// Returns the newest version if it is later than `known`.
+    /// Returns the newest version if the version after `known` exists. If that version was garbage
+    /// collected, so was `known`, which the table guard detects.
     pub(crate) async fn newer(&self, known: u64) -> Result<Option<Table>, Error> {
-        if self.has_newer(known).await? { self.newest().await } else { Ok(None) }
+        if self.exists(known + 1).await? { self.newest().await } else { Ok(None) }
     }
 
     /// Returns whether a version later than `known` exists.
     pub(crate) async fn has_newer(&self, known: u64) -> Result<bool, Error> {
-        Ok(with_timeout(self.get(&name(known + 1))).await?.is_some())
+        // Versions are collected in ascending order. If `known` still exists
+        // after its successor was missing, the successor had not been created.
+        Ok(self.exists(known + 1).await?
+            || (!self.exists(known).await? && self.newest_number().await? > known))
+    }
+
+    async fn exists(&self, version: u64) -> Result<bool, Error> {
+        Ok(with_timeout(self.get(&name(version))).await?.is_some())
+    }
+
+    /// Returns the number of the newest version, or 0 if there is no table.
+    async fn newest_number(&self) -> Result<u64, Error> {
+        Ok(self.list().await?.iter().filter_map(|name| version(name)).max().unwrap_or(0))
+    }
+
+    /// Returns the names of all versions and auxiliary objects.
+    pub(crate) async fn list(&self) -> Result<Vec<String>, Error> {
+        with_timeout(self.names()).await
+    }
+
+    /// Deletes a version or an auxiliary object.
+    pub(crate) async fn remove(&self, name: &str) -> Result<(), Error> {
+        with_timeout(self.delete(name)).await
     }
 
     /// Reads one version. Returns `None` if it does not exist.
@@ -46,9 +71,11 @@ impl dyn TableStore {
         })
     }
 
-    /// Writes `table` under its version number. Returns `false` if that version already exists.
+    /// Writes `table` under its version number. Returns `false` if that version already exists, or
+    /// may have been garbage collected.
     pub(crate) async fn publish(&self, table: &Table) -> Result<bool, Error> {
-        with_timeout(self.create(&name(table.version), table.encode())).await
+        let is_created = with_timeout(self.create(&name(table.version), table.encode())).await?;
+        Ok(is_created && self.newest_number().await? < table.version + RETAINED_VERSIONS)
     }
 
     /// Overwrites a damaged version with `table`, which must be a copy of that version.
@@ -81,7 +108,8 @@ fn name(version: u64) -> String {
     format!("{version:020}.json")
 }
 
-fn version(name: &str) -> Option<u64> {
+/// Returns the number of the version with this object name.
+pub(crate) fn version(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".json").filter(|digits| digits.len() == 20)?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }

@@ -2,6 +2,7 @@
 //! with fault injection.
 
 mod clean_shutdown;
+mod gc;
 mod healing;
 mod leader_balance;
 mod nodes;

@@ -112,6 +112,10 @@ impl TableStore for MemoryStore {
         self.request(|objects| drop(objects.insert(name.to_owned(), bytes))).await
     }
 
+    async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.request(|objects| drop(objects.remove(name))).await
+    }
+
     async fn write_marker(&self) -> Result<(), Error> {
         self.request(|_| self.marked.store(true, Ordering::Relaxed)).await
     }

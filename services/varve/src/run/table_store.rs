@@ -44,6 +44,10 @@ impl TableStore for BucketTableStore {
         Ok(self.0.put(&path(name), bytes).await?)
     }
 
+    async fn delete(&self, name: &str) -> Result<(), Error> {
+        Ok(self.0.delete(&path(name)).await?)
+    }
+
     async fn write_marker(&self) -> Result<(), Error> {
         Ok(self.0.put(&paths::has_cluster(), Bytes::from_static(b"varve")).await?)
     }
