@@ -8,14 +8,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use varve_model::ErrorKind;
 use varve_runtime::{RateLimitedLog, Watchdog};
 
 use crate::bucket::Inner;
-use crate::{Bucket, BucketConfig, BucketError, paths};
+use crate::probe::Probe;
+use crate::{Bucket, BucketConfig, BucketError};
 
 /// Interval between health probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -136,20 +136,16 @@ impl Bucket {
     /// Probes the bucket immediately and then every 30 seconds, and logs a warning after each
     /// failed probe.
     ///
-    /// The probe includes a write if `writes` is set. Never returns.
+    /// The probes also test writes if `writes` is set. Never returns.
     pub async fn watch(self, writes: bool) {
         // Disable retries, which would delay the detection of a problem.
         let config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
         let retrying = Arc::clone(&self.0.plain);
         let once = Self(Arc::new(Inner { retrying, config, ..(*self.0).clone() }));
         let watchdog = Watchdog::start("bucket_probe", PROBE_INTERVAL, Duration::ZERO);
-        let mut warned = false;
+        let (mut probe, mut warned) = (Probe::default(), false);
         loop {
-            let _ = once.list_dir(&paths::probe()).await;
-            if writes {
-                let path = paths::probe().join("written");
-                let _ = once.put(&path, Bytes::from_static(b"varve")).await;
-            }
+            probe.run(&once, writes).await;
             match self.problem() {
                 Some(BucketProblem { summary, error, .. }) => tracing::warn!(error, "{summary}"),
                 None if warned => {

@@ -29,6 +29,7 @@ mod local;
 mod metrics;
 mod objstore;
 mod open;
+mod probe;
 mod retry;
 mod single_writer;
 mod storage_class;
