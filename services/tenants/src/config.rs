@@ -20,7 +20,7 @@ pub struct Config {
     /// counters of a tenant. Must not be 0.
     pub idle_timeout: HumanDuration,
     /// Interval between updates of usage rates and cluster-wide tenant metrics, and between checks
-    /// for new and deleted tenants. Each check costs two bucket requests per process. Must not be 0.
+    /// for new and deleted tenants. Each check costs one bucket listing per cluster. Must not be 0.
     pub poll_interval: HumanDuration,
     /// Default time between the request to delete a tenant and the removal of its data. The
     /// deletion can be canceled during this time.

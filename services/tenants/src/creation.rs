@@ -51,6 +51,14 @@ impl TenantCreator for TenantManager {
         if !tenants.known.add_within(tenant, if is_exempt { usize::MAX } else { limit }) {
             return Err(self.refuse(tenant));
         }
+        self.announce_to_nodes(tenant).await;
+        Ok(())
+    }
+}
+
+impl TenantManager {
+    /// Notifies the other nodes of a new tenant.
+    pub(crate) async fn announce_to_nodes(&self, tenant: &TenantId) {
         let call = |_: u64, channel: Channel| {
             let request = AnnounceTenantRequest { tenant: tenant.to_string() };
             async move { TenantsClient::new(channel).announce(request).await }
@@ -58,11 +66,8 @@ impl TenantCreator for TenantManager {
         // A node that misses the announcement finds the tenant in its next discovery.
         let announced = self.deps.cluster.call_nodes(|node| self.is_remote(node), call);
         let _ = timeout(ANNOUNCE_TIMEOUT, announced).await;
-        Ok(())
     }
-}
 
-impl TenantManager {
     /// Records a refusal and returns its error.
     fn refuse(&self, tenant: &TenantId) -> Error {
         self.refusals.count.inc();

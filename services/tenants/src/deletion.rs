@@ -1,5 +1,6 @@
 //! Schedules and cancels the deletion of a tenant, and applies the change on all nodes.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use varve_bucket::Bucket;
@@ -38,6 +39,7 @@ impl TenantManager {
     pub(crate) async fn reload_deletions(&self) -> Result<(), Error> {
         let mut records = self.records.lock().await;
         let result = records::update(self.bucket(), &mut records).await;
+        self.deletion_records.store(records.values().map(|r| r.number).sum(), Ordering::Relaxed);
         let deletions = records.iter().filter_map(|(id, new)| Some((id.clone(), new.deletion?)));
         let tenants = &self.deps.tenants;
         tenants.deleted.replace(deletions.collect());

@@ -3,10 +3,13 @@
 //! The names are derived from the data, so the bucket needs no list of tenants. A copy in the data
 //! directory lets a process admit existing tenants while the bucket and the other nodes are
 //! unavailable. Only its deletion removes a tenant.
+//!
+//! Listings are expensive, so one node lists the bucket for the whole cluster (decision 67).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 use varve_cluster::{Channel, MAX_MESSAGE};
@@ -14,7 +17,7 @@ use varve_disk::{RealDisk, read_file, write_file_atomic};
 use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 use varve_wire::v1::tenants_client::TenantsClient;
-use varve_wire::v1::{NodeStatus, TenantNamesRequest, TenantUsageRequest};
+use varve_wire::v1::{NodeStatus, TenantNamesRequest, TenantNamesResponse, TenantUsageRequest};
 
 use crate::TenantManager;
 
@@ -50,21 +53,49 @@ impl TenantManager {
         true
     }
 
-    /// Records the tenants that the other nodes know, and returns whether all nodes have responded.
-    async fn discover_on_nodes(&self) -> bool {
+    /// Like [`Self::discover_in_bucket`], but also notifies the other nodes of the new tenants.
+    async fn discover_for_cluster(&self) -> bool {
+        let Ok(mut tenants) = self.deps.catalog.tenants().await else { return false };
+        let registry = &self.deps.tenants;
+        tenants.retain(|id| !registry.known.is_created(id) && !registry.deleted.is_purged(id));
+        tenants.iter().for_each(|tenant| registry.add_existing(tenant));
+        let mut announcements = Vec::new();
+        for tenant in &tenants {
+            announcements.push(self.announce_to_nodes(tenant));
+        }
+        join_all(announcements).await;
+        true
+    }
+
+    /// Records the tenants that the other nodes know, and compares their deletion records. Returns
+    /// whether all nodes have responded, and whether one of them lists the bucket.
+    async fn discover_on_nodes(&self) -> (bool, bool) {
         let call = |_: u64, channel: Channel| names_on_node(channel);
         let (responses, unreachable) =
             self.deps.cluster.call_nodes(|node| self.is_remote(node), call).await;
-        self.add_names(responses.iter().flat_map(|(_, names)| names).map(String::as_str));
-        unreachable.is_empty()
+        let responses: Vec<_> = responses.into_iter().map(|(_, response)| response).collect();
+        self.add_names(responses.iter().flat_map(|response| &response.tenants).map(String::as_str));
+        let own = self.deletion_records.load(Ordering::Relaxed);
+        if !unreachable.is_empty() || responses.iter().any(|r| r.deletion_records != own) {
+            self.records_may_differ.notify_one();
+        }
+        (unreachable.is_empty(), responses.iter().any(|response| response.lists_bucket))
     }
 
     /// Discovers tenants periodically. Never returns.
     pub(crate) async fn discover_periodically(&self) {
         let (interval, mut delay) = (self.config.poll_interval.0, MIN_RETRY_DELAY);
+        let mut is_listed_elsewhere = false;
         loop {
             self.discover_in_heads();
-            if tokio::join!(self.discover_in_bucket(), self.discover_on_nodes()) == (true, true) {
+            let must_list = !is_listed_elsewhere
+                || self.is_owner()
+                || !self.knows_all_tenants.load(Ordering::Acquire);
+            let in_bucket = async { !must_list || self.discover_for_cluster().await };
+            let (has_bucket, (has_nodes, has_lister)) =
+                tokio::join!(in_bucket, self.discover_on_nodes());
+            is_listed_elsewhere = has_lister;
+            if has_bucket && has_nodes {
                 self.knows_all_tenants.store(true, Ordering::Release);
                 delay = interval;
             }
@@ -108,15 +139,17 @@ impl TenantManager {
 }
 
 /// Returns the names of the tenants that a node knows.
-async fn names_on_node(channel: Channel) -> Result<Vec<String>, Status> {
+async fn names_on_node(channel: Channel) -> Result<TenantNamesResponse, Status> {
     let mut client = TenantsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     match client.names(TenantNamesRequest {}).await {
         // Release 0.1.0 reports only the usage, which includes names that were merely queried.
         Err(status) if status.code() == Code::Unimplemented => {
             let mut all = client.usage(TenantUsageRequest::default()).await?.into_inner().tenants;
             all.retain(|_, usage| usage.active_series + usage.rule_evaluations > 0);
-            Ok(all.into_keys().collect())
+            // That release does not report its deletion records, so they count as different.
+            let tenants = all.into_keys().collect();
+            Ok(TenantNamesResponse { tenants, deletion_records: u64::MAX, lists_bucket: false })
         }
-        response => Ok(response?.into_inner().tenants),
+        response => Ok(response?.into_inner()),
     }
 }

@@ -1,6 +1,7 @@
 //! The `Tenants` gRPC service, which every node serves.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use tonic::{Request, Response, Status};
@@ -33,7 +34,11 @@ impl Tenants for TenantManager {
     ) -> Result<Response<v1::TenantNamesResponse>, Status> {
         self.discover_in_heads();
         let tenants = self.deps.tenants.known.all().iter().map(ToString::to_string).collect();
-        Ok(Response::new(v1::TenantNamesResponse { tenants }))
+        Ok(Response::new(v1::TenantNamesResponse {
+            tenants,
+            deletion_records: self.deletion_records.load(Ordering::Relaxed),
+            lists_bucket: self.is_owner() && self.bucket().problem().is_none(),
+        }))
     }
 
     async fn announce(

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use prometheus::{PullingGauge, Registry};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 use varve_bucket::{Catalog, ObjectPath};
 use varve_cluster::{Cluster, RoleMembersFn};
 use varve_model::{Error, TenantId};
@@ -32,6 +33,8 @@ const LONGEST_ROUND: Duration = Duration::from_secs(3600);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum delay before a failed read of the deletions is retried.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Number of poll intervals between reads of the deletions while all nodes know the same records.
+const POLLS_PER_RELOAD: u32 = 15;
 
 /// The size of a tenant's blocks in one catalog version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +110,10 @@ pub struct TenantManager {
     pub(crate) deps: Deps,
     /// The deletion records as last read. The lock is held while they are read again.
     pub(crate) records: tokio::sync::Mutex<Records>,
+    /// The number of records in the bucket, including superseded ones, according to `records`.
+    pub(crate) deletion_records: AtomicU64,
+    /// Notified if another node may know other records than this one.
+    pub(crate) records_may_differ: Notify,
     /// The usage of the whole cluster at the last poll. Empty unless this node is the owner.
     pub(crate) cluster_usage: Arc<Mutex<UsageByTenant>>,
     /// Whether a discovery has reached the bucket and all nodes since this process started.
@@ -135,6 +142,8 @@ impl TenantManager {
             config,
             deps,
             records: tokio::sync::Mutex::default(),
+            deletion_records: AtomicU64::new(0),
+            records_may_differ: Notify::new(),
             cluster_usage,
             knows_all_tenants: AtomicBool::new(false),
         });
@@ -166,7 +175,7 @@ impl TenantManager {
         }
     }
 
-    fn is_owner(&self) -> bool {
+    pub(crate) fn is_owner(&self) -> bool {
         let ingesters = (self.deps.ingesters)();
         !ingesters.nodes.is_empty() && ingesters.owns(OWNERSHIP_KEY)
     }
@@ -184,12 +193,21 @@ impl TenantManager {
         }
     }
 
-    /// Reads the deletions periodically, in case a notification was lost.
+    /// Reads the deletions whenever a discovery shows that a notification may have been lost, and
+    /// periodically in case all nodes have missed a change.
     async fn track_deletions(&self, mut is_current: bool) {
         let interval = self.config.poll_interval.0;
         let watchdog = Watchdog::start("tenant_deletion", interval, LONGEST_ROUND);
+        let mut read_at = Instant::now();
         loop {
-            sleep(if is_current { interval } else { interval.min(MAX_RETRY_DELAY) }).await;
+            let delay = if is_current { interval } else { interval.min(MAX_RETRY_DELAY) };
+            let may_differ = timeout(delay, self.records_may_differ.notified()).await.is_ok();
+            let is_due = read_at.elapsed() >= interval.saturating_mul(POLLS_PER_RELOAD);
+            if is_current && !may_differ && !is_due {
+                watchdog.completed();
+                continue;
+            }
+            read_at = Instant::now();
             let result = self.reload_deletions().await;
             is_current = result.is_ok();
             match result {
