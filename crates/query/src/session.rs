@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -98,6 +99,14 @@ impl Reader {
     #[must_use]
     pub fn for_rules(self) -> Self {
         Self { is_for_rules: true, ..self }
+    }
+
+    /// Makes the sessions of this reader cause no background refreshes of the catalog. These cost
+    /// bucket requests, and are useless if the latency of the queries does not matter.
+    #[must_use]
+    pub fn without_refresh_ahead(self) -> Self {
+        let ahead = RefreshAhead::new(Catalog::clone(&self.catalog), Duration::ZERO);
+        Self { ahead, ..self }
     }
 
     /// Returns the meter to which this reader's sessions report their costs.

@@ -125,6 +125,9 @@ impl Querier for Service {
         if is_internal {
             copy.reader = copy.reader.for_rules();
         }
+        if copy.caller.is_builtin {
+            copy.reader = copy.reader.without_refresh_ahead();
+        }
         Some(Arc::new(copy))
     }
 
