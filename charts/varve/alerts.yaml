@@ -136,6 +136,13 @@ groups:
           summary: "Varve cannot access its object storage bucket."
           description: "Bucket requests from {{ $labels.job }} are failing. Queries that need blocks may fail, and ingester disks are filling up."
           runbook_url: docs/operations/runbooks.md#varvebucketunavailable
+      - alert: VarveBucketUnsuitable
+        expr: min by (job) (varve_bucket_suitable) == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The object store has lost a feature that Varve relies on."
+          description: "{{ $labels.job }} has suspended commits and deletions. Ingester disks are filling up."
+          runbook_url: docs/operations/runbooks.md#varvebucketunsuitable
       - alert: VarveDiskAlmostFull
         expr: varve_ingester_disk_used_ratio > 0.85
         for: 15m

@@ -15,7 +15,7 @@ use futures::TryStreamExt;
 use object_store::{Attributes, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 use prometheus::Registry;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
 use varve_disk::Disk;
 use varve_runtime::trace::Span;
 
@@ -26,7 +26,8 @@ use crate::metrics::Metrics;
 use crate::open::{StorePair, is_remote, open};
 use crate::paths::ObjectPath;
 use crate::retry::within;
-use crate::{BucketConfig, BucketError, Defect, Result, storage_class};
+use crate::suitability::{CREATE_PROBE_AGE, DELETE_PROBE_AGE, Suitability};
+use crate::{BucketConfig, BucketError, Result, storage_class};
 
 /// Maximum duration of one attempt to list a directory, in addition to `bucket.client.timeout`.
 const LIST_DIR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,8 +85,7 @@ pub(crate) struct Inner {
 /// The state that only a bucket on a server needs.
 pub(crate) struct Remote {
     hedger: Hedger,
-    /// The result of the check of the store, once it has completed.
-    pub(crate) defects: OnceCell<Vec<Defect>>,
+    pub(crate) suitability: Suitability,
     /// The number of the last intent, if the process is the single writer.
     intents: Mutex<u64>,
 }
@@ -109,7 +109,8 @@ impl Bucket {
         let StorePair { plain, retrying } = open(url, config)?;
         let (config, url) = (config.clone(), url.to_owned());
         let hedger = Hedger::new(config.max_hedged_percent);
-        let remote = Remote { hedger, defects: OnceCell::new(), intents: Mutex::default() };
+        let remote =
+            Remote { hedger, suitability: Suitability::default(), intents: Mutex::default() };
         let (health, remote) = (Arc::default(), is_remote(&url).then(|| Arc::new(remote)));
         let has_clock = !url.starts_with("memory://");
         Ok(Self(Arc::new(Inner {
@@ -294,14 +295,18 @@ impl Bucket {
     /// each caller. If a response is lost and the retry finds an existing object, this method
     /// compares the object with `bytes` to determine whether its own earlier attempt created it.
     ///
-    /// The first call checks the store, and all calls fail if it is unsuitable
-    /// ([`Bucket::verify`]).
+    /// The first call checks the store. Fails with `Unsuitable` while the store has a defect.
     pub async fn put_if_absent(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
-        self.verify().await?;
-        match self.0.remote.as_ref().filter(|_| self.0.config.single_writer) {
-            Some(remote) => self.create_as_single_writer(path, bytes, &remote.intents).await,
-            None => self.create(path, bytes).await,
+        self.check_once().await?;
+        self.require_recent_probe(CREATE_PROBE_AGE).await?;
+        if let Some(remote) = self.0.remote.as_ref().filter(|_| self.0.config.single_writer) {
+            return self.create_as_single_writer(path, bytes, &remote.intents).await;
         }
+        let outcome = self.create(path, bytes.clone()).await?;
+        if outcome == PutOutcome::Created {
+            self.read_back(path, &bytes);
+        }
+        Ok(outcome)
     }
 
     /// Sends a conditional create, without regard to whether the store honors the condition.
@@ -336,7 +341,16 @@ impl Bucket {
     }
 
     /// Deletes an object. Succeeds if the object does not exist.
+    ///
+    /// Fails with `Unsuitable` while the store has a defect. A commit may then have been overwritten,
+    /// so an object that seems unreferenced may still be needed.
     pub async fn delete(&self, path: &ObjectPath) -> Result<()> {
+        self.require_recent_probe(DELETE_PROBE_AGE).await?;
+        self.delete_unchecked(path).await
+    }
+
+    /// Deletes an object like [`Bucket::delete`], even if the store is unsuitable.
+    pub(crate) async fn delete_unchecked(&self, path: &ObjectPath) -> Result<()> {
         let store = &self.0.plain;
         let delete = |_| async {
             match store.delete(path.inner()).await {

@@ -2,10 +2,9 @@
 //!
 //! Several S3-compatible servers accept a conditional create and overwrite the object anyway, and
 //! some do so only under concurrency. Processes would then overwrite each other's catalog versions.
-//! No conditional create is sent to a remote store before the store has passed this check.
+//! `suitability.rs` decides when the checks run, and acts on their results.
 
 use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
@@ -21,8 +20,8 @@ const RACERS: usize = 3;
 /// Number of objects that the creates race for, all at the same time. SeaweedFS 4.09 has several
 /// winners in at least 70% of all races, so it is very unlikely to pass all of them.
 const RACES: usize = 12;
-/// Interval between attempts to check a bucket that is unreachable or read-only.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Number of objects that brief checks choose from, so that processes rarely wait for each other.
+const EXISTING_OBJECTS: u8 = 8;
 const CONTENT: Bytes = Bytes::from_static(b"0123456789");
 
 /// A required feature that an object store lacks.
@@ -39,6 +38,23 @@ pub enum Defect {
 }
 
 impl Defect {
+    const ALL: [Self; 4] =
+        [Self::IgnoresCreate, Self::RacyCreate, Self::NoRangedReads, Self::IncompleteListing];
+
+    /// Returns the name under which the defect is recorded in the bucket.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::IgnoresCreate => "ignores-create",
+            Self::RacyCreate => "racy-create",
+            Self::NoRangedReads => "no-ranged-reads",
+            Self::IncompleteListing => "incomplete-listing",
+        }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|defect| defect.name() == name)
+    }
+
     /// Returns whether the store is usable despite this defect if only one process writes to it.
     pub fn allows_single_writer(self) -> bool {
         matches!(self, Self::IgnoresCreate | Self::RacyCreate)
@@ -70,8 +86,7 @@ impl Bucket {
     /// # Errors
     /// Fails if the bucket is unreachable or not writable. Its suitability is then unknown.
     pub async fn check(&self) -> Result<Vec<Defect>> {
-        let dir = paths::checks()
-            .join(&Ulid::from(u128::from_le_bytes(varve_runtime::random_bytes())).to_string());
+        let dir = paths::checks().join(&unique_name());
         let objects: Vec<_> = (0..=RACES).map(|number| dir.join(&number.to_string())).collect();
         // Test the storage class now, because the first block is uploaded hours later.
         self.put_in_class(&objects[0], CONTENT).await?;
@@ -82,50 +97,42 @@ impl Bucket {
             Ok([creates, ranges, listing].into_iter().flatten().collect())
         };
         let defects = defects.await;
-        join_all(objects.iter().map(|path| self.delete(path))).await;
+        join_all(objects.iter().map(|path| self.delete_unchecked(path))).await;
         defects
     }
 
-    /// Checks a remote store once per process. Concurrent callers share the check, and it continues
-    /// if they are canceled.
-    ///
-    /// # Errors
-    /// Returns `Unsuitable` if the store has a defect that the configuration does not waive. Any
-    /// other error is temporary, and the next call checks again.
-    pub async fn verify(&self) -> Result<()> {
-        let Some(remote) = &self.0.remote else { return Ok(()) };
-        let defects = match remote.defects.get() {
-            Some(defects) => defects.clone(),
-            None => {
-                let (bucket, remote) = (self.clone(), remote.clone());
-                let check =
-                    async move { remote.defects.get_or_try_init(|| bucket.check()).await.cloned() };
-                let failed = |error| BucketError::task_failed(&paths::checks(), error);
-                tokio::spawn(check).await.map_err(failed)??
-            }
-        };
-        self.require_suitable(defects)
-    }
-
-    /// Returns the error of [`Bucket::verify`] once the store has turned out to be unsuitable. Never
-    /// returns for a suitable store. Keeps trying while the bucket is unreachable or read-only.
-    pub async fn wait_until_unsuitable(self) -> BucketError {
-        loop {
-            match self.verify().await {
-                Ok(()) => return std::future::pending().await,
-                Err(error @ BucketError::Unsuitable { .. }) => return error,
-                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
-            }
+    /// Tests create-if-absent with one request. If `races` is set, also runs one race.
+    pub(crate) async fn check_briefly(&self, races: bool) -> Result<Option<Defect>> {
+        let [random] = varve_runtime::random_bytes::<1>();
+        let existing = paths::checks().join(&format!("existing-{}", random % EXISTING_OBJECTS));
+        // The first create also succeeds if the object does not exist yet.
+        if self.create(&existing, unique_name().into()).await? == PutOutcome::Created
+            && self.create(&existing, unique_name().into()).await? == PutOutcome::Created
+        {
+            return Ok(Some(Defect::IgnoresCreate));
         }
+        if !races {
+            return Ok(None);
+        }
+        let path = paths::checks().join(&unique_name());
+        let winners = self.race(&path).await;
+        // A leftover test object is harmless.
+        let _ = self.delete_unchecked(&path).await;
+        Ok((winners? > 1).then_some(Defect::RacyCreate))
     }
 
     /// Returns `Unsuitable` if the configuration does not waive all of `defects`.
-    pub fn require_suitable(&self, mut defects: Vec<Defect>) -> Result<()> {
-        defects.retain(|defect| !(self.0.config.single_writer && defect.allows_single_writer()));
+    pub fn require_suitable(&self, defects: Vec<Defect>) -> Result<()> {
+        let defects = self.without_waived(defects);
         match defects.is_empty() {
             true => Ok(()),
             false => Err(BucketError::Unsuitable { url: self.url().to_owned(), defects }),
         }
+    }
+
+    pub(crate) fn without_waived(&self, mut defects: Vec<Defect>) -> Vec<Defect> {
+        defects.retain(|defect| !(self.is_single_writer() && defect.allows_single_writer()));
+        defects
     }
 
     async fn check_creates(
@@ -165,4 +172,8 @@ impl Bucket {
             && self.list(dir).await?.iter().any(|object| object.path == *path);
         Ok((!is_complete).then_some(Defect::IncompleteListing))
     }
+}
+
+fn unique_name() -> String {
+    Ulid::from_bytes(varve_runtime::random_bytes()).to_string()
 }

@@ -33,6 +33,7 @@ mod probe;
 mod retry;
 mod single_writer;
 mod storage_class;
+mod suitability;
 mod upload;
 
 pub use bucket::{Bucket, DirListing, ObjectInfo, PutOutcome};

@@ -22,6 +22,8 @@ pub struct Metrics {
     pub(crate) seconds: HistogramVec,
     /// 1 if the last read and the last write both succeeded, 0 otherwise.
     pub(crate) up: IntGauge,
+    /// 0 while the store is known to lack a required feature, 1 otherwise.
+    pub(crate) suitable: IntGauge,
     /// Commits by outcome: committed, duplicate, refused, failed.
     pub(crate) commits: IntCounterVec,
     /// Commit attempts that lost to another committer.
@@ -82,6 +84,12 @@ impl Metrics {
             "Whether the most recent bucket read and write both succeeded (1) or not (0).",
         );
         up.set(1);
+        let suitable = gauge(
+            "varve_bucket_suitable",
+            "0 while commits and deletions are suspended because the object store lacks a required \
+             feature, and 1 otherwise.",
+        );
+        suitable.set(1);
         let c = |name: &str, help: &str, labels: &[&str]| counter(registry, name, help, labels);
         let s = |name: &str, help: &str| single(registry, name, help);
         Self {
@@ -111,6 +119,7 @@ impl Metrics {
             ),
             seconds: register(registry, seconds),
             up,
+            suitable,
             commits: c(
                 "varve_catalog_commits_total",
                 "Number of catalog changes by outcome: committed, duplicate (already committed), \

@@ -17,7 +17,9 @@
 //! __varve/written                               written by the health probe
 //! __varve/clock                                 written to read the store's clock
 //! __varve/retention/<hash>.json                 the retention settings of a compactor
-//! __varve/check/<ulid>/<n>                      temporary objects of the startup check
+//! __varve/check/<ulid>/<n>                      temporary objects of the check of the store
+//! __varve/check/existing-<n>                    an object that the check tries to create again
+//! __varve/unsuitable                            marker: the defects of the store, one per line
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
@@ -102,6 +104,11 @@ pub fn probe() -> ObjectPath {
 /// Returns the directory in which the check of the object store creates its objects.
 pub(crate) fn checks() -> ObjectPath {
     probe().join("check")
+}
+
+/// Returns the path of the marker that suspends creates and deletions in all processes.
+pub(crate) fn unsuitable() -> ObjectPath {
+    probe().join("unsuitable")
 }
 
 /// Returns the directory that holds a single writer's intents to create the object at `path`.

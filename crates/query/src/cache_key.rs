@@ -55,8 +55,8 @@ impl Session {
         let (version, mut names) = (snapshot.version(), Vec::new());
         for Selection { matchers, range, .. } in selections {
             let range = crate::select::with_start(*range);
-            for head in self.query_heads(version, range, &estimate::estimate_call(matchers)).await?
-            {
+            let call = estimate::estimate_call(matchers);
+            for head in self.query_heads(self.settled_version(&snapshot), range, &call).await? {
                 if head.value.series > 0
                     || seam::check(version, head.released_at) != SeamAction::Closed
                 {

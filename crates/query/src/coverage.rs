@@ -32,6 +32,8 @@ pub struct Coverage {
     /// Whether the bucket was unavailable. If so, `catalog_version` is only the last known version.
     /// The result then includes all written samples, but ignores later imports and deletions.
     pub without_bucket: bool,
+    /// Whether the object store is unsuitable, so that the catalog may have lost commits.
+    pub unsuitable_bucket: bool,
     /// Number of blocks that were selected, including the blocks that filters then skipped.
     pub blocks: u64,
     /// The resolutions of the selected blocks.
@@ -86,6 +88,7 @@ impl Coverage {
     pub fn add(&mut self, other: Self) {
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
+        self.unsuitable_bucket |= other.unsuitable_bucket;
         self.rolled_back |= other.rolled_back;
         self.blocks += other.blocks;
         self.resolutions = self.resolutions.union(other.resolutions);
@@ -103,6 +106,11 @@ impl Coverage {
                 self.catalog_version
             )
         });
+        let unsuitable_bucket = self.unsuitable_bucket.then(|| {
+            "the bucket is unsuitable for Varve: recent changes to the catalog, such as imports and \
+             deletions, may be missing from this result"
+                .to_owned()
+        });
         let rolled_back = self.rolled_back.then(|| {
             "recent samples may be missing: the catalog in the bucket has been rolled back"
                 .to_owned()
@@ -112,6 +120,7 @@ impl Coverage {
             .cloned()
             .chain(self.lost.iter().map(Loss::to_string))
             .chain(without_bucket)
+            .chain(unsuitable_bucket)
             .chain(rolled_back)
     }
 

@@ -97,7 +97,7 @@ impl Session {
         let planned = planned.map(|plan| plan.for_request(purpose, matchers));
         // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
-        let heads = self.query_heads(snapshot.version(), range, &call);
+        let heads = self.query_heads(self.settled_version(&snapshot), range, &call);
         let blocks = async { self.query_planned(planned?, &call).await }.map(Ok);
         // Poll the block reads first, so that their requests are sent before an in-process head
         // read occupies this thread.

@@ -182,7 +182,8 @@ impl Session {
 
     /// Returns the coverage of the reads so far.
     pub fn coverage(&self) -> Coverage {
-        self.coverage.lock().clone()
+        let unsuitable_bucket = self.reader.catalog.bucket().suspension().is_some();
+        Coverage { unsuitable_bucket, ..self.coverage.lock().clone() }
     }
 
     /// Returns a session for the series in `hash_range`. It starts with this session's catalog

@@ -28,6 +28,8 @@ const SHARE_FOR: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between two checks of all catalogs of a partition.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Time after shipping at which a concurrent commit can no longer overwrite the ingester's commit.
+const CHECK_DELAY_AFTER_SHIPPING: Duration = Duration::from_secs(5);
 /// The interval between two checks per tenant, which limits the request rate.
 const CHECK_INTERVAL_PER_TENANT: Duration = Duration::from_secs(1);
 /// Maximum number of catalogs that one partition reads concurrently.
@@ -42,7 +44,11 @@ pub(crate) struct CatalogReads(Mutex<HashMap<TenantId, CatalogRead>>);
 
 impl Ingester {
     /// Returns the cuts that were shipped at least `age` ago and that the catalog is known to contain.
+    /// Returns no cuts while the store is unsuitable.
     pub(crate) async fn cuts_to_release(&self, hosted: &HostedReplica, age: Duration) -> Vec<Cut> {
+        if self.catalog.bucket().suspension().is_some() {
+            return Vec::new();
+        }
         let (since, mut confirmed) = (shared_since(), Vec::new());
         for shipped in hosted.partition.shipped_cuts(age) {
             match self.confirm_cut(hosted, shipped, since).await {
@@ -109,6 +115,7 @@ impl Ingester {
         }
         tracing::error!(%tenant, partition = hosted.id, window_end = cut.window_end, version, "the catalog has lost a shipped block, shipping it again");
         self.metrics.lost_commits.inc();
+        self.catalog.bucket().suspect_lost_write();
         *hosted.next_catalog_check.lock() = None;
         Ok(false)
     }
@@ -131,6 +138,15 @@ impl Ingester {
                 format!("failed to read the catalog of tenant {tenant} within {READ_TIMEOUT:?}");
             Err(IngesterError::CatalogCheck(Error::new(ErrorKind::Unavailable, text)))
         })
+    }
+
+    /// Schedules a check of the commits that a partition has just made. Readers rely on the heads to
+    /// notice a lost commit soon (`Catalog::is_settled`).
+    pub(crate) fn check_catalogs_soon(&self, hosted: &HostedReplica) {
+        if self.catalog.bucket().has_concurrent_remote_writers() {
+            let mut next = hosted.next_catalog_check.lock();
+            *next = next.map(|_| Instant::now() + CHECK_DELAY_AFTER_SHIPPING);
+        }
     }
 
     /// Compares everything that a partition has shipped with the catalogs, if a check is due. A
@@ -233,6 +249,7 @@ impl Ingester {
                 *version = self.ship_tenant(hosted, &pending_blocks, cut, tenant).await?.0;
             }
             hosted.partition.shipped(&cut, versions).await?;
+            self.check_catalogs_soon(hosted);
         }
         Ok(())
     }

@@ -221,6 +221,7 @@ impl Ingester {
             "before-shipped"
         )));
         hosted.partition.shipped(&cut, versions).await?;
+        self.check_catalogs_soon(hosted);
         failpoint!("ship.after-shipped", |_| Err(crate::IngesterError::Failpoint("after-shipped")));
         tracing::info!(
             partition = hosted.id,

@@ -10,8 +10,8 @@ use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
 
 use super::{
-    FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, days_ago, ship_and_release, temp_dir, tool,
-    write,
+    FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago,
+    ship_and_release, temp_dir, tool, wait_for_problem, write,
 };
 use crate::BINARY;
 use crate::nodes::assert_start_fails;
@@ -56,6 +56,67 @@ fn node_that_starts_without_its_bucket_checks_it_before_the_first_commit() {
     bucket.proxy.set_rule(|_| Fault::IgnoreCondition);
     let response = varve.try_ship();
     assert!(response.status != 200 && response.body.contains("is unsuitable"), "{}", response.body);
+}
+
+#[test]
+fn node_reports_a_store_that_becomes_unsuitable_and_restarts_on_it() {
+    let (dir, bucket) = (temp_dir(), FaultyBucket::start());
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&bucket.config("")).started();
+    write(&varve, "m", days_ago(3));
+    varve.ship();
+    bucket.proxy.set_rule(|_| Fault::IgnoreCondition);
+    let mut samples = 10;
+    wait_for("shipping is refused", TIMEOUT, || {
+        write(&varve, "m", days_ago(2) + samples * 1000);
+        samples += 10;
+        varve.try_ship().body.contains("is unsuitable").then_some(())
+    });
+    let assert_suspended = |varve: &Varve| {
+        wait_for_problem(varve, "it ignores create-if-absent");
+        assert_eq!(varve.metric("varve_bucket_suitable"), 0.0);
+        let (count, warnings) = count_and_warnings(varve, "m");
+        assert!(count == samples as u64 && warnings.contains("unsuitable"), "{count} {warnings}");
+    };
+    assert_suspended(&varve);
+    varve.kill();
+    varve.start();
+    assert_suspended(&varve);
+
+    varve.kill();
+    bucket.proxy.set_rule(|_| Fault::None);
+    varve.start();
+    wait_for("shipping resumes", TIMEOUT, || (varve.try_ship().status == 200).then_some(()));
+    wait_for("the result has no warning", TIMEOUT, || {
+        (count_and_warnings(&varve, "m") == (samples as u64, String::new())).then_some(())
+    });
+}
+
+/// Three ingesters commit the same catalog version at once, and the store accepts all their creates.
+#[test]
+#[ignore = "long tier"]
+fn results_stay_complete_when_concurrent_commits_overwrite_each_other() {
+    let (dir, bucket) = (temp_dir(), FaultyBucket::start());
+    let limits = "limits: {inline: {defaults: {partitions: 6}}}";
+    let config = format!("{limits}\n{}", bucket.config(""));
+    let mut nodes =
+        ["a", "b", "c"].map(|name| Varve::new(BINARY, name, dir.path()).config(&config));
+    nodes.iter_mut().for_each(Varve::start);
+    bucket.proxy.set_rule(|_| Fault::CheckThenWrite);
+    let mut samples = 0;
+    // The commits overlap once the leaders have spread over the nodes.
+    wait_for("a node finds the defect", 3 * TIMEOUT, || {
+        write(&nodes[0], "m", days_ago(1) + samples * 1000);
+        samples += 10;
+        nodes[0].try_ship();
+        for node in &nodes {
+            assert_eq!(count_and_warnings(node, "m").0, samples as u64);
+        }
+        nodes.iter().any(|node| node.metric("varve_bucket_suitable") == 0.0).then_some(())
+    });
+    wait_for_problem(&nodes[0], "several concurrent create-if-absent requests");
+    for node in &nodes {
+        assert_eq!(count_and_warnings(node, "m").0, samples as u64);
+    }
 }
 
 #[test]

@@ -17,6 +17,9 @@ use crate::paths;
 
 /// Interval at which a reader compares its cached version with the bucket, in milliseconds.
 const VERIFY_INTERVAL_MS: i64 = 60_000;
+/// Time after a commit within which ingesters and readers notice that it was overwritten, in
+/// milliseconds.
+const SETTLE_TIME_MS: i64 = 2 * VERIFY_INTERVAL_MS;
 
 impl Inner {
     /// Discards the tenant's cached versions if the bucket no longer has the newest of them, although
@@ -36,6 +39,7 @@ impl Inner {
             {
                 tracing::warn!(%tenant, version = cached.version(), "the catalog in the bucket has been rolled back or overwritten");
                 *state.cache.lock() = Default::default();
+                self.bucket.suspect_lost_write();
             }
         }
         state.cache.lock().verified_ms = self.clock.now_ms();
@@ -57,6 +61,14 @@ impl Inner {
 }
 
 impl Catalog {
+    /// Returns whether all processes agree on the content of `snapshot`, even if the store has let
+    /// concurrent commits overwrite each other. Makes no request.
+    pub fn is_settled(&self, snapshot: &Snapshot) -> bool {
+        let age_ms = self.0.clock.now_ms().saturating_sub(snapshot.created_ms());
+        !self.bucket().has_concurrent_remote_writers()
+            || (age_ms >= SETTLE_TIME_MS && self.bucket().suspension().is_none())
+    }
+
     /// Returns the newest version like [`Catalog::refresh`], but also detects a rollback that has
     /// just happened. Usually costs two requests.
     ///

@@ -15,3 +15,4 @@ mod rebuild;
 mod round_trips;
 mod s3_faults;
 mod store;
+mod suitability;

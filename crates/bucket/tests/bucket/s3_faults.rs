@@ -60,7 +60,12 @@ fn delete_ignores_a_missing_key_but_no_other_error() {
         let error =
             format!("<Key>some/prefix/missing</Key><Code>{code}</Code><Message>-</Message>");
         let body = format!("<DeleteResult><Error>{error}</Error></DeleteResult>");
-        proxy.set_rule(move |_| Fault::Respond(body.clone()));
+        // The create and the read belong to the check that precedes a deletion.
+        proxy.set_rule(move |request| match request.method.as_str() {
+            "PUT" => Fault::Status(412),
+            "GET" => Fault::Status(404),
+            _ => Fault::Respond(body.clone()),
+        });
         assert_eq!(runtime.block_on(bucket.delete(&path)).is_ok(), is_ok, "{code}");
     }
 }

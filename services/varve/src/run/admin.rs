@@ -251,6 +251,7 @@ impl ProcessAdmin {
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
         own.into_iter()
             .flatten()
+            .chain(self.catalog.get().and_then(|c| super::suitability::problem(c.bucket())))
             .chain(disk_problems)
             .chain(tasks)
             .chain(compactor)

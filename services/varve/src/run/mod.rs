@@ -24,6 +24,7 @@ mod roles;
 mod ruler;
 mod store;
 mod store_api;
+mod suitability;
 mod table_store;
 mod tasks;
 mod tenants;
@@ -209,7 +210,6 @@ pub(crate) async fn serve(
     let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &registry)?;
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
     tokio::spawn(bucket.clone().watch(writes));
-    let mut unsuitable = tokio::spawn(bucket.clone().wait_until_unsuitable());
     let catalog =
         Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
     let known = Arc::clone(&tenants);
@@ -227,6 +227,7 @@ pub(crate) async fn serve(
 
     let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
     let _ = admin.cluster.set(cluster.clone());
+    suitability::spawn_checks(&bucket, &cluster);
     let process = Arc::clone(&admin);
     cluster.set_problems(move || process.problems());
     // Serve the same routes over TCP and in memory, so that single-process and distributed
@@ -255,7 +256,7 @@ pub(crate) async fn serve(
     let mut signal = pin!(stop_signal()?);
     let topology = tokio::select! {
         joined = cluster.joined() => joined?,
-        error = &mut unsuitable => return Err(error?.into()),
+        error = suitability::refuse_new_cluster(&bucket, &cluster) => return Err(error.into()),
         name = &mut signal => {
             tracing::info!(signal = name, "stopping before joining the cluster");
             return Ok(());
@@ -310,7 +311,6 @@ pub(crate) async fn serve(
     tokio::select! {
         () = become_ready => {}
         name = signal => tracing::info!(signal = name, "stopping"),
-        error = unsuitable => shared.shutdown.fail(error?),
         () = shared.shutdown.requested() => tracing::info!("stopping after an internal shutdown request"),
     }
     admin.ready.store(false, Ordering::Release);
