@@ -386,9 +386,17 @@ impl Bucket {
 
     /// Lists the objects and subdirectories directly in a directory, fetching all pages.
     pub async fn list_dir(&self, dir: &ObjectPath) -> Result<DirListing> {
+        self.list_dir_within(dir, self.0.config.timeout(0) + LIST_DIR_TIMEOUT).await
+    }
+
+    /// Lists a directory like [`Bucket::list_dir`], with `timeout` for each attempt.
+    pub(crate) async fn list_dir_within(
+        &self,
+        dir: &ObjectPath,
+        timeout: Duration,
+    ) -> Result<DirListing> {
         let store = &self.0.retrying;
         let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
-        let timeout = self.0.config.timeout(0) + LIST_DIR_TIMEOUT;
         let result = self.run("list", dir, timeout, |_| store.list_with_delimiter(prefix)).await?;
         let name = |p: object_store::path::Path| ObjectPath::listed(p).file_name().to_owned();
         let dirs: BTreeSet<String> = result.common_prefixes.into_iter().map(name).collect();

@@ -19,6 +19,8 @@ use crate::{Bucket, BucketConfig, BucketError};
 
 /// Interval between health probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// The timeout of a probe's requests, as a multiple of `bucket.client.first_byte_timeout`.
+const PROBE_TIMEOUT_FACTOR: u32 = 5;
 /// Minimum interval between log lines about retries.
 const RETRY_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -138,8 +140,10 @@ impl Bucket {
     ///
     /// The probes also test writes if `writes` is set. Never returns.
     pub async fn watch(self, writes: bool) {
-        // Disable retries, which would delay the detection of a problem.
-        let config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
+        // Retries and the usual timeout would delay the detection of a problem.
+        let mut config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
+        let timeout = config.first_byte_timeout.0.saturating_mul(PROBE_TIMEOUT_FACTOR);
+        config.timeout.0 = config.timeout.0.min(timeout);
         let retrying = Arc::clone(&self.0.plain);
         let once = Self(Arc::new(Inner { retrying, config, ..(*self.0).clone() }));
         let watchdog = Watchdog::start("bucket_probe", PROBE_INTERVAL, Duration::ZERO);

@@ -38,7 +38,7 @@ impl Probe {
         let value = if is_full { None } else { bucket.get(&path, MAX_BYTES).await.ok() };
         // Only a listing distinguishes a missing bucket from a missing object.
         if value.is_none() {
-            let _ = bucket.list_dir(&paths::probe()).await;
+            let _ = bucket.list_dir_within(&paths::probe(), bucket.0.config.timeout(0)).await;
             self.last_full_probe = Some(Instant::now());
         }
         let is_unchanged = value.is_some() && value == self.value;

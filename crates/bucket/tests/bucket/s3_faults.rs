@@ -93,3 +93,26 @@ fn multipart_upload_has_the_storage_class() {
     let (is_multipart, header) = classes.try_recv().unwrap();
     assert!(is_multipart && header.is_some_and(|class| class == "GLACIER_IR"));
 }
+
+#[test]
+fn probe_reports_a_server_that_never_responds_after_ten_seconds() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    // The connection timeout would also expire, because the paused clock does not wait for I/O.
+    let options = [
+        ("aws_endpoint", endpoint.as_str()),
+        ("aws_skip_signature", "true"),
+        ("connect_timeout", "1h"),
+    ];
+    let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    runtime.unwrap().block_on(async {
+        let bucket = open("s3://b", options.into());
+        tokio::spawn(bucket.clone().watch(true));
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        let problem = bucket.problem().expect("the probe has timed out");
+        assert!(problem.summary.contains("is unavailable"), "{problem:?}");
+        assert!(problem.error.contains("no response within 10 s"), "{problem:?}");
+    });
+}
