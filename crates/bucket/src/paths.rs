@@ -119,7 +119,12 @@ pub(crate) fn intents(path: &ObjectPath) -> ObjectPath {
 
 /// Returns the directory that records the selectors of a tenant's queries.
 pub fn queried(tenant: &TenantId) -> ObjectPath {
-    probe().join("queried").join(tenant.as_str())
+    queried_tenants().join(tenant.as_str())
+}
+
+/// Returns the directory that has a subdirectory for each tenant that has been queried.
+pub(crate) fn queried_tenants() -> ObjectPath {
+    probe().join("queried")
 }
 
 /// Returns the directory of the cluster table.

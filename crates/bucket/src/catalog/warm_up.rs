@@ -12,8 +12,29 @@ use crate::paths;
 
 /// Number of leaves that are read concurrently.
 const LEAVES_IN_FLIGHT: usize = 64;
+/// Maximum number of tenants for which the warm-up does not depend on earlier queries.
+const FEW_TENANTS: usize = 4;
+/// Maximum number of tenants that are warmed up.
+const MAX_TENANTS: usize = 64;
 
 impl Catalog {
+    /// Returns the tenants to warm up. In a bucket with more than a few tenants, these are at most
+    /// 64 tenants whose queries have been recorded. Takes at most two listings.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub async fn tenants_to_warm_up(&self) -> Result<Vec<TenantId>> {
+        let mut tenants = self.tenants().await?;
+        if tenants.len() > FEW_TENANTS {
+            let queried = self.bucket().list_dir(&paths::queried_tenants()).await?.dirs;
+            let queried: HashSet<TenantId> =
+                queried.iter().filter_map(|name| paths::tenant_of(name)).collect();
+            tenants.retain(|tenant| queried.contains(tenant));
+            tenants.truncate(MAX_TENANTS);
+        }
+        Ok(tenants)
+    }
+
     /// Returns the number of bytes that the warm-up of all tenants may load.
     pub fn warm_up_budget(&self) -> u64 {
         self.config().leaf_cache_size.0 / 2

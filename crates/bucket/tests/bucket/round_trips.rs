@@ -14,7 +14,7 @@ use varve_block::{BlockEntry, BlockReader, BlockSpec, BlockWriter};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Bucket, CacheConfig, Change, FileCache, paths};
 use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
-use varve_model::{DAY_MS, FloatSamples, Labels, Matcher, TimeRange};
+use varve_model::{DAY_MS, FloatSamples, Labels, Matcher, TenantId, TimeRange};
 use varve_runtime::config::ByteSize;
 use varve_testkit::FaultyStore;
 use xxhash_rust::xxh3::xxh3_64;
@@ -225,4 +225,28 @@ async fn warm_up_reads_only_the_newest_leaves_that_fit_its_budget() {
     let blocks = catalog(&bucket, &clock).warm_up(&tenant, 18 << 10).await.unwrap();
     assert_eq!(blocks.iter().map(|block| block.id).collect::<Vec<_>>(), newest_first[..4]);
     assert_eq!(store.take_log().iter().filter(|call| call.contains("/leaf/")).count(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn warm_up_of_many_tenants_is_limited_to_the_queried_tenants() {
+    let ((_, bucket), clock) = (store_and_bucket(), clock());
+    let catalog = catalog(&bucket, &clock);
+    let tenants: Vec<_> = (100..200).map(|n| TenantId::new(&format!("t{n}")).unwrap()).collect();
+    let create = async |tenants: &[TenantId]| {
+        for tenant in tenants {
+            bucket.put(&paths::hint(tenant), "{}".into()).await.unwrap();
+        }
+    };
+    let record_queries = async |tenants: &[TenantId]| {
+        for tenant in tenants {
+            bucket.put(&paths::queried(tenant).join("1.json"), "{}".into()).await.unwrap();
+        }
+    };
+    create(&tenants[..2]).await;
+    assert_eq!(catalog.tenants_to_warm_up().await.unwrap(), tenants[..2]);
+    create(&tenants).await;
+    record_queries(&tenants[97..]).await;
+    assert_eq!(catalog.tenants_to_warm_up().await.unwrap(), tenants[97..]);
+    record_queries(&tenants).await;
+    assert_eq!(catalog.tenants_to_warm_up().await.unwrap().len(), 64);
 }

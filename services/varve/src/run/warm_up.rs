@@ -25,7 +25,7 @@ pub(super) async fn warm_up(catalog: Catalog, cache: Option<FileCache>, max_wait
     let (responded, first_response) = oneshot::channel::<()>();
     let task = tokio::spawn(async move {
         let started = Instant::now();
-        let tenants = match catalog.tenants().await {
+        let tenants = match catalog.tenants_to_warm_up().await {
             Ok(tenants) => tenants,
             Err(error) => {
                 tracing::info!(%error, "failed to list tenants, skipping the warm-up");
