@@ -35,6 +35,9 @@ pub struct CatalogConfig {
     /// Maximum memory for cached catalog leaves (the block lists of two-hour windows), shared by
     /// all tenants.
     pub leaf_cache_size: ByteSize,
+    /// Maximum size of the local copies of catalogs in `catalog/` under `data_dir`. The oldest copies
+    /// are evicted, and are then unavailable during a bucket outage. 0 keeps no copies.
+    pub disk_cache_size: ByteSize,
 }
 
 impl Default for CatalogConfig {
@@ -47,6 +50,7 @@ impl Default for CatalogConfig {
             commit_timeout: HumanDuration::from_secs(2 * MINUTE),
             commit_dedup_window: HumanDuration::from_secs(30 * 24 * HOUR),
             leaf_cache_size: MemoryUse::CatalogCache.default_size(),
+            disk_cache_size: ByteSize(1 << 30),
         }
     }
 }

@@ -169,7 +169,11 @@ impl LastKnown {
             manifest: snapshot.manifest().clone(),
         };
         let bytes = format::pack(&record).map_err(io::Error::other)?;
-        write_file_atomic(&RealDisk, &self.path(snapshot.tenant()), &bytes)
+        write_file_atomic(&RealDisk, &self.path(snapshot.tenant()), &bytes)?;
+        if let Some(files) = self.catalog.0.leaves.files.get() {
+            files.limit.record_write(bytes.len());
+        }
+        Ok(())
     }
 
     fn read(&self, tenant: &TenantId) -> Option<(u64, Arc<Snapshot>)> {

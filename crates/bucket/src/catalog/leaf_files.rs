@@ -11,6 +11,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,12 +19,15 @@ use varve_disk::{RealDisk, read_file};
 use varve_model::{TenantId, TimeRange};
 use varve_runtime::spawn_blocking;
 
+use super::disk_limit::DiskLimit;
 use super::format::LeafRef;
 use super::{Catalog, Snapshot};
 
 /// The leaf files of all tenants.
 pub(crate) struct LeafFiles {
     dir: PathBuf,
+    /// The size limit of `dir`, which also holds the last known versions.
+    pub(crate) limit: Arc<DiskLimit>,
     /// The tenants whose files may be read.
     enabled: Mutex<HashSet<TenantId>>,
     /// The tenants for which a file was written since their last [`Self::prune`].
@@ -32,10 +36,14 @@ pub(crate) struct LeafFiles {
 
 impl Catalog {
     /// Keeps a copy in `dir` of each leaf that is read or written from now on. Only the first call has
-    /// an effect.
+    /// an effect. All files in `dir` count toward `catalog.disk_cache_size` and can be evicted.
     pub fn keep_leaves_in(&self, dir: PathBuf) {
         let (enabled, written) = Default::default();
-        let _ = self.0.leaves.files.set(LeafFiles { dir, enabled, written });
+        let limit = Arc::new(DiskLimit::new(dir.clone(), self.config().disk_cache_size.0));
+        let files = LeafFiles { dir, limit: Arc::clone(&limit), enabled, written };
+        if self.0.leaves.files.set(files).is_ok() {
+            drop(spawn_blocking(move || limit.evict()));
+        }
     }
 }
 
@@ -58,11 +66,13 @@ impl LeafFiles {
     pub(crate) fn write(&self, tenant: &TenantId, leaf: &LeafRef, bytes: Bytes) {
         let (dir, name) = (self.tenant_dir(tenant), file_name(leaf));
         self.written.lock().insert(tenant.clone());
+        let (limit, size) = (Arc::clone(&self.limit), bytes.len());
         drop(spawn_blocking(move || {
             let written = fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join(name), bytes));
             if let Err(error) = written {
                 tracing::debug!(%error, "failed to save a catalog leaf on local disk");
             }
+            limit.record_write(size);
         }));
     }
 

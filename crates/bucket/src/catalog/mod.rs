@@ -26,6 +26,7 @@ mod config;
 mod contention;
 mod deleted_cuts;
 mod deletions;
+mod disk_limit;
 mod error;
 mod floor;
 mod format;

@@ -12,7 +12,7 @@ use object_store::memory::InMemory;
 use tokio::time::Instant;
 use varve_block::{BlockEntry, BlockReader, BlockSpec, BlockWriter};
 use varve_bucket::catalog::Cause;
-use varve_bucket::{Bucket, CacheConfig, Change, FileCache, paths};
+use varve_bucket::{Bucket, CacheConfig, Catalog, CatalogConfig, Change, FileCache, paths};
 use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
 use varve_model::{DAY_MS, FloatSamples, Labels, Matcher, TenantId, TimeRange};
 use varve_runtime::config::ByteSize;
@@ -210,6 +210,30 @@ async fn leaves_of_emptied_windows_do_not_accumulate_on_disk() {
         let files = fs::read_dir(dir.path().join("team-a.leaves")).unwrap().count();
         assert!((1..=2).contains(&files), "{files} files");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn catalog_directory_stays_within_its_size_limit() {
+    let ((_, bucket), clock, tenant) = (store_and_bucket(), clock(), tenant());
+    let dir = tempfile::tempdir().unwrap();
+    let (removed, version) = (dir.path().join("removed.leaves"), dir.path().join("b.json.zst"));
+    fs::create_dir(&removed).unwrap();
+    fs::write(removed.join("0.json.zst"), vec![0; 1 << 20]).unwrap();
+    fs::write(&version, "a last known version").unwrap();
+    let config = CatalogConfig { disk_cache_size: ByteSize(32 << 10), ..CatalogConfig::default() };
+    let querier = Catalog::open(bucket.clone(), clock.clone(), config).unwrap();
+    querier.keep_leaves_in(dir.path().to_owned());
+    // A paused clock advances only after the file operations have finished.
+    tokio::time::sleep(LATENCY).await;
+    assert!(!removed.exists());
+    for window in 0..20 {
+        querier.commit(&tenant, shipment(&bucket, &clock, cut(0, window, 0)).await).await.unwrap();
+        tokio::time::sleep(LATENCY).await;
+        // Each file occupies 4 KiB.
+        let files = fs::read_dir(dir.path().join("team-a.leaves")).unwrap().count();
+        assert!((1..8).contains(&files), "{files} files");
+    }
+    assert!(version.exists());
 }
 
 #[tokio::test(start_paused = true)]
