@@ -7,6 +7,7 @@
 mod azure;
 mod gcs;
 mod http;
+mod reload;
 mod s3;
 #[cfg(test)]
 mod tests;
@@ -48,10 +49,14 @@ impl Objstore {
     /// Fails if the file is invalid or has a field that cannot take effect. The message names the
     /// file and the field.
     pub fn read(path: &Path, variables: &mut Variables) -> Result<Settings<Self>, String> {
-        let name = path.display();
         let text = std::fs::read_to_string(path)
-            .map_err(|e| format!("failed to read objstore file {name}: {e}"))?;
-        let Settings { value, warnings } = translate(&text, variables)
+            .map_err(|e| format!("failed to read objstore file {}: {e}", path.display()))?;
+        Self::parse(path, &text, variables)
+    }
+
+    fn parse(path: &Path, text: &str, variables: &mut Variables) -> Result<Settings<Self>, String> {
+        let name = path.display();
+        let Settings { value, warnings } = translate(text, variables)
             .map_err(|e| format!("invalid objstore file {name}: {}", variables.redact(&e)))?;
         Ok(Settings { value, warnings: warnings.iter().map(|w| format!("{name}: {w}")).collect() })
     }

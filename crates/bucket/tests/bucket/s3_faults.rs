@@ -4,8 +4,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
-use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath};
-use varve_runtime::config::ByteSize;
+use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath, Objstore};
+use varve_runtime::config::{ByteSize, Variables};
 use varve_testkit::{BucketProxy, FakeGcs, Fault};
 
 use crate::common::stores::open;
@@ -68,6 +68,42 @@ fn delete_ignores_a_missing_key_but_no_other_error() {
         });
         assert_eq!(runtime.block_on(bucket.delete(&path)).is_ok(), is_ok, "{code}");
     }
+}
+
+#[test]
+fn changed_credentials_in_an_objstore_file_are_used_without_a_restart() {
+    let proxy = BucketProxy::start("http://127.0.0.1:1").unwrap();
+    proxy.set_rule(|request| {
+        let is_valid = request.headers["authorization"].to_str().unwrap().contains("=rotated/");
+        Fault::Status(if is_valid { 404 } else { 403 })
+    });
+    let (file, endpoint) =
+        (tempfile::NamedTempFile::new().unwrap(), &proxy.url()["http://".len()..]);
+    let write = |key: &str| {
+        let text = format!(
+            "{{type: S3, config: {{bucket: b, endpoint: '{endpoint}', insecure: true, region: r, \
+             access_key: {key}, secret_key: s}}}}"
+        );
+        std::fs::write(file.path(), text).unwrap();
+    };
+    write("expired");
+    Runtime::new().unwrap().block_on(async {
+        let base = BucketConfig::default();
+        let objstore = Objstore::read(file.path(), &mut Variables::default()).unwrap().value;
+        let bucket = Bucket::open_with(objstore.url(), &objstore.client(&base), Metrics::default());
+        let bucket =
+            bucket.unwrap().reload_on_change(file.path().into(), Variables::default(), base);
+        let (bucket, path) = (bucket.unwrap(), ObjectPath::from_parts(["missing"]));
+        let is_accepted = async || bucket.head(&path).await.unwrap_err().is_not_found();
+        assert!(!is_accepted().await);
+        write("rotated");
+        let accepted = async {
+            while !is_accepted().await {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), accepted).await.expect("the key is reloaded");
+    });
 }
 
 #[test]

@@ -207,7 +207,11 @@ pub(crate) async fn serve(
             format!("failed to create {} (store_gateway.cache.disk_dir): {e}", dir.display())
         })?;
     }
-    let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &registry)?;
+    let mut bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &registry)?;
+    if let Some(path) = config.bucket.objstore_config_file.clone() {
+        let (variables, client) = (config.variables.clone(), config.bucket.client.clone());
+        bucket = bucket.reload_on_change(path, variables, client)?;
+    }
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
     tokio::spawn(bucket.clone().watch(writes));
     let catalog =
