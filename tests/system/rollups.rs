@@ -180,7 +180,6 @@ fn rollups_return_same_results_as_raw_samples() {
     assert_eq!(list("/api/v1/series").as_array().map(Vec::len), Some(2));
 }
 
-/// The default rollups lack the second moments until their raw samples expire.
 #[test]
 fn default_rollups_change_no_results_before_and_after_raw_samples_expire() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -188,26 +187,25 @@ fn default_rollups_change_no_results_before_and_after_raw_samples_expire() {
     (0..2).for_each(|i| server.write(i, &samples(i)));
     server.varve.ship();
     let queries = [
-        ("increase(load_total[4h])", "1h"),
-        ("round(avg_over_time(load_total[4h]), 1e-6)", "1h"),
-        ("round(stdvar_over_time(load_total[4h]), 1e-6)", "raw"),
-        ("round(deriv(load_total[4h]), 1e-9)", "raw"),
+        "increase(load_total[4h])",
+        "round(avg_over_time(load_total[4h]), 1e-6)",
+        "round(stdvar_over_time(load_total[4h]), 1e-6)",
+        "round(deriv(load_total[4h]), 1e-9)",
     ];
-    let expected = queries.map(|(text, _)| server.instant_query(text, END).0);
-    let check = |server: &Server, only: Option<&str>| {
-        for ((text, resolution), expected) in queries.iter().zip(&expected) {
-            let read = only.unwrap_or(resolution).to_owned();
+    let expected = queries.map(|text| server.instant_query(text, END).0);
+    let check = |server: &Server| {
+        for (text, expected) in queries.iter().zip(&expected) {
             let actual = server.instant_query(text, END);
-            assert_eq!(actual, (expected.clone(), Value::Null, read), "{text}");
+            assert_eq!(actual, (expected.clone(), Value::Null, "1h".to_owned()), "{text}");
         }
     };
     server.varve.compact(&[]);
-    check(&server, None);
+    check(&server);
     assert_eq!(server.instant_query("sum_over_time(load_total[10m])", END).2, "raw");
     server.varve.rebuild_catalog();
-    check(&server, None);
+    check(&server);
     server.expire_raw(END);
-    check(&server, Some("1h"));
+    check(&server);
 }
 
 const DAY: i64 = 24 * 60 * MINUTE;
@@ -266,11 +264,10 @@ fn merging_rollups_into_weeks_preserves_results() {
     let before = results(&server);
     server.expire_raw(WEEKS_END);
     server.varve.compact(&[]);
-    // The one-hour rollups were rebuilt by week, and their quarter has not expired completely.
-    assert_eq!((server.blocks(), results(&server)), (1 + WEEKS, before.clone()));
+    assert_eq!((server.blocks(), results(&server)), (2, before.clone()));
 
     server.varve.rebuild_catalog();
-    assert_eq!((server.blocks(), results(&server)), (1 + WEEKS, before));
+    assert_eq!((server.blocks(), results(&server)), (2, before));
 }
 
 /// Imported history that is older than the raw retention period must be kept as rollups. The
@@ -296,7 +293,7 @@ fn history_imported_after_raw_expiry_becomes_rollups() {
     assert_eq!(results(&server), results(&reference));
     server.varve.compact(&[]);
     for _ in 0..2 {
-        assert_eq!((server.blocks(), results(&server)), (1 + WEEKS, results(&reference)));
+        assert_eq!((server.blocks(), results(&server)), (2, results(&reference)));
         let text = "sum_over_time(load_total[35m] offset 1d)";
         assert_eq!(
             server.instant_query(text, WEEKS_END).0,

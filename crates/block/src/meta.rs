@@ -70,7 +70,7 @@ pub struct BlockMeta {
     /// The rollup window length in milliseconds, or 0 for raw samples.
     pub resolution: i64,
     /// Whether this one-hour rollup omits the *second moments*: the sums of squares and products
-    /// that variances and regressions need. Such a rollup must not outlive its raw samples.
+    /// that variances and regressions need. Only release 0.1.0 builds such rollups from raw samples.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_moments: bool,
     /// The IDs of all blocks that were compacted into this one, directly or indirectly. The list is

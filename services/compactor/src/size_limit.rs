@@ -1,12 +1,10 @@
 //! Removes the oldest blocks when `compactor.max_bucket_size` is exceeded.
 //!
-//! The week in which the removal ends is first split into days. If that fails, the removal waits for
-//! a few runs, because it would take up to six days that still fit.
+//! The week block or joined rollup in which the removal ends is first split. If that fails, the
+//! removal waits for a few runs, because it would take days that still fit.
 //!
-//! A rollup outlives the raw blocks that it summarizes, and then needs its second moments. The
-//! moments are added one week at a time, before the first raw block of that week is removed. If
-//! that fails, the space must still be freed, so the rollup is removed with the raw blocks. Its
-//! other days are rolled up again in the next run.
+//! A joined rollup outlives the raw blocks of its first days. Before these blocks are removed, their
+//! late samples are added to the rollup. If that fails, the rollup is kept unchanged.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
@@ -15,11 +13,11 @@ use varve_block::BlockEntry;
 use varve_bucket::catalog::{BlockKey, Cause, Change};
 use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
-use crate::plan::day_end;
+use crate::plan::{day_end, day_of};
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor};
 
-/// Maximum number of consecutive runs in which the removal waits for the split of a week.
+/// Maximum number of consecutive runs in which the removal waits for a split.
 const MAX_POSTPONED_RUNS: u32 = 3;
 
 /// A block that may be removed to free space. Ordered from oldest to newest.
@@ -32,9 +30,9 @@ struct Candidate<'a> {
     size: u64,
     listed: BlockKey,
     range: TimeRange,
-    /// Whether the block is a rollup without moments that extends beyond the raw horizon.
-    needs_moments: bool,
-    /// Whether the block is a readable week block.
+    /// Whether the block is a raw block whose rollups would gain data if they were rebuilt.
+    has_outdated_rollup: bool,
+    /// Whether the block is a readable week block or joined rollup.
     can_be_split: bool,
     tenant: &'a TenantId,
 }
@@ -59,7 +57,8 @@ impl Compactor {
         if limit == 0 {
             return Ok(());
         }
-        let (mut split, mut attempted) = (HashSet::new(), HashSet::new());
+        let (mut split, mut split_rollups) = (HashSet::new(), HashSet::new());
+        let mut attempted = HashSet::new();
         let evictions = loop {
             let evictions = self.plan_evictions(tenants, limit).await?;
             if let Some(week) = last_week(&evictions)
@@ -70,14 +69,22 @@ impl Compactor {
                 }
                 continue;
             }
-            let weeks = evictions.iter().filter_map(|e| Some((e.tenant, e.incomplete_week()?)));
+            if let Some(last) = last_block(&evictions)
+                && last.resolution != 0
+                && last.can_be_split
+                && split_rollups.insert(last.listed.id)
+            {
+                add_changes(summaries, last.tenant, self.split_rollup(last).await?);
+                continue;
+            }
+            let weeks = evictions.iter().flat_map(Eviction::outdated_weeks);
             let weeks: Vec<(&TenantId, TimeRange)> =
                 weeks.filter(|(tenant, week)| attempted.insert((*tenant, week.end))).collect();
             if weeks.is_empty() {
                 break evictions;
             }
             for (tenant, week) in weeks {
-                add_changes(summaries, tenant, self.add_moments(tenant, week).await);
+                add_changes(summaries, tenant, self.update_rollups(tenant, week).await);
             }
         };
         self.wait_for_split(&evictions)?;
@@ -97,15 +104,17 @@ impl Compactor {
         Ok(())
     }
 
-    /// Fails if `evictions` end with a week block, unless they did in too many earlier runs.
+    /// Fails if `evictions` end with a block of several days, unless they did in too many earlier
+    /// runs.
     fn wait_for_split(&self, evictions: &[Eviction<'_>]) -> Result<(), Error> {
-        let (week, mut blocks) = (last_week(evictions), evictions.iter().flat_map(|e| &e.oldest));
-        if let Some(block) = blocks.find(|block| block.can_be_split && Some(block.range) == week)
+        let (week, blocks) = (last_week(evictions), evictions.iter().flat_map(|e| &e.oldest));
+        let weeks = blocks.filter(|block| block.resolution == 0 && Some(block.range) == week);
+        if let Some(block) = weeks.chain(last_block(evictions)).find(|block| block.can_be_split)
             && self.postponed_evictions.fetch_add(1, Ordering::Relaxed) < MAX_POSTPONED_RUNS
         {
             let text = format!(
-                "failed to enforce compactor.max_bucket_size: week block {} of tenant {} could not \
-                 be split into days",
+                "failed to enforce compactor.max_bucket_size: block {} of tenant {} could not be \
+                 split into days",
                 block.listed.id, block.tenant
             );
             return Err(Error::new(ErrorKind::Unavailable, text));
@@ -122,8 +131,8 @@ impl Compactor {
     ) -> Result<Vec<Eviction<'a>>, Error> {
         let mut all = Vec::new();
         for tenant in tenants {
-            let newest = self.catalog.refresh(tenant).await?;
-            all.extend(candidates(tenant, &newest.all_blocks().await?, newest.raw_horizon()));
+            let blocks = self.catalog.refresh(tenant).await?.all_blocks().await?;
+            all.extend(candidates(tenant, &blocks));
         }
         all.sort_unstable();
         let (mut bytes, mut periods) = (all.iter().map(|b| b.size).sum::<u64>(), HashSet::new());
@@ -164,23 +173,51 @@ impl Compactor {
         Ok(run.summary)
     }
 
-    /// Rolls up the days of `week` again, with their moments. A failure is only logged.
-    async fn add_moments(&self, tenant: &TenantId, week: TimeRange) -> CompactionSummary {
+    /// Splits all hash ranges of a joined rollup into weeks, and its first week into days. A failed
+    /// split is only logged.
+    async fn split_rollup(&self, rollup: &Candidate<'_>) -> Result<CompactionSummary, Error> {
+        let tenant = rollup.tenant;
+        let _lock = self.tenant_locks.lock(tenant).await;
+        let mut run = TenantRun::new(Trigger::Request { force: false });
+        let mut blocks = self.catalog.refresh(tenant).await?.blocks(rollup.range).await?;
+        blocks.retain(|block| block.resolution == rollup.resolution && can_be_split(block));
+        let mut result = self.split_oldest_rollups(tenant, blocks, &mut run).await;
+        if run.is_postponed {
+            // A deletion affects the rollup. The next plan splits the rewritten block.
+            result = result.and(self.erase_and_roll_up(tenant, true, &mut run).await);
+        }
+        if let Err(error) = result {
+            tracing::warn!(%tenant, %error, "failed to split a rollup, all of its days may be removed together");
+        }
+        Ok(run.summary)
+    }
+
+    /// Rebuilds the outdated rollups of `week`. A failure is only logged.
+    async fn update_rollups(&self, tenant: &TenantId, week: TimeRange) -> CompactionSummary {
         let _lock = self.tenant_locks.lock(tenant).await;
         let mut run = TenantRun::new(Trigger::Request { force: false });
         run.evicted_days = Some(week);
         // A rollup cannot be split while a deletion affects it, so apply deletions immediately.
         if let Err(error) = self.erase_and_roll_up(tenant, true, &mut run).await {
-            tracing::warn!(%tenant, %error, "failed to complete rollups, they may be removed with their raw blocks");
+            tracing::warn!(%tenant, %error, "failed to update rollups, they may lack the late samples of removed raw blocks");
         }
         run.summary
     }
 }
 
+/// Returns the newest block that `evictions` remove.
+fn last_block<'e, 'a>(evictions: &'e [Eviction<'a>]) -> Option<&'e Candidate<'a>> {
+    evictions.iter().flat_map(|e| &e.oldest).max()
+}
+
 /// Returns the week of the newest sample that `evictions` remove.
 fn last_week(evictions: &[Eviction<'_>]) -> Option<TimeRange> {
-    let last = evictions.iter().flat_map(|e| &e.oldest).map(|block| block.max_time).max();
-    last.map(|time| TimeRange::aligned(time, WEEK_MS))
+    last_block(evictions).map(|block| TimeRange::aligned(block.max_time, WEEK_MS))
+}
+
+fn can_be_split(block: &BlockEntry) -> bool {
+    let is_joined = block.resolution != 0 && day_of(block.range).is_none();
+    (block.is_raw_week() || is_joined) && block.quarantine_reason.is_none()
 }
 
 /// Adds the compactions in `added` to the tenant's summary.
@@ -197,11 +234,14 @@ fn add_changes(
     }
 }
 
-fn candidates<'a>(
-    tenant: &'a TenantId,
-    blocks: &[BlockEntry],
-    raw_horizon: i64,
-) -> Vec<Candidate<'a>> {
+fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<'a>> {
+    // The catalog version up to which the rollups of each range are complete.
+    let mut rollups: BTreeMap<TimeRange, u64> = BTreeMap::new();
+    for block in blocks.iter().filter(|block| block.resolution != 0) {
+        let version = if block.lacks_moments { 0 } else { block.source_version };
+        let oldest = rollups.entry(block.range).or_insert(version);
+        *oldest = version.min(*oldest);
+    }
     let mut raw: BTreeMap<TimeRange, i64> = BTreeMap::new();
     for block in blocks.iter().filter(|block| block.resolution == 0) {
         let max_time = raw.entry(block.range).or_insert(block.max_time);
@@ -219,8 +259,11 @@ fn candidates<'a>(
             size: block.size(),
             listed: BlockKey::from(block),
             range: block.range,
-            needs_moments: block.lacks_moments && block.range.end > raw_horizon,
-            can_be_split: block.is_raw_week() && block.quarantine_reason.is_none(),
+            has_outdated_rollup: block.resolution == 0
+                && rollups.iter().any(|(range, version)| {
+                    range.overlaps(&block.range) && *version < block.data_version
+                }),
+            can_be_split: can_be_split(block),
             tenant,
         }
     };
@@ -238,7 +281,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-impl Eviction<'_> {
+impl<'a> Eviction<'a> {
     /// Returns the end of the last day that loses raw blocks but keeps a rollup. Queries must use
     /// rollups up to this time.
     fn raw_horizon(&self) -> Option<i64> {
@@ -247,19 +290,15 @@ impl Eviction<'_> {
         raw.map(|block| day_end(block.range.end)).max()
     }
 
-    /// Returns the last week in which a rollup without moments would replace raw blocks.
-    fn incomplete_week(&self) -> Option<TimeRange> {
-        let horizon = self.raw_horizon();
-        let incomplete = self.rollups.iter().filter(|b| b.needs_moments && b.is_before(horizon));
-        let end = incomplete.map(|block| block.range.end).max()?;
-        Some(TimeRange::aligned(end.min(horizon?), WEEK_MS))
+    /// Returns the weeks in which an outdated rollup would replace raw blocks, each with the tenant.
+    fn outdated_weeks(&self) -> Vec<(&'a TenantId, TimeRange)> {
+        let rollups: TimeRanges = self.rollups.iter().map(|block| block.range).collect();
+        let raw = self.oldest.iter().filter(|b| b.has_outdated_rollup && rollups.overlaps(b.range));
+        raw.map(|block| (self.tenant, TimeRange::aligned(block.range.end, WEEK_MS))).collect()
     }
 
-    /// Returns the change that removes the oldest blocks, and the rollups that cannot replace them.
-    fn into_change(mut self) -> Change {
-        let horizon = self.raw_horizon();
-        self.oldest
-            .extend(self.rollups.extract_if(.., |b| b.needs_moments && b.is_before(horizon)));
+    /// Returns the change that removes the oldest blocks.
+    fn into_change(self) -> Change {
         let raw_horizon = self.raw_horizon();
         let required = self.rollups.iter().filter(|block| block.is_before(raw_horizon));
         let required = required.map(|block| block.listed).collect();

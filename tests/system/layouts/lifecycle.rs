@@ -14,7 +14,7 @@ use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
-use super::BlockKind::{Hour, HourWithoutMoments, Week};
+use super::BlockKind::{FiveMinutes, Hour, Week};
 use super::{
     Block, HOUR_MS, assert_kinds, assert_raw_expired, blocks, compact_fully, raw_retention,
     wait_for_rollups,
@@ -199,7 +199,7 @@ fn weeks_of_history_stay_correct_through_every_storage_stage() {
 
     compact_fully(&scenario.varve);
     wait_for_rollups(&scenario.varve, "requests_total", &scenario.days);
-    assert_kinds(&stored(&scenario), &[HourWithoutMoments]);
+    assert_kinds(&stored(&scenario), &[Hour]);
     assert_eq!(stored(&scenario).iter().map(Block::kind).filter(|kind| *kind == Week).count(), 4);
     scenario.check("compacted");
 
@@ -224,8 +224,8 @@ fn weeks_of_history_stay_correct_through_every_storage_stage() {
     scenario.varve.terminate();
     scenario.varve = configure("first", &limits).started();
     compact_fully(&scenario.varve);
-    wait_for("the catalog lists rollups with moments", Duration::from_secs(60), || {
-        stored(&scenario).iter().any(|block| block.kind() == Hour).then_some(())
+    wait_for("the catalog lists five-minute rollups", Duration::from_secs(60), || {
+        stored(&scenario).iter().any(|block| block.kind() == FiveMinutes).then_some(())
     });
     scenario.check("raw samples expired");
 

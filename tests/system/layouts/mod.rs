@@ -19,7 +19,7 @@ use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
-use self::BlockKind::{Day, FiveMinutes, Hour, HourWithoutMoments, Shipped, Week};
+use self::BlockKind::{Day, FiveMinutes, Hour, Shipped, Week};
 use crate::BINARY;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -53,7 +53,7 @@ const DEFAULT: Layout = Layout {
     late_samples: false,
     unfiltered: None,
     raw_expiry: false,
-    kinds: &[Week, HourWithoutMoments],
+    kinds: &[Week, Hour],
 };
 
 const NO_ROLLUPS: &str = "rollups_1h_after: 0";
@@ -203,7 +203,6 @@ enum BlockKind {
     Week,
     FiveMinutes,
     Hour,
-    HourWithoutMoments,
 }
 
 /// A block's `block.json` and its path.
@@ -224,7 +223,6 @@ impl Block {
             0 if self.meta["level"] == 0 && length <= WINDOW_MS => Shipped,
             0 if length <= DAY_MS => Day,
             0 => Week,
-            HOUR_MS if self.meta["lacks_moments"] == true => HourWithoutMoments,
             HOUR_MS => Hour,
             _ => FiveMinutes,
         }

@@ -73,9 +73,6 @@ pub struct CompactTarget {
     /// The resolution of the output blocks. Each source must either have this resolution or be raw,
     /// in which case it is rolled up.
     pub resolution: Resolution,
-    /// Whether to omit the second moments from one-hour rollups. They are also omitted if a source
-    /// lacks them.
-    pub lacks_moments: bool,
     /// The catalog version that the output blocks are built from.
     ///
     /// For a rollup, the source blocks must contain every raw sample that this catalog version has
@@ -99,7 +96,7 @@ pub struct CompactTarget {
 ///
 /// Rollup blocks have no exemplars, and their sources must cover whole rollup windows. If some
 /// sources are already rollups, raw samples are used only for the windows that those rollups do not
-/// have.
+/// have. If a source lacks the second moments, the output lacks them too.
 ///
 /// Each block gets an ID from `new_id` and is written to a subdirectory of `dir` with that name. No
 /// file is fsynced. The returned blocks are ordered by target, time and hash range. Blocks without

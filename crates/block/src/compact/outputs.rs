@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use ulid::Ulid;
-use varve_model::rollup::Resolution;
 use varve_model::{ErrorKind, Exemplar, TimeRange};
 
 use super::series::{CompactSeries, Part};
@@ -68,8 +67,7 @@ impl Outputs {
                 max_hash: *shard.hashes.end(),
                 level: entries().map(|e| e.level + 1).max().unwrap_or_default(),
                 resolution: target.resolution,
-                lacks_moments: target.resolution == Resolution::Hour
-                    && (target.lacks_moments || entries().any(|e| e.lacks_moments)),
+                lacks_moments: entries().any(|e| e.lacks_moments),
                 source_version: target.source_version,
                 clean_version: if spec.clean_version > target.source_version {
                     spec.clean_version

@@ -25,7 +25,7 @@ pub struct BlockSpec {
     pub level: u32,
     /// The resolution: raw, or the window length of a rollup.
     pub resolution: Resolution,
-    /// Whether to omit the second moments from a one-hour rollup.
+    /// Whether to omit the second moments from a one-hour rollup, because a source lacks them.
     pub lacks_moments: bool,
     /// The catalog version that the block is built from. For a block of new samples, this is the
     /// latest version.

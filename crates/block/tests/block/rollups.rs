@@ -240,8 +240,10 @@ fn rollup_without_moments_has_all_other_columns_also_after_a_join() {
         let one = |n: u8| (n, 0, (0..400).map(|i| (i, (i / 20) as u8)).collect(), n);
         let range = TimeRange::new(number * DAY, (number + 1) * DAY);
         let raw = fixture.write_range(range, day(number, (0..kinds).map(one).collect()), SMALL);
-        let target = CompactTarget { resolution, lacks_moments, ..Default::default() };
-        fixture.make(vec![target], &[reader(&raw)], u64::MAX, SMALL).expect("roll up").remove(0)
+        let mut rollup = fixture.roll_up(resolution, &[raw], u64::MAX, SMALL).expect("roll up");
+        // Rewriting a block with this flag produces a rollup like those of release 0.1.0.
+        rollup[0].entry.lacks_moments = lacks_moments;
+        fixture.roll_up(resolution, &rollup, u64::MAX, SMALL).expect("rewrite").remove(0)
     };
     // The first two kinds of series have only floats, so they need no histogram sums.
     assert!(!build(0, 2, true).entry.files.contains_key("sums.parquet"));

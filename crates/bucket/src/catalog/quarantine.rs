@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use ulid::Ulid;
 use varve_block::{BlockEntry, BlockReader};
+use varve_model::rollup::Resolution;
 use varve_model::{Error, TenantId, TimeRanges, window_end};
 
 use super::error::{CatalogError, Result};
@@ -33,7 +34,7 @@ const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 struct QuarantineNote {
     format: u32,
     block: BlockEntry,
-    /// Whether a rollup already included the block's samples.
+    /// Whether the rollups of both resolutions already included the block's samples.
     #[serde(default)]
     rolled_up: bool,
 }
@@ -109,11 +110,15 @@ impl Catalog {
         reason: &str,
     ) -> Result<CommitOutcome> {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
-        let covers = |b: &&BlockEntry| b.resolution != 0 && b.source_version >= block.data_version;
-        let covered: TimeRanges = others.iter().filter(covers).map(|b| b.range).collect();
-        // A day whose rollup lacks the moments may get a 5-minute rollup during the quarantine.
-        let rolled_up = TimeRanges::from(block.span()).without(&covered).is_empty()
-            && !others.iter().any(|b| b.lacks_moments);
+        let is_covered = |resolution: Resolution| {
+            let covers = |b: &&BlockEntry| {
+                b.resolution == resolution.ms() && b.source_version >= block.data_version
+            };
+            let covered: TimeRanges = others.iter().filter(covers).map(|b| b.range).collect();
+            TimeRanges::from(block.span()).without(&covered).is_empty()
+        };
+        // A missing resolution may be built during the quarantine, without the block's samples.
+        let rolled_up = is_covered(Resolution::FiveMinutes) && is_covered(Resolution::Hour);
         let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };
         let (id, change) = (block.id, Change::quarantine(&block, reason));
         let note =
@@ -129,8 +134,8 @@ impl Catalog {
 
     /// Ends the quarantine of a block. The change is durable when this returns `Ok`.
     ///
-    /// Rollups that were built during the quarantine lack the block's samples. Unless a rollup
-    /// included them before, the samples therefore count as newly added.
+    /// Rollups that were built during the quarantine lack the block's samples. Unless both
+    /// resolutions included them before, the samples therefore count as newly added.
     pub async fn release(&self, tenant: &TenantId, block: &BlockEntry) -> Result<()> {
         let note = self.0.quarantine_note(tenant, block.id).await?;
         let is_new = block.resolution == 0 && !note.is_ok_and(|note| note.rolled_up);

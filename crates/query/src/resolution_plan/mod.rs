@@ -7,8 +7,8 @@
 //! rollup is usable. Where raw samples have expired, the finest rollup with the needed columns is
 //! used. A window that the query only partly covers is then read whole.
 //!
-//! One-hour rollups get their second moments only when their raw samples are about to be removed.
-//! Until then, the functions that need the moments read raw samples.
+//! The one-hour rollups of release 0.1.0 may lack the second moments. Until the compactor has
+//! rebuilt them, the functions that need the moments read raw samples.
 //!
 //! Samples that arrive after a rollup was built are called late samples and are missing from the
 //! rollup. A raw block has late samples if its `data_version` is greater than the rollup's

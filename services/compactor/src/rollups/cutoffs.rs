@@ -1,9 +1,10 @@
-//! Splits joined rollups that reach a retention cutoff.
+//! Splits joined rollups that reach a retention cutoff or the size limit.
 //!
 //! Retention removes whole blocks, and drops a series from a block only when the block's last day
 //! is past the series' retention. A joined rollup would therefore return samples for weeks after
 //! their raw samples were removed. After the split, the rollups expire day by day.
 
+use varve_block::BlockEntry;
 use varve_model::{DAY_MS, Error, TenantId, TimeRange};
 
 use super::RollupPass;
@@ -41,5 +42,24 @@ impl Compactor {
             pass.ok_or_log(result);
         }
         pass.first_error.map_or(Ok(()), Err)
+    }
+
+    /// Splits each of the `joined` rollups into weeks, and its first week into days.
+    ///
+    /// # Errors
+    /// Returns the first error.
+    pub(crate) async fn split_oldest_rollups(
+        &self,
+        tenant: &TenantId,
+        joined: Vec<BlockEntry>,
+        run: &mut TenantRun,
+    ) -> Result<(), Error> {
+        let retention = self.retention(tenant);
+        let mut pass = RollupPass { compactor: self, tenant, retention, run, first_error: None };
+        for block in joined {
+            let first_day = TimeRange::aligned(block.range.start.saturating_add(1), DAY_MS);
+            pass.split(&DueDays { days: vec![first_day], joined: vec![block] }).await?;
+        }
+        Ok(())
     }
 }

@@ -152,7 +152,6 @@ impl RollupPass<'_> {
                 // new rollup.
                 targets.push(CompactTarget {
                     resolution,
-                    lacks_moments: !day.is_expiring,
                     source_version,
                     periods: Vec::new(),
                     replaces: blocks.iter().map(|b| b.id).collect(),
@@ -243,6 +242,9 @@ impl RollupPass<'_> {
         let newest = self.compactor.catalog.refresh(self.tenant).await?;
         let mut days = days(&newest, deadlines).await?;
         days.avoid_cutoffs(self.retention.cutoffs(self.compactor.clock.now_ms()));
+        if self.compactor.max_bucket_size() > 0 {
+            days.avoid_oldest_day();
+        }
         if let Some(range) = self.run.evicted_days {
             days.evict(range);
         }

@@ -1,9 +1,12 @@
 //! Tests of the one-hour rollups that are built while their raw samples are still kept.
 
 use varve_bucket::catalog::rebuild::rebuild_catalog;
-use varve_model::TimeRanges;
+use varve_model::{SeriesFilter, TimeRanges};
 
 use super::*;
+use crate::compaction::{OutputSpec, target_like};
+use crate::plan::Job;
+use crate::tenant_run::{TenantRun, Trigger};
 
 const HOUR_MS: i64 = 3_600_000;
 /// The number of days with samples. They start at the epoch, so they fill two weeks.
@@ -29,25 +32,37 @@ impl Fixture {
             fixture.ship(day * DAY_MS + WINDOW_MS).await;
         }
         fixture.settle(early(), config).await;
-        assert_eq!(fixture.hour_days(true).await, [(0, DAYS)]);
+        assert_eq!(fixture.hour_days(false).await, [(0, DAYS)]);
         assert_eq!(fixture.blocks().await.iter().filter(|b| b.resolution != 0).count(), 1);
         fixture
     }
 
-    /// Runs a compactor until it changes nothing. After each run, checks that the rollups that
-    /// replace raw samples have their moments.
+    /// Rewrites the one-hour rollups without their moments, as release 0.1.0 builds them.
+    async fn remove_moments(&self) {
+        let (compactor, tenant) = (self.compactor("old"), TenantId::anonymous());
+        let (all, mut run) = (SeriesFilter::default(), TenantRun::new(Trigger::Interval));
+        for block in self.blocks().await.into_iter().filter(|b| b.resolution == HOUR_MS) {
+            let output = OutputSpec::new(vec![target_like(&block)], &all);
+            let job = Job::rewrite(BlockEntry { lacks_moments: true, ..block });
+            assert!(compactor.compact_blocks(&tenant, &job, output, &mut run).await.unwrap());
+        }
+    }
+
+    /// Runs a compactor until it changes nothing.
     async fn settle(&self, retention: Retention, config: Config) {
         let compactor = self.compactor_with("one", retention, config);
         for _ in 0..5 {
-            let changes = compactor.compact(None, false).await.unwrap();
-            let horizon = self.horizon_day().await;
-            let lacking = self.hour_days(true).await;
-            assert!(lacking.iter().all(|days| days.0 >= horizon), "{lacking:?} before {horizon}");
-            if changes.is_empty() {
+            if compactor.compact(None, false).await.unwrap().is_empty() {
                 return;
             }
         }
         panic!("compaction does not terminate");
+    }
+
+    /// Returns a configuration whose size limit the blocks exceed by one byte.
+    async fn exceeded_limit(&self) -> Config {
+        let size: u64 = self.blocks().await.iter().map(BlockEntry::size).sum();
+        Config { max_bucket_size: ByteSize(size - 1), ..without_weeks() }
     }
 
     /// Returns the number of days whose raw samples have expired.
@@ -70,39 +85,67 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn moments_are_added_before_raw_samples_expire() {
+async fn rollups_are_not_rebuilt_when_raw_samples_expire() {
     let fixture = Fixture::with_early_rollups(Config::default()).await;
-    rebuild_catalog(&fixture.catalog(), &TenantId::anonymous()).await.unwrap();
-    assert_eq!(fixture.hour_days(true).await, [(0, DAYS)]);
-
+    let rollup = fixture.blocks().await.into_iter().find(|b| b.resolution == HOUR_MS).unwrap();
     // Raw samples are removed one day after their retention ends.
     fixture.settle(Retention { raw: period_after(9), ..early() }, Config::default()).await;
     assert_eq!(fixture.days_of(|b| b.resolution == 0).await, [(8, DAYS)]);
-    assert_eq!(fixture.hour_days(false).await, [(0, 9)]);
-    assert_eq!(fixture.hour_days(true).await, [(9, DAYS)]);
-
-    // A longer retention must not cause a join that drops the moments.
-    fixture.settle(early(), Config::default()).await;
-    assert_eq!(fixture.hour_days(false).await, [(0, 9)]);
+    assert_eq!(fixture.days_of(|b| b.id == rollup.id).await, [(0, DAYS)]);
 }
 
 #[tokio::test]
-async fn moments_are_added_before_the_size_limit_removes_raw_samples() {
-    for can_roll_up in [true, false] {
-        let fixture = Fixture::with_early_rollups(without_weeks()).await;
-        let size: u64 = fixture.blocks().await.iter().map(BlockEntry::size).sum();
-        let config = Config { max_bucket_size: ByteSize(size - 1), ..Config::default() };
-        fixture.settle(if can_roll_up { early() } else { Retention::default() }, config).await;
-        let blocks = fixture.blocks().await;
-        assert!(blocks.iter().map(BlockEntry::size).sum::<u64>() < size);
+async fn rollups_without_moments_are_rebuilt_before_raw_samples_expire() {
+    let expiring = Retention { raw: period_after(9), ..Retention::default() };
+    for (retention, horizon, complete) in [(early(), 0, DAYS), (expiring, 8, 9)] {
+        let fixture = Fixture::with_early_rollups(Config::default()).await;
+        fixture.remove_moments().await;
+        rebuild_catalog(&fixture.catalog(), &TenantId::anonymous()).await.unwrap();
+        assert_eq!(fixture.hour_days(true).await, [(0, DAYS)]);
 
-        let raw = fixture.days_of(|b| b.resolution == 0).await;
-        let first_raw = raw.first().map_or(DAYS, |days| days.0);
-        assert!(first_raw > 0, "{raw:?}");
-        let lacking = fixture.hour_days(true).await;
-        assert!(lacking.iter().all(|days| days.0 >= first_raw), "{lacking:?} {raw:?}");
-        assert_eq!(fixture.hour_days(false).await.is_empty(), !can_roll_up);
+        fixture.settle(retention, Config::default()).await;
+        assert_eq!(fixture.horizon_day().await, horizon);
+        assert_eq!(fixture.hour_days(false).await, [(0, complete)]);
     }
+}
+
+/// The compactor builds no rollups here, so it cannot add missing moments.
+#[tokio::test]
+async fn size_limit_removes_one_raw_day_and_keeps_its_joined_rollup() {
+    for lacks_moments in [false, true] {
+        let fixture = Fixture::with_early_rollups(without_weeks()).await;
+        if lacks_moments {
+            fixture.remove_moments().await;
+        }
+        fixture.settle(Retention::default(), fixture.exceeded_limit().await).await;
+        assert_eq!(fixture.days_of(|b| b.resolution == 0).await, [(1, DAYS)]);
+        assert_eq!(fixture.hour_days(lacks_moments).await, [(0, DAYS)]);
+        assert_eq!(fixture.horizon_day().await, 1);
+    }
+}
+
+#[tokio::test]
+async fn size_limit_does_not_rewrite_current_rollups() {
+    let fixture = Fixture::with_early_rollups(without_weeks()).await;
+    let compactor = fixture.compactor_with("one", early(), fixture.exceeded_limit().await);
+    let summaries = compactor.compact(None, false).await.unwrap();
+    let summary = &summaries[&TenantId::anonymous()];
+    assert_eq!((summary.created.len(), summary.expired.len()), (0, 1));
+}
+
+#[tokio::test]
+async fn size_limit_splits_a_joined_rollup_instead_of_removing_all_of_it() {
+    let fixture = Fixture::with_early_rollups(without_weeks()).await;
+    let raw: Vec<BlockEntry> =
+        fixture.blocks().await.into_iter().filter(|block| block.resolution == 0).collect();
+    let change = Change::expire_raw(DAYS * DAY_MS, &raw);
+    fixture.catalog().commit(&TenantId::anonymous(), change).await.unwrap();
+
+    let config = fixture.exceeded_limit().await;
+    fixture.settle(early(), config.clone()).await;
+    let size: u64 = fixture.blocks().await.iter().map(BlockEntry::size).sum();
+    assert!(size <= config.max_bucket_size.0);
+    assert_eq!(fixture.hour_days(false).await.last().map(|days| days.1), Some(DAYS));
 }
 
 #[tokio::test]
@@ -122,7 +165,7 @@ async fn joined_rollups_expire_on_the_same_day_as_raw_samples() {
 /// A rollup that lacks a quarantined block's samples would hide that they are missing.
 #[tokio::test]
 async fn day_with_a_quarantined_block_is_rolled_up_only_when_it_expires() {
-    for has_early_rollup in [false, true] {
+    for (has_early_rollup, lacks_moments) in [(false, false), (true, false), (true, true)] {
         let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
         for window in [1, 2] {
             fixture.ship(window * WINDOW_MS).await;
@@ -133,11 +176,14 @@ async fn day_with_a_quarantined_block_is_rolled_up_only_when_it_expires() {
         if has_early_rollup {
             fixture.settle(early(), config.clone()).await;
         }
+        if lacks_moments {
+            fixture.remove_moments().await;
+        }
         let file = paths::block_file(&tenant, damaged.id, "series.parquet");
         fixture.catalog().bucket().delete(&file).await.unwrap();
         fixture.catalog().quarantine(&tenant, &damaged, "a file is missing").await.unwrap();
         fixture.settle(early(), config.clone()).await;
-        assert_eq!(fixture.hour_days(true).await.is_empty(), !has_early_rollup);
+        assert_eq!(fixture.hour_days(lacks_moments).await.is_empty(), !has_early_rollup);
 
         fixture.clock.advance(Duration::from_secs(3 * 86_400));
         let compactor = fixture.compactor_with("one", Retention { raw: DAY_MS, ..early() }, config);
@@ -145,7 +191,7 @@ async fn day_with_a_quarantined_block_is_rolled_up_only_when_it_expires() {
         assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
         assert_eq!(fixture.horizon_day().await, 1);
         // An early rollup is the only remaining copy of the damaged block's samples.
-        assert_eq!(fixture.hour_days(has_early_rollup).await, [(0, 1)]);
+        assert_eq!(fixture.hour_days(lacks_moments).await, [(0, 1)]);
         let hours = fixture.blocks().await.into_iter().filter(|b| b.resolution == HOUR_MS);
         let first_sample = hours.map(|block| block.min_time).min().unwrap();
         assert_eq!(first_sample <= WINDOW_MS, has_early_rollup);
@@ -164,7 +210,7 @@ async fn periodic_run_rolls_up_two_weeks_and_all_expiring_days() {
     let compactor = fixture.compactor_with("one", retention, without_weeks());
     for first_day in [28, 21] {
         compactor.compact_share().await.unwrap();
-        assert_eq!(fixture.hour_days(true).await, [(first_day, 42)]);
+        assert_eq!(fixture.hour_days(false).await, [(0, 2), (first_day, 42)]);
         assert_eq!(fixture.horizon_day().await, 2);
     }
 }

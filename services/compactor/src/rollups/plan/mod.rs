@@ -21,9 +21,8 @@
 //!   samples are expiring, so this happens once per period.
 //! - The block is about to be joined with others. This happens once per join.
 //!
-//! A 1-hour rollup is first built without its second moments, which few functions read. When the
-//! raw samples of a day are about to be removed, such a rollup no longer covers the day, and the day
-//! is rolled up again. The exception is a day with a quarantined raw block, because the rollup may be
+//! A 1-hour rollup of release 0.1.0 may lack the second moments. Such a rollup is outdated, like a
+//! rollup with late samples. It is kept if its day has a quarantined raw block, because it may be
 //! the only copy of that block's samples. Rollups with and without moments are never joined, because
 //! the result would have none.
 
@@ -158,6 +157,12 @@ impl Days {
     /// Prevents the joining of periods that contain one of the `cutoffs`.
     pub(super) fn avoid_cutoffs(&mut self, cutoffs: impl IntoIterator<Item = i64>) {
         self.cutoffs.extend(cutoffs);
+    }
+
+    /// Prevents the joining of the periods of the oldest day, which the size limit removes first.
+    pub(super) fn avoid_oldest_day(&mut self) {
+        let oldest = self.days.values().next().map(|day| day.range.start.saturating_add(1));
+        self.avoid_cutoffs(oldest);
     }
 
     /// Records that the raw samples in `range` are about to be removed to free space.
@@ -405,10 +410,10 @@ impl Day {
     }
 
     /// Returns whether rollups of `resolution` exist for all raw blocks, and all of them include
-    /// the data of version `data_version`. The rollups of an expiring day also need their moments,
-    /// if all of its raw blocks are readable.
+    /// the data of version `data_version`. The rollups also need their moments, if all raw blocks
+    /// are readable.
     fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
-        let needs_moments = self.is_expiring && !self.has_quarantined_block();
+        let needs_moments = !self.has_quarantined_block();
         let includes = |block: &Arc<BlockEntry>| {
             block.quarantine_reason.is_none()
                 && block.source_version >= data_version
@@ -450,8 +455,7 @@ impl Day {
         // A new rollup would lack the samples of a quarantined raw block. Build one only if the
         // other raw blocks could not expire otherwise. Never replace an existing rollup, because it
         // may contain these samples.
-        let is_first = self.rollups_of(resolution).next().is_none()
-            && self.rollups_of(Resolution::Hour).all(|block| block.lacks_moments);
+        let is_first = self.rollups_of(resolution).next().is_none();
         let is_whole = !self.has_quarantined_block() || (self.is_expiring && is_first);
         !self.has_spanning_block && is_whole && !self.is_covered(resolution, u64::MAX)
     }
