@@ -190,6 +190,34 @@ fn export_reads_rollups_or_reports_expired_days() {
 }
 
 #[test]
+fn repeated_export_adds_late_samples_and_keeps_removed_samples() {
+    let f = Fixture::start_with(None);
+    let assert_rows = |writes: usize| {
+        let output = f.export("out").expect("export");
+        let total = format!("rows in the export: {}\n", writes * ROWS_PER_WRITE);
+        assert!(output.contains(&total), "{output}");
+        output
+    };
+    f.varve.ship();
+    assert_rows(2);
+    // The day gains more samples than it loses.
+    f.delete_an_hour();
+    f.write(f.midnight + 6 * HOUR_MS);
+    let output = assert_rows(3);
+    assert!(output.contains("including 61 archived rows"), "{output}");
+
+    let url = f.varve.url("/api/v1/admin/tsdb/delete_series");
+    assert_eq!(post(&url, &[("match[]", "load")]).status, 204);
+    f.varve.compact(&[("force", "true")]);
+    assert_rows(3);
+
+    let mut archived = files(&f.dir.path().join("out"));
+    archived.retain(|path| path.ends_with("data.parquet"));
+    archived.iter().for_each(|path| std::fs::write(path, "damaged").expect("damage the file"));
+    f.assert_fails("out", "data.parquet: failed to read the archived file");
+}
+
+#[test]
 fn killed_export_resumes_and_rejects_other_arguments() {
     let mut f = Fixture::start_with(PARQUET_READERS.optional());
     f.varve.ship();

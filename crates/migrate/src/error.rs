@@ -25,12 +25,12 @@ pub enum MigrateError {
         /// The reason why it cannot be used.
         detail: String,
     },
-    /// One block of a job with several blocks failed.
+    /// One of several blocks or files failed.
     #[error("{path}: {source}")]
-    InBlock {
-        /// The block's directory, relative to the source.
+    AtPath {
+        /// The path of the block or file, relative to the source or destination.
         path: String,
-        /// The error for the failed block.
+        /// The error for that block or file.
         source: Box<MigrateError>,
     },
     /// A Prometheus TSDB block could not be read or written.
@@ -69,6 +69,12 @@ pub enum MigrateError {
     /// A Parquet file could not be written.
     #[error("failed to write Parquet file: {0}")]
     Parquet(#[from] parquet::errors::ParquetError),
+    /// The file of an earlier Parquet export cannot be merged with new rows.
+    #[error(
+        "failed to read the archived file: {0}; restore the file, or move it away to export the \
+         day again"
+    )]
+    Archive(String),
     /// A selector for stored series could not be built.
     #[error("failed to select stored series: {0}")]
     Matcher(#[from] varve_model::MatcherError),

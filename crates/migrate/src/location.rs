@@ -4,7 +4,7 @@
 //! Prometheus does not recognize.
 
 use std::fmt;
-use std::io;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -23,6 +23,8 @@ const TEMP_SUFFIX: &str = ".tmp-for-creation";
 const TOMBSTONES: &str = "tombstones";
 /// Maximum size of a `meta.json`.
 const MAX_META_BYTES: u64 = 64 << 20;
+/// Size of each request of a download.
+const DOWNLOAD_BYTES: u64 = 16 << 20;
 
 /// A directory or bucket that contains TSDB blocks or Parquet files. Paths are separated by `/`.
 #[derive(Clone, Debug)]
@@ -88,6 +90,23 @@ impl Location {
                 sync(root)
             }
         }
+    }
+
+    /// Returns a local path with the content of the file `path`, or `None` if the file does not
+    /// exist. An object in a bucket is downloaded to `copy`. Blocks the calling thread.
+    pub(crate) async fn local_file(&self, path: &str, copy: &Path) -> Result<Option<PathBuf>> {
+        let Some(size) = self.size(path).await? else { return Ok(None) };
+        let bucket = match self {
+            Self::Dir(root) => return Ok(Some(root.join(path))),
+            Self::Bucket(bucket) => bucket,
+        };
+        let mut file = std::fs::File::create(copy).map_err(MigrateError::io("create", copy))?;
+        for start in (0..size).step_by(DOWNLOAD_BYTES as usize) {
+            let bytes =
+                bucket.get_range(&object(path), start..size.min(start + DOWNLOAD_BYTES)).await?;
+            file.write_all(&bytes).map_err(MigrateError::io("write", copy))?;
+        }
+        Ok(Some(copy.to_owned()))
     }
 
     /// Returns the size of a file in bytes, or `None` if it does not exist.

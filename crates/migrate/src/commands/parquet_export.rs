@@ -64,15 +64,22 @@ async fn export_days(export: &ParquetExport, print: PrintFn) -> Result<(), Comma
                 rows += record.rows;
                 format!("{} rows, already exported", record.rows)
             }
-            DayOutcome::Written(record) => {
+            DayOutcome::Written { record, kept_rows } => {
                 rows += record.rows;
                 incomplete_days += usize::from(!record.quarantined_blocks.is_empty());
+                let kept = match kept_rows {
+                    0 => String::new(),
+                    n => format!(", including {n} archived rows that Varve no longer has"),
+                };
                 match record.quarantined_blocks.join(", ").as_str() {
-                    "" => format!("{} rows", record.rows),
-                    ids => format!("{} rows, without the quarantined blocks {ids}", record.rows),
+                    "" => format!("{} rows{kept}", record.rows),
+                    ids => {
+                        format!("{} rows{kept}, without the quarantined blocks {ids}", record.rows)
+                    }
                 }
             }
-            DayOutcome::Expired { available } => {
+            DayOutcome::Expired { available, archived_rows } => {
+                rows += archived_rows;
                 incomplete_days += 1;
                 format!("skipped, because only rollups remain; use --resolution {available}")
             }

@@ -57,7 +57,7 @@ impl Import {
         for block in &job.blocks {
             self.read_block(job, block, &mut read).map_err(|error| match job.blocks.len() {
                 1 => error,
-                _ => MigrateError::InBlock { path: block.path.clone(), source: Box::new(error) },
+                _ => MigrateError::AtPath { path: block.path.clone(), source: Box::new(error) },
             })?;
         }
         Ok(read)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use varve_model::date::CivilTime;
+use varve_model::date::{CivilTime, days_since_epoch};
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, TimeRange};
 
@@ -14,6 +14,15 @@ use crate::ingesters::Ingester;
 /// A UTC day, as the number of days since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Day(i64);
+
+impl Day {
+    /// Parses `YYYY-MM-DD`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.rsplitn(3, '-').map(|part| part.parse::<i32>().ok().map(i64::from));
+        let (day, month, year) = (parts.next()??, parts.next()??, parts.next()??);
+        days_since_epoch(year, month, day).map(Self)
+    }
+}
 
 /// Formats the day as `YYYY-MM-DD`.
 impl fmt::Display for Day {
@@ -40,7 +49,8 @@ impl ParquetOptions {
 }
 
 impl ParquetExport {
-    /// Returns the days of the time range on which the tenant may have samples.
+    /// Returns the days of the time range on which the tenant may have samples, and the days that
+    /// are already archived.
     pub(crate) async fn days(&self) -> Result<BTreeSet<Day>> {
         let (options, mut days) = (&self.options, BTreeSet::new());
         let mut leaders = self.leaders().await?;
@@ -53,6 +63,7 @@ impl ParquetExport {
             let spanned = (first.0..=last.0).map(Day);
             days.extend(spanned.filter(|day| !options.range_of(*day, *day).is_empty()));
         }
+        days.extend(self.destination.days().await?);
         Ok(days)
     }
 

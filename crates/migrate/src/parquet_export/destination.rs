@@ -16,6 +16,7 @@ use serde_json::Value;
 use varve_runtime::failpoint;
 
 use super::days::Day;
+use super::merge::merge;
 use crate::error::Result;
 use crate::{Location, MigrateError, Scratch};
 
@@ -79,6 +80,12 @@ impl Destination {
         Err(self.error(format!("the destination holds {conflict}; use an empty destination")))
     }
 
+    /// Returns the days that have a partition.
+    pub(super) async fn days(&self) -> Result<Vec<Day>> {
+        let dirs = self.location.dirs("").await?;
+        Ok(dirs.iter().filter_map(|dir| Day::parse(dir.strip_prefix(PARTITION_PREFIX)?)).collect())
+    }
+
     /// Returns the record of a day, unless the day's file is missing or has a different size.
     pub(super) async fn record(&self, day: Day) -> Result<Option<DayRecord>> {
         let record = self.read_state::<DayRecord>(&day.to_string()).await?;
@@ -91,15 +98,24 @@ impl Destination {
         self.staging.path().join("data.tmp")
     }
 
-    /// Publishes the staged file and then its record. A file without rows is published only to
-    /// replace an earlier file.
-    pub(super) async fn publish(&self, day: Day, record: &DayRecord) -> Result<()> {
-        failpoint!("export.before-publish");
-        let path = data_path(day);
-        if record.rows > 0 || self.location.size(&path).await?.is_some() {
-            self.location.publish(&self.staged_file(), &path).await?;
+    /// Merges the staged file, which `record` describes, with the day's archived file. Publishes
+    /// the result unless it has no rows, and then its record, which is returned.
+    pub(super) async fn publish(&self, day: Day, mut record: DayRecord) -> Result<DayRecord> {
+        let (path, staged) = (data_path(day), self.staged_file());
+        let [copy, merged] = ["archived.tmp", "merged.tmp"].map(|n| self.staging.path().join(n));
+        if let Some(archived) = self.location.local_file(&path, &copy).await? {
+            let at_path =
+                |error| MigrateError::AtPath { path: path.clone(), source: Box::new(error) };
+            let size = merge(&archived, &staged, &merged).map_err(at_path)?;
+            (record.rows, record.bytes) = (size.rows, size.bytes);
+            std::fs::rename(&merged, &staged).map_err(MigrateError::io("replace", &staged))?;
         }
-        self.write_state(&day.to_string(), record).await
+        failpoint!("export.before-publish");
+        if record.rows > 0 {
+            self.location.publish(&staged, &path).await?;
+        }
+        self.write_state(&day.to_string(), &record).await?;
+        Ok(record)
     }
 
     async fn read_state<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {

@@ -8,6 +8,7 @@ use arrow_array::builder::{MapBuilder, StringBuilder};
 use arrow_array::{
     ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
 };
+use arrow_schema::SchemaRef;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::{Compression, ZstdLevel};
@@ -27,18 +28,12 @@ const BATCH_BYTES: usize = 2 << 20;
 /// Memory use of a row group at which it is written to the file.
 const ROW_GROUP_BYTES: usize = 64 << 20;
 
-/// A writer for the file of one day.
-pub(super) struct FileWriter {
-    writer: ArrowWriter<File>,
-    resolution: Resolution,
-    batch: Vec<(Labels, Row)>,
-    batch_bytes: usize,
-    rows: u64,
-}
+/// A writer of record batches to a Parquet file.
+pub(super) struct BatchWriter(ArrowWriter<File>);
 
-impl FileWriter {
+impl BatchWriter {
     /// Creates or truncates the file at `path`.
-    pub(super) fn create(path: &Path, resolution: Resolution) -> Result<Self> {
+    pub(super) fn create(path: &Path, schema: SchemaRef) -> Result<Self> {
         let file = File::create(path).map_err(MigrateError::io("create", path))?;
         // Page indexes are disabled, because they stay in memory until the file is closed.
         let properties = WriterProperties::builder()
@@ -49,8 +44,37 @@ impl FileWriter {
         let options = ArrowWriterOptions::new()
             .with_properties(properties.build())
             .with_skip_arrow_metadata(true);
-        let schema = columns(&[], resolution)?.schema();
-        let writer = ArrowWriter::try_new_with_options(file, schema, options)?;
+        Ok(Self(ArrowWriter::try_new_with_options(file, schema, options)?))
+    }
+
+    pub(super) fn write(&mut self, batch: &RecordBatch) -> Result<()> {
+        self.0.write(batch)?;
+        if self.0.memory_size() >= ROW_GROUP_BYTES {
+            self.0.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Completes the file without syncing it, and returns its size in bytes.
+    pub(super) fn finish(mut self) -> Result<u64> {
+        self.0.finish()?;
+        Ok(self.0.bytes_written() as u64)
+    }
+}
+
+/// A writer for the rows of one day.
+pub(super) struct FileWriter {
+    writer: BatchWriter,
+    resolution: Resolution,
+    batch: Vec<(Labels, Row)>,
+    batch_bytes: usize,
+    rows: u64,
+}
+
+impl FileWriter {
+    /// Creates or truncates the file at `path`.
+    pub(super) fn create(path: &Path, resolution: Resolution) -> Result<Self> {
+        let writer = BatchWriter::create(path, columns(&[], resolution)?.schema())?;
         Ok(Self { writer, resolution, batch: Vec::new(), batch_bytes: 0, rows: 0 })
     }
 
@@ -72,17 +96,13 @@ impl FileWriter {
     /// Completes the file without syncing it, and returns its size in bytes.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.encode_batch()?;
-        self.writer.finish()?;
-        Ok(self.writer.bytes_written() as u64)
+        self.writer.finish()
     }
 
     fn encode_batch(&mut self) -> Result<()> {
         self.writer.write(&columns(&self.batch, self.resolution)?)?;
         self.batch.clear();
         self.batch_bytes = 0;
-        if self.writer.memory_size() >= ROW_GROUP_BYTES {
-            self.writer.flush()?;
-        }
         Ok(())
     }
 }

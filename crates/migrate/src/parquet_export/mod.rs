@@ -2,12 +2,14 @@
 //!
 //! `days.rs` lists the days. For each day, `read.rs` collects the series from ingesters and blocks,
 //! `rows.rs` converts each series to rows, and `file.rs` encodes the rows. `destination.rs`
-//! publishes the file with a record that lets a later run skip the day.
+//! publishes the file with a record that lets a later run skip the day. If the day is already
+//! archived, `merge.rs` adds the new rows to the archived rows.
 
 mod days;
 mod destination;
 mod file;
 mod histogram;
+mod merge;
 mod read;
 mod rows;
 
@@ -62,12 +64,12 @@ impl ParquetOptions {
 
 /// The result of exporting one day.
 pub(crate) enum DayOutcome {
-    /// The day was exported.
-    Written(DayRecord),
+    /// The day was exported. `kept_rows` of its rows exist only in the archive.
+    Written { record: DayRecord, kept_rows: u64 },
     /// An earlier run exported the day, and no samples have arrived since.
     Unchanged(DayRecord),
     /// Nothing was written, because the day exists only at the `available` resolution.
-    Expired { available: Resolution },
+    Expired { available: Resolution, archived_rows: u64 },
 }
 
 /// A Parquet export. Its methods block the calling thread.
@@ -113,8 +115,8 @@ impl ParquetExport {
         self.destination.claim(&arguments).await
     }
 
-    /// Exports one day unless its file is up to date. The file is durable on return. `on_rows`
-    /// periodically receives the number of rows written so far.
+    /// Exports one day unless its file is up to date. The file keeps its archived rows, and is
+    /// durable on return. `on_rows` periodically receives the number of rows written so far.
     pub(crate) async fn export_day(&self, day: Day, on_rows: &dyn Fn(u64)) -> Result<DayOutcome> {
         let (range, dir) = (self.options.range_of(day, day), self.scratch.create_dir()?);
         let mut sorter = Sorter::new(dir.path(), block_order);
@@ -132,6 +134,7 @@ impl ParquetExport {
         let data_version =
             blocks.iter().filter(is_source).map(|b| b.data_version).max().unwrap_or(0);
         let record = self.destination.record(day).await?;
+        let archived_rows = record.as_ref().map_or(0, |record| record.rows);
         if let Some(record) =
             record.filter(|record| record.includes(data_version, unshipped_samples))
         {
@@ -139,7 +142,7 @@ impl ParquetExport {
         }
         let blocks = match self.choose_blocks(blocks, range, snapshot.raw_horizon()) {
             Ok(blocks) => blocks,
-            Err(available) => return Ok(DayOutcome::Expired { available }),
+            Err(available) => return Ok(DayOutcome::Expired { available, archived_rows }),
         };
         let (quarantined, readable): (Vec<BlockEntry>, _) =
             blocks.into_iter().partition(|block| block.quarantine_reason.is_some());
@@ -162,7 +165,8 @@ impl ParquetExport {
             unshipped_samples,
             quarantined_blocks: quarantined.iter().map(|block| block.id.to_string()).collect(),
         };
-        self.destination.publish(day, &record).await?;
-        Ok(DayOutcome::Written(record))
+        let new_rows = record.rows;
+        let record = self.destination.publish(day, record).await?;
+        Ok(DayOutcome::Written { kept_rows: record.rows - new_rows, record })
     }
 }
