@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -123,6 +124,16 @@ impl Reader {
     /// They read no blocks and do not depend on the bucket.
     pub fn head_session(&self, tenant: TenantId) -> Arc<Session> {
         self.new_session(tenant, true)
+    }
+
+    /// Returns the ingesters that have all acknowledged, unshipped samples of `tenant`, each with
+    /// the IDs of the replicas to read. An empty list of IDs selects all replicas on that ingester.
+    ///
+    /// # Errors
+    /// Fails if a partition has no reachable leader.
+    pub fn leaders(&self, tenant: &TenantId) -> BoxFuture<'static, Result<Leaders, Error>> {
+        let session = self.head_session(tenant.clone());
+        Box::pin(async move { Ok(Arc::unwrap_or_clone(session.leaders().await?)) })
     }
 
     fn new_session(&self, tenant: TenantId, is_heads_only: bool) -> Arc<Session> {

@@ -5,12 +5,13 @@
 
 mod leaders;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tonic::{Status, Streaming};
 use varve_block::EncodedSeries;
-use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore, Topology};
+use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore};
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
 use varve_store_rpc::frames::read_frame;
 use varve_wire::v1::store_client::StoreClient;
@@ -25,12 +26,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The ingesters of the cluster that uses Varve's bucket.
-#[derive(Default)]
 pub struct Ingesters {
     pub(crate) reachable: Vec<Ingester>,
     /// A message for each ingester that is not reachable, or for an unreadable cluster table.
     pub(crate) failures: Vec<String>,
-    topology: Option<Topology>,
+    pool: Arc<Pool>,
+    tables: Box<dyn TableStore>,
 }
 
 /// A client for one ingester.
@@ -42,30 +43,36 @@ pub(crate) struct Ingester {
 impl Ingesters {
     /// Connects to the ingesters in the newest cluster table. Varve does not have to be running, so
     /// failures are only recorded.
-    pub async fn connect(pool: &Pool, tables: &(dyn TableStore + 'static)) -> Self {
-        let mut ingesters = Self::default();
-        let topology = pool.attach(tables).await.unwrap_or_else(|error| {
-            ingesters.failures.push(format!("failed to read the cluster table: {error}"));
+    pub async fn connect(pool: Pool, tables: Box<dyn TableStore>) -> Self {
+        let (mut reachable, mut failures) = (Vec::new(), Vec::new());
+        let topology = pool.attach(&*tables).await.unwrap_or_else(|error| {
+            failures.push(format!("failed to read the cluster table: {error}"));
             None
         });
         let addresses = topology.iter().flat_map(|topology| topology.ingesters());
-        for result in join_all(addresses.map(|address| Ingester::connect(pool, address))).await {
+        for result in join_all(addresses.map(|address| Ingester::connect(&pool, address))).await {
             match result {
-                Ok(ingester) => ingesters.reachable.push(ingester),
-                Err(error) => ingesters.failures.push(error.to_string()),
+                Ok(ingester) => reachable.push(ingester),
+                Err(error) => failures.push(error.to_string()),
             }
         }
-        Self { topology, ..ingesters }
+        Self { reachable, failures, pool: Arc::new(pool), tables }
     }
 }
 
 impl Ingester {
-    async fn connect(pool: &Pool, address: &Address) -> Result<Self> {
+    fn new(pool: &Pool, address: &Address) -> Result<Self> {
         let channel = pool.channel(address).map_err(|error| failed(address, error))?;
-        let mut client = StoreClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        let request = v1::ReplicasRequest { only_version: true, ..Default::default() };
-        wait(address, PROBE_TIMEOUT, client.replicas(request)).await?;
+        let client = StoreClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         Ok(Self { address: address.clone(), client })
+    }
+
+    /// Returns a client, or fails if the ingester does not respond.
+    async fn connect(pool: &Pool, address: &Address) -> Result<Self> {
+        let mut ingester = Self::new(pool, address)?;
+        let request = v1::ReplicasRequest { only_version: true, ..Default::default() };
+        wait(address, PROBE_TIMEOUT, ingester.client.replicas(request)).await?;
+        Ok(ingester)
     }
 
     /// Passes the label sets of the matching series with samples in `range` to `visit`. A `limit`

@@ -53,10 +53,8 @@ impl ParquetExport {
     /// are already archived.
     pub(crate) async fn days(&self) -> Result<BTreeSet<Day>> {
         let (options, mut days) = (&self.options, BTreeSet::new());
-        let mut leaders = self.leaders().await?;
-        while let Some((ingester, _)) = leaders.pop() {
-            leaders.retain(|(other, _)| !std::ptr::eq(*other, ingester));
-            days.extend(self.ingester_days(ingester).await?);
+        for (ingester, _) in self.leaders().await? {
+            days.extend(self.ingester_days(&ingester).await?);
         }
         for block in self.catalog.refresh(&options.tenant).await?.all_blocks().await? {
             let (first, last) = (options.day_of(block.min_time), options.day_of(block.max_time));

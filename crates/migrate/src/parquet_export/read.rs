@@ -21,10 +21,10 @@ use crate::ingesters::Ingester;
 use crate::sorter::{Fragment, Sorted, Sorter};
 
 impl ParquetExport {
-    /// Returns the replicas to read, each with its ingester.
-    pub(super) async fn leaders(&self) -> Result<Vec<(&Ingester, u64)>> {
+    /// Returns the ingesters to read, each with the IDs of its replicas.
+    pub(super) async fn leaders(&self) -> Result<Vec<(Ingester, Vec<u64>)>> {
         match &self.ingesters {
-            Some(ingesters) => ingesters.leaders(&self.options.tenant).await,
+            Some(ingesters) => ingesters.leaders(&self.catalog, &self.options.tenant).await,
             None => Ok(Vec::new()),
         }
     }
@@ -37,8 +37,7 @@ impl ParquetExport {
     ) -> Result<u64> {
         let (tenant, mut samples) = (&self.options.tenant, 0);
         let catalog_version = self.catalog.refresh(tenant).await?.version();
-        for (ingester, replica) in self.leaders().await? {
-            let replicas = vec![replica];
+        for (ingester, replicas) in self.leaders().await? {
             let scope = v1::Scope { catalog_version, replicas, ..convert::scope(tenant, range) };
             let add = |series: EncodedSeries| {
                 samples += series.chunks.iter().map(|chunk| u64::from(chunk.count)).sum::<u64>();

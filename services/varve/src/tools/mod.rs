@@ -98,7 +98,7 @@ async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failur
     let connector = tls.is_enabled().then(|| tls.connector()).transpose();
     let pool = Pool::new(config.rpc.clone(), Arc::new(LocalNetwork::new()));
     let pool = pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?);
-    Ok(Ingesters::connect(&pool, &BucketTableStore(bucket.clone())).await)
+    Ok(Ingesters::connect(pool, Box::new(BucketTableStore(bucket.clone()))).await)
 }
 
 /// Reads the objstore file of an import source or an export destination. Returns its URL and its
