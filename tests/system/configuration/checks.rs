@@ -40,6 +40,26 @@ fn check_and_run_reject_the_same_settings_before_the_server_starts() {
 }
 
 #[test]
+fn implausible_retention_periods_are_rejected_with_a_suggestion() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let file = dir.path().join("limits.yml");
+    let from_file = format!("limits: {{file: '{}'}}", file.display());
+    for (limits, setting, suggestion) in [
+        ("{defaults: {retention: 13m}}", "the defaults: retention is 13m", "396d for 13 month"),
+        ("{tenants: {a: {raw_retention: 6m}}}", "tenant a: raw_retention is 6m", "183d"),
+        ("{defaults: {rollup_5m_retention: 30s}}", "rollup_5m_retention is 30s", "30d"),
+        ("{defaults: {rollup_1h_retention: 120m}}", "rollup_1h_retention is 2h", "10y"),
+        ("{defaults: {retention_rules: [{series: up, keep: 1m}]}}", "retention_rules", "31d"),
+    ] {
+        std::fs::write(&file, limits).expect("write the limits");
+        for yaml in [&format!("limits: {{inline: {limits}}}"), &from_file] {
+            let error = check(dir.path(), yaml, &[]).expect_err(limits);
+            assert!(error.contains(setting) && error.contains(suggestion), "{error}");
+        }
+    }
+}
+
+#[test]
 fn mistakes_fail_the_check_but_not_the_server() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let yaml = "

@@ -187,9 +187,9 @@ fn retention_flag_overrides_the_limits_file() {
          limits: {{file: '{}'}}\n",
         limits.display()
     );
-    let _server = start_server(dir.path(), &yaml, &["--retention", "1h"], port);
-    let two_hours_ago = SystemClock.now_ms() - 2 * 3_600_000;
-    let request = body(vec![series(&[("__name__", "up")], &[(two_hours_ago, 1.0)])]);
+    let _server = start_server(dir.path(), &yaml, &["--retention", "3h"], port);
+    let four_hours_ago = SystemClock.now_ms() - 4 * 3_600_000;
+    let request = body(vec![series(&[("__name__", "up")], &[(four_hours_ago, 1.0)])]);
     let response = send(&format!("http://127.0.0.1:{port}/api/v1/write"), "a", request);
     assert!(response.status == 400 && response.body.contains("too_old"), "{response:?}");
 }

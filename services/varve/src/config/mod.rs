@@ -1,6 +1,7 @@
 //! The process configuration: one strict YAML file, which flags and environment variables override.
 
 mod memory;
+mod retention;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -124,7 +125,9 @@ impl Config {
                  enable the feature, or query deltas with sum_over_time",
             );
         }
-        Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))
+        let overrides = Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))?;
+        retention::check_periods(&overrides).map_err(|e| variables.redact(&e))?;
+        Ok(overrides)
     }
 
     /// Returns the bucket URL, or the path of the default local bucket.
