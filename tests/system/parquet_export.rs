@@ -218,6 +218,26 @@ fn repeated_export_adds_late_samples_and_keeps_removed_samples() {
 }
 
 #[test]
+fn export_has_each_series_of_overlapping_selectors_once() {
+    let f = Fixture::start_with(None);
+    f.varve.ship();
+    f.write(f.midnight + 6 * HOUR_MS);
+    let [a, b] = ["--match {id=~'gauge|nan'}", "--match {id=~'nan|histogram'}"];
+    for selectors in [format!("{a} {b}"), format!("{b} {a}")] {
+        let output = f.export(&format!("out {selectors}")).expect("export");
+        assert!(output.contains(&format!("rows in the export: {}\n", 3 * 3 * 359)), "{output}");
+    }
+    f.assert_fails(&format!("out {a}"), "an export whose match");
+
+    f.varve.ship();
+    let mut command = crate::tools(f.dir.path());
+    command.args(format!("export blocks {a} {b}").split(' ')).arg("--data-dir");
+    let output = command.arg(f.varve.data_dir()).output().expect("run the export");
+    let expected = format!("{} samples exported", 3 * 3 * 359);
+    assert!(String::from_utf8_lossy(&output.stdout).contains(&expected), "{output:?}");
+}
+
+#[test]
 fn killed_export_resumes_and_rejects_other_arguments() {
     let mut f = Fixture::start_with(PARQUET_READERS.optional());
     f.varve.ship();

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use prometheus::Registry;
 use tokio::runtime::Handle;
-use varve_bucket::{Bucket, BucketConfig, BucketError, ObjectPath};
+use varve_bucket::{Bucket, BucketConfig, BucketError, ObjectPath, paths};
+use varve_model::TenantId;
 use varve_tsdb::block::{BlockFiles, LocalFiles, META_JSON};
 
 use crate::error::Result;
@@ -52,10 +53,15 @@ impl Location {
         Ok(Self::Dir(path.into()))
     }
 
-    /// Opens the destination of an export from `source`, and creates a missing directory.
+    /// Opens the destination of an export of `tenant` from `source`, and creates a missing directory.
     ///
     /// Fails if the destination is a mistyped URL, is not persistent, or is inside `source`.
-    pub(crate) fn create(location: &str, config: &BucketConfig, source: &Bucket) -> Result<Self> {
+    pub(crate) async fn create(
+        location: &str,
+        config: &BucketConfig,
+        source: &Bucket,
+        tenant: &TenantId,
+    ) -> Result<Self> {
         let invalid = |detail: &str| {
             Err(MigrateError::Location { location: location.to_owned(), detail: detail.to_owned() })
         };
@@ -63,7 +69,7 @@ impl Location {
         if path.starts_with("memory:") {
             return invalid("a bucket in memory would be discarded when the export ends");
         }
-        if resolve(location).starts_with(resolve(source.url())) {
+        if is_inside(location, config, source.url(), tenant).await? {
             return invalid("the destination is inside Varve's bucket; use another path or bucket");
         }
         if !path.contains("://") {
@@ -220,6 +226,41 @@ impl fmt::Display for Location {
     }
 }
 
+/// Returns whether `destination` is inside the bucket at the URL `source`, which has data of `tenant`.
+///
+/// URLs do not identify a server, and one server can have several endpoints. If the bucket name and
+/// the prefix match, the destination's server is therefore checked for Varve's marker objects.
+async fn is_inside(
+    destination: &str,
+    config: &BucketConfig,
+    source: &str,
+    tenant: &TenantId,
+) -> Result<bool> {
+    let Some(((scheme, path), (_, root))) = split_url(destination).zip(split_url(source)) else {
+        return Ok(resolve(destination).starts_with(resolve(source)));
+    };
+    if !Path::new(path).starts_with(root) {
+        return Ok(false);
+    }
+    let bucket = Bucket::open(&format!("{scheme}://{root}"), config, &Registry::new())?;
+    for marker in [paths::has_cluster(), paths::has_catalog(tenant)] {
+        match bucket.head(&marker).await {
+            Ok(_) => return Ok(true),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => {
+                let detail = format!("failed to check that this is not Varve's bucket: {error}");
+                return Err(MigrateError::Location { location: destination.to_owned(), detail });
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Splits a bucket URL into its scheme and its path. Returns `None` for a local directory.
+fn split_url(location: &str) -> Option<(&str, &str)> {
+    location.split_once("://").filter(|(scheme, _)| *scheme != "file")
+}
+
 /// Lists the files of a written block, with `meta.json` last.
 fn files(block: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
@@ -289,5 +330,23 @@ fn to_io_error(error: BucketError) -> io::Error {
     match error.is_not_found() {
         true => io::Error::new(io::ErrorKind::NotFound, error),
         false => io::Error::other(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn destination_with_the_same_name_is_inside_only_on_the_same_server() {
+        let (config, tenant) = (BucketConfig::default(), TenantId::anonymous());
+        let check = async |destination: &str| {
+            is_inside(destination, &config, "s3://lake/varve", &tenant).await.unwrap()
+        };
+        assert!(!check("memory://lake/varve/export").await);
+        let alias = Bucket::open("memory://lake/varve", &config, &Registry::new()).unwrap();
+        alias.put(&paths::has_cluster(), "varve".into()).await.unwrap();
+        assert!(check("memory://lake/varve/export").await);
+        assert!(!check("memory://lake/varve-export").await);
     }
 }

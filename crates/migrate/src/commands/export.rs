@@ -21,7 +21,8 @@ pub async fn export(
     options: ExportOptions,
 ) -> Result<(), CommandError> {
     let Context { catalog, bucket_client, data_dir, print, .. } = context;
-    let destination = Location::create(destination, &bucket_client, catalog.bucket())?;
+    let destination =
+        Location::create(destination, &bucket_client, catalog.bucket(), &options.tenant).await?;
     let (tenant, latest) = (&options.tenant, catalog.refresh(&options.tenant).await?);
     if latest.version() == 0 {
         return Err(format!("tenant {tenant} has no blocks in this bucket; check --tenant").into());

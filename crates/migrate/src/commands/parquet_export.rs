@@ -27,7 +27,8 @@ pub async fn export_parquet(
 ) -> Result<(), CommandError> {
     options.validate()?;
     let Context { catalog, bucket_client, data_dir, print, .. } = context;
-    let location = Location::create(&destination, &bucket_client, catalog.bucket())?;
+    let location =
+        Location::create(&destination, &bucket_client, catalog.bucket(), &options.tenant).await?;
     let (tenant, source) = (&options.tenant, catalog.bucket().url());
     print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
     if ingesters.is_none() {

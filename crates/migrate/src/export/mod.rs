@@ -43,8 +43,8 @@ pub struct ExportOptions {
     pub start: Option<i64>,
     /// End of the time range (exclusive), in milliseconds since the epoch. `None` is unbounded.
     pub end: Option<i64>,
-    /// Matchers that all exported series must satisfy.
-    pub matchers: Vec<Matcher>,
+    /// The selectors, at least one. A series is exported if it satisfies all matchers of any selector.
+    pub selectors: Vec<Vec<Matcher>>,
     /// The time range of a block, in milliseconds. Blocks are aligned to multiples of it.
     pub block_ms: i64,
     /// External labels, which Thanos requires. They are written only to `meta.json`.

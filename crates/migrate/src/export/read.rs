@@ -25,7 +25,7 @@ impl Export {
         files: &FileCache,
         dir: &Path,
     ) -> Result<Sorter> {
-        let (tenant, matchers) = (&self.options.tenant, &self.options.matchers);
+        let (tenant, selectors) = (&self.options.tenant, &self.options.selectors);
         let mut sorter = Sorter::new(dir, Labels::cmp);
         let pin = self.catalog.pin(tenant).await?;
         let snapshot = pin.snapshot()?;
@@ -35,11 +35,14 @@ impl Export {
         for block in blocks {
             let files = Arc::new(files.files(tenant, &block));
             let reader = BlockReader::new(block, files).with_deletions(deletions());
-            let mut batches = reader.select(matchers.clone(), range(slice));
-            while let Some(batch) = batches.next().await {
-                for series in batch? {
-                    let (labels, chunks) = (series.labels, series.chunks);
-                    sorter.push(Fragment { part: 0, labels, replica: 0, chunks })?;
+            // A series that several selectors match is read repeatedly, and deduplicated later.
+            for matchers in selectors {
+                let mut batches = reader.select(matchers.clone(), range(slice));
+                while let Some(batch) = batches.next().await {
+                    for series in batch? {
+                        let (labels, chunks) = (series.labels, series.chunks);
+                        sorter.push(Fragment { part: 0, labels, replica: 0, chunks })?;
+                    }
                 }
             }
         }

@@ -70,11 +70,11 @@ impl ParquetExport {
     async fn ingester_days(&self, ingester: &Ingester) -> Result<Vec<Day>> {
         let (options, mut days) = (&self.options, Vec::new());
         let any_name = Matcher::new(MatchOp::Regex, METRIC_NAME, ".*")?;
-        let matcher = options.matchers.first().unwrap_or(&any_name);
         let mut periods = vec![(options.day_of(i64::MIN), options.day_of(i64::MAX))];
         while let Some((first, last)) = periods.pop() {
             let (range, mut has_samples) = (options.range_of(first, last), false);
-            if !range.is_empty() {
+            for selector in options.selectors.iter().filter(|_| !range.is_empty()) {
+                let matcher = selector.first().unwrap_or(&any_name);
                 ingester
                     .series((&options.tenant, range), matcher, 1, |_| has_samples = true)
                     .await?;

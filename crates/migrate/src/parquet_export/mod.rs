@@ -13,6 +13,7 @@ mod merge;
 mod read;
 mod rows;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use varve_block::{BlockEntry, block_order};
@@ -41,8 +42,8 @@ pub struct ParquetOptions {
     pub start: Option<i64>,
     /// End of the time range, in milliseconds since the epoch. `None` is unbounded.
     pub end: Option<i64>,
-    /// Matchers that all exported series must satisfy.
-    pub matchers: Vec<Matcher>,
+    /// The selectors, at least one. A series is exported if it satisfies all matchers of any selector.
+    pub selectors: Vec<Vec<Matcher>>,
     /// The window that a row summarizes. `start` and `end` must be multiples of its length.
     pub resolution: Resolution,
 }
@@ -99,9 +100,13 @@ impl ParquetExport {
 
     /// Records the arguments in the destination. Fails if it holds a different export.
     pub(crate) async fn claim_destination(&self) -> Result<()> {
-        let ParquetOptions { tenant, start, end, matchers, resolution } = &self.options;
-        let mut matchers: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
-        matchers.sort();
+        let ParquetOptions { tenant, start, end, selectors, resolution } = &self.options;
+        let selectors: BTreeSet<Vec<String>> = selectors.iter().map(|s| sorted_text(s)).collect();
+        // A single selector is stored without the outer list, as in release 0.1.0.
+        let matchers = match selectors.len() {
+            1 => serde_json::json!(selectors.first()),
+            _ => serde_json::json!(selectors),
+        };
         let arguments = serde_json::json!({
             "schema-version": file::SCHEMA_VERSION,
             "bucket-url": resolve(self.catalog.bucket().url()).to_string_lossy(),
@@ -124,7 +129,7 @@ impl ParquetExport {
         let unshipped_samples = self.read_unshipped(range, &mut sorter).await?;
         let snapshot = self.catalog.refresh(&self.options.tenant).await?;
         let mut blocks = snapshot.blocks(range).await?;
-        blocks.retain(|block| block.may_match(&self.options.matchers, &range));
+        blocks.retain(|block| self.options.selectors.iter().any(|s| block.may_match(s, &range)));
 
         // A new rollup can hold new samples only if the raw samples have expired.
         let (resolution, has_expired) =
@@ -169,4 +174,10 @@ impl ParquetExport {
         let record = self.destination.publish(day, record).await?;
         Ok(DayOutcome::Written { kept_rows: record.rows - new_rows, record })
     }
+}
+
+fn sorted_text(matchers: &[Matcher]) -> Vec<String> {
+    let mut texts: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
+    texts.sort();
+    texts
 }

@@ -39,11 +39,13 @@ impl ParquetExport {
         let catalog_version = self.catalog.refresh(tenant).await?.version();
         for (ingester, replicas) in self.leaders().await? {
             let scope = v1::Scope { catalog_version, replicas, ..convert::scope(tenant, range) };
-            let add = |series: EncodedSeries| {
+            let mut add = |series: EncodedSeries| {
                 samples += series.chunks.iter().map(|chunk| u64::from(chunk.count)).sum::<u64>();
                 sorter.push(fragment(series))
             };
-            ingester.select(scope, &self.options.matchers, add).await?;
+            for matchers in &self.options.selectors {
+                ingester.select(scope.clone(), matchers, &mut add).await?;
+            }
         }
         Ok(samples)
     }
@@ -91,15 +93,17 @@ impl ParquetExport {
             let files = Arc::new(self.files.files(snapshot.tenant(), &block));
             let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
             let reader = BlockReader::new(block, files).with_deletions(deletions);
-            let matchers = self.options.matchers.clone();
-            if reader.entry().resolution == 0 {
-                let mut batches = reader.select(matchers, range);
-                while let Some(batch) = batches.try_next().await? {
-                    batch.into_iter().try_for_each(|series| sorter.push(fragment(series)))?;
+            // A series that several selectors match is read repeatedly, and deduplicated later.
+            for matchers in &self.options.selectors {
+                if reader.entry().resolution == 0 {
+                    let mut batches = reader.select(matchers.clone(), range);
+                    while let Some(batch) = batches.try_next().await? {
+                        batch.into_iter().try_for_each(|series| sorter.push(fragment(series)))?;
+                    }
+                } else {
+                    let batches = reader.select_rollups(matchers.clone(), expired, needs).fuse();
+                    rollups.push(RollupCursor { batches, batch: VecDeque::new() });
                 }
-            } else {
-                let batches = reader.select_rollups(matchers, expired, needs).fuse();
-                rollups.push(RollupCursor { batches, batch: VecDeque::new() });
             }
         }
         Ok(DaySeries { raw: sorter.sorted()?, rollups, range, expired, merger: Merger::default() })

@@ -44,9 +44,10 @@ pub(crate) struct ExportFlags {
     /// End of the time range (exclusive) [default: after the newest sample].
     #[arg(long)]
     end: Option<String>,
-    /// Selector of the series to export, such as '{namespace="shop"}' [default: all series].
-    #[arg(long = "match")]
-    selector: Option<String>,
+    /// Selector of the series to export, such as '{namespace="shop"}'. Repeat the flag to export
+    /// the series that match any selector [default: all series].
+    #[arg(long = "match", value_name = "SELECTOR")]
+    selectors: Vec<String>,
     /// Resolution of a Parquet export: raw for one row per sample, or 5m or 1h for one row per
     /// window. As in PromQL, windows exclude --start and include --end [default: raw].
     #[arg(long, value_parser = parse_resolution)]
@@ -81,9 +82,9 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     if flags.format == Format::Tsdb {
         return export(context, &destination, options).await;
     }
-    let ExportOptions { tenant, start, end, matchers, .. } = options;
+    let ExportOptions { tenant, start, end, selectors, .. } = options;
     let resolution = flags.resolution.unwrap_or_default();
-    let options = ParquetOptions { tenant, start, end, matchers, resolution };
+    let options = ParquetOptions { tenant, start, end, selectors, resolution };
     let ingesters = match flags.bucket_only {
         true => None,
         false => Some(ingesters(&config, context.catalog.bucket()).await?),
@@ -117,7 +118,10 @@ fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
             format!("invalid {flag}: {error}; use 2026-01-31T00:00:00Z or seconds since the epoch")
         })
     };
-    let matchers = flags.selector.as_deref().map(parse_selector).transpose()?.unwrap_or_default();
+    let selectors = match flags.selectors.as_slice() {
+        [] => vec![Vec::new()],
+        texts => texts.iter().map(|text| parse_selector(text)).collect::<Result<_, _>>()?,
+    };
     let external_labels = parse_external_labels(&flags.external_label)?;
     let block_ms = flags.block_duration.map_or(DAY_MS, |duration| duration.as_ms());
     if block_ms <= 0 {
@@ -132,5 +136,5 @@ fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
         return Err("--start must be before --end".into());
     }
     let tenant = TenantId::new(&flags.tenant)?;
-    Ok(ExportOptions { tenant, start, end, matchers, block_ms, external_labels, starts })
+    Ok(ExportOptions { tenant, start, end, selectors, block_ms, external_labels, starts })
 }
