@@ -12,7 +12,7 @@ use varve_model::{
     Counts, FloatSamples, Histogram, HistogramSamples, Labels, ResetHint, WINDOW_MS,
 };
 use varve_runtime::{Clock, SystemClock, random_bytes};
-use varve_tests::http::get;
+use varve_tests::http::{get, post};
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 use varve_tsdb::block::{BlockMeta, BlockWriter, ThanosMeta};
@@ -234,6 +234,26 @@ fn dry_run_reports_destination_and_label_mistakes_without_writing() {
     let output = fixture.import(&["--external-label", "cluster=eu-1"]);
     assert!(!output.contains("warning"), "{output}");
     fixture.assert_scrapes(101, now);
+}
+
+#[test]
+fn repeated_import_restores_deleted_samples_only_on_request() {
+    let (fixture, end) = (Fixture::new(), MIDNIGHT + DAY);
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    scraper.write_block(&fixture.source, 0..100);
+    fixture.import(&[]);
+    let until = ((MIDNIGHT + 40 * INTERVAL) / 1000).to_string();
+    let url = fixture.varve.url("/api/v1/admin/tsdb/delete_series");
+    assert_eq!(post(&url, &[("match[]", "{job='api'}"), ("end", &until)]).status, 204);
+    fixture.varve.compact(&[("force", "true")]);
+
+    // The source has compacted its samples into a block with another ID.
+    scraper.write_block(&fixture.source, 0..110);
+    let output = fixture.import(&[]);
+    assert!(output.contains("80 samples were omitted"), "{output}");
+    fixture.assert_scrapes(70, end);
+    fixture.import(&["--restore-deleted"]);
+    fixture.assert_scrapes(110, end);
 }
 
 #[test]

@@ -203,7 +203,7 @@ fn data_that_arrives_after_the_purge_does_not_return_with_the_name() {
     let blocks = sample_blocks();
     let block = blocks.iter().find(|block| block.kind == "deletions").expect("find the block");
     let mut import = crate::tools(dir.path());
-    import.args(["import", "--tenant", "team", "--bucket-url", &url]);
+    import.args(["import", "--restore-deleted", "--tenant", "team", "--bucket-url", &url]);
     let output = import.arg(block.path.parent().expect("a parent")).output().expect("run varve");
     assert!(output.status.success(), "{output:?}");
     assert_restore_purges(&varve);

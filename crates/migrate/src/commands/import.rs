@@ -88,7 +88,8 @@ pub async fn import(
         () = work => {}
         never = report_series_read(&import, series, print) => match never? {},
     }
-    let Progress { samples, duplicates, imported, already_imported, failed, .. } = progress;
+    let Progress { samples, duplicates, deleted, imported, already_imported, failed, .. } =
+        progress;
     let failures = failed.len();
     skipped.extend(failed);
     for SkippedBlock { path, reason } in &skipped {
@@ -96,6 +97,12 @@ pub async fn import(
     }
     if duplicates > 0 {
         print(&format!("{duplicates} samples repeat a scrape that Varve or another replica has"))?;
+    }
+    if deleted > 0 {
+        print(&format!(
+            "{deleted} samples were omitted because a deletion covers them; pass \
+             --restore-deleted to import them"
+        ))?;
     }
     print(&format!(
         "{samples} samples {} from {imported} blocks; {already_imported} already imported, \
@@ -167,6 +174,7 @@ struct Progress {
     finished_jobs: usize,
     samples: u64,
     duplicates: u64,
+    deleted: u64,
     imported: usize,
     already_imported: usize,
     failed: Vec<SkippedBlock>,
@@ -178,7 +186,8 @@ impl Progress {
         self.finished_jobs += 1;
         let (name, blocks) = (job.name(), job.blocks.len());
         let result = match outcome {
-            Outcome::Imported { samples, duplicates } => {
+            Outcome::Imported { samples, duplicates, deleted } => {
+                self.deleted += deleted;
                 self.duplicates += duplicates;
                 self.samples += samples;
                 self.imported += blocks;

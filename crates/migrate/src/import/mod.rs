@@ -13,6 +13,7 @@
 //!
 //! Each run has an ID, which its blocks record. `undo.rs` finds the blocks by this ID.
 
+mod deleted;
 mod downsampled;
 mod find;
 mod gaps;
@@ -36,6 +37,7 @@ use varve_bucket::Catalog;
 use varve_model::TenantId;
 use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
+use self::deleted::PastDeletions;
 pub use self::find::SourceBlock;
 use self::plan::Destination;
 pub use self::plan::{Job, Plan, SkippedBlock};
@@ -59,6 +61,8 @@ pub struct ImportOptions {
     /// set, downsampled blocks are imported for time ranges that have no finer block. Their values
     /// are approximations.
     pub downsampled_label: Option<String>,
+    /// Whether samples that were deleted from Varve are imported.
+    pub restore_deleted: bool,
     /// Number of concurrent jobs; 0 is treated as 1. Each needs up to about 350 MiB of memory plus
     /// the symbol tables of its blocks.
     pub jobs: usize,
@@ -87,6 +91,8 @@ pub enum Outcome {
         samples: u64,
         /// Number of samples that were dropped, because Varve or another replica has their scrape.
         duplicates: u64,
+        /// Number of samples that were dropped, because a deletion covers them.
+        deleted: u64,
     },
     /// The job had already been imported.
     AlreadyImported,
@@ -125,7 +131,11 @@ impl Import {
             if !destinations.contains_key(tenant) {
                 let relabeling = Arc::new(Relabeling::new(&self.options, replica_labels(tenant)));
                 let undone = undo::markers(&self.catalog, tenant).await?;
-                destinations.insert(tenant.clone(), Destination { relabeling, undone });
+                let restored = match self.options.restore_deleted {
+                    true => PastDeletions::read(&self.catalog, tenant).await?,
+                    false => PastDeletions::default(),
+                };
+                destinations.insert(tenant.clone(), Destination { relabeling, undone, restored });
             }
         }
         Ok(Plan::new(blocks, &self.options, &destinations))

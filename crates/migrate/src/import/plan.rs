@@ -8,6 +8,7 @@ use varve_bucket::CutKey;
 use varve_model::{DAY_MS, TenantId, TimeRange, window_end};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::deleted::PastDeletions;
 use super::gaps::CONTEXT_MS;
 use super::relabel::{Relabeling, public_labels};
 use super::undo::UndoMarker;
@@ -40,6 +41,8 @@ pub struct Job {
 pub(super) struct Destination {
     pub(super) relabeling: Arc<Relabeling>,
     pub(super) undone: Vec<UndoMarker>,
+    /// The deletions whose samples the import restores.
+    pub(super) restored: PastDeletions,
 }
 
 /// A source block that is not imported.
@@ -127,7 +130,8 @@ fn batches(mut blocks: Vec<SourceBlock>, relabeling: &Relabeling) -> Vec<Vec<Sou
 }
 
 /// Returns the key under which `blocks` are committed. The same blocks get a new key if they are
-/// imported with other external labels, or after an undo in their time range.
+/// imported with other external labels, after an undo in their time range, or to restore deleted
+/// samples.
 fn cut(blocks: &[SourceBlock], destination: &Destination) -> CutKey {
     let mut ids: Vec<&str> = blocks.iter().map(|block| block.meta.ulid.as_str()).collect();
     ids.sort_unstable();
@@ -144,6 +148,9 @@ fn cut(blocks: &[SourceBlock], destination: &Destination) -> CutKey {
     let range = range(blocks);
     let undone = destination.undone.iter().filter(|marker| marker.range.overlaps(&range));
     undone.for_each(|marker| hash.update(marker.name.as_bytes()));
+    if let Some(version) = destination.restored.newest_version(range) {
+        hash.update(&version.to_le_bytes());
+    }
     CutKey {
         partition: PARTITION,
         window_end: window_end(range.end),

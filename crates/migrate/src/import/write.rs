@@ -5,6 +5,7 @@ use varve_block::{BlockSpec, BlockWriter, Provenance};
 use varve_bucket::{Change, CommitOutcome, Snapshot};
 use varve_model::TimeRange;
 
+use super::deleted::PastDeletions;
 use super::gaps::{CONTEXT_MS, new_samples};
 use super::read::JobData;
 use super::{Import, Job, Outcome};
@@ -16,7 +17,12 @@ impl Import {
     pub(super) fn write(&self, job: &Job, read: JobData, runtime: &Handle) -> Result<Outcome> {
         let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
         let base = runtime.block_on(self.catalog.refresh(&job.tenant))?;
-        let (mut blocks, mut samples) = (Vec::new(), 0);
+        // Readers apply the deletions that follow `base` to the new blocks.
+        let deletions = match self.options.restore_deleted {
+            true => PastDeletions::default(),
+            false => runtime.block_on(PastDeletions::read(&self.catalog, &job.tenant))?,
+        };
+        let (mut blocks, mut missing, mut samples) = (Vec::new(), 0, 0);
         for (day, (first, last)) in read.days {
             let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
             let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
@@ -30,7 +36,9 @@ impl Import {
                 // Sort by name, so that every job prefers the same replica.
                 fragments.sort_by_key(|fragment| &read.replicas[fragment.replica as usize]);
                 let labels = &fragments[0].labels;
-                let (floats, histograms) = new_samples(&stored.seek(labels)?, &fragments, context)?;
+                let new = new_samples(&stored.seek(labels)?, &fragments, context)?;
+                missing += (new.0.len() + new.1.len()) as u64;
+                let (floats, histograms) = deletions.filter(labels, new);
                 samples += (floats.len() + histograms.len()) as u64;
                 if !self.options.dry_run {
                     writer.push(labels, floats, histograms, &[])?;
@@ -49,7 +57,11 @@ impl Import {
                 return Ok(Outcome::AlreadyImported);
             }
         }
-        Ok(Outcome::Imported { samples, duplicates: read.samples - samples })
+        Ok(Outcome::Imported {
+            samples,
+            duplicates: read.samples - missing,
+            deleted: missing - samples,
+        })
     }
 
     fn block_spec(&self, job: &Job, base: &Snapshot, span: TimeRange) -> BlockSpec {

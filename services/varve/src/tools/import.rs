@@ -53,6 +53,10 @@ pub(crate) struct ImportFlags {
     /// value 5m or 1h.
     #[arg(long)]
     downsampled_label: Option<String>,
+    /// Also import the samples that an earlier deletion covers, such as corrected
+    /// samples. By default, these samples are omitted.
+    #[arg(long)]
+    restore_deleted: bool,
     /// Number of blocks to import concurrently.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -79,6 +83,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
         external_labels: parse_external_labels(&flags.external_label)?,
         replica_labels: flags.replica_label,
         downsampled_label: flags.downsampled_label,
+        restore_deleted: flags.restore_deleted,
         jobs: flags.jobs,
         dry_run: flags.dry_run,
     };

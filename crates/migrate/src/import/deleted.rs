@@ -1,0 +1,46 @@
+//! Keeps an import from restoring samples that were deleted from Varve.
+//!
+//! The catalog lists a deletion only until compaction has applied it, so the import reads the
+//! receipts. A deletion covers no samples that are newer than its request, even if its time range
+//! is open-ended.
+
+use varve_bucket::Catalog;
+use varve_model::{
+    Column, Deletion, FloatSamples, HistogramSamples, Labels, TenantId, TimeRange, TimeRanges,
+};
+
+use crate::error::Result;
+
+/// The deletions of one tenant that have a receipt, newest first.
+#[derive(Default)]
+pub(super) struct PastDeletions(Vec<Deletion>);
+
+impl PastDeletions {
+    pub(super) async fn read(catalog: &Catalog, tenant: &TenantId) -> Result<Self> {
+        let receipts = catalog.receipts(tenant, usize::MAX).await?;
+        let deletions = receipts.into_iter().map(|receipt| {
+            let TimeRange { start, end } = receipt.deletion.range;
+            let range = TimeRange::new(start, end.min(receipt.requested_ms));
+            Deletion { range, ..receipt.deletion }
+        });
+        Ok(Self(deletions.filter(|deletion| !deletion.range.is_empty()).collect()))
+    }
+
+    /// Returns the catalog version of the newest deletion that overlaps `range`.
+    pub(super) fn newest_version(&self, range: TimeRange) -> Option<u64> {
+        let overlapping = self.0.iter().filter(|deletion| deletion.range.overlaps(&range));
+        overlapping.map(|deletion| deletion.version).max()
+    }
+
+    /// Returns the samples of a series that no deletion covers.
+    pub(super) fn filter(
+        &self,
+        labels: &Labels,
+        (floats, histograms): (FloatSamples, HistogramSamples),
+    ) -> (FloatSamples, HistogramSamples) {
+        let matching = self.0.iter().filter(|deletion| deletion.matches(labels));
+        let deleted: TimeRanges = matching.map(|deletion| deletion.range).collect();
+        let is_kept = |time: i64| !deleted.contains(time);
+        (floats.filter_times(is_kept), histograms.filter_times(is_kept))
+    }
+}
