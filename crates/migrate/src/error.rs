@@ -57,6 +57,9 @@ pub enum MigrateError {
         /// The human-readable cause.
         cause: String,
     },
+    /// The destination tenant of an import is deleted, or its state is unknown.
+    #[error(transparent)]
+    Tenant(varve_model::Error),
     /// An export cannot read all samples that the ingesters have acknowledged.
     #[error(
         "failed to read unshipped samples: {0}; run the export where the ingesters are reachable, \

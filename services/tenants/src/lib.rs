@@ -20,3 +20,4 @@ mod usage;
 
 pub use config::Config;
 pub use manager::{Deps, Roles, StoredSize, TenantManager};
+pub use records::check_not_deleted;

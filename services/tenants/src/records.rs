@@ -12,7 +12,7 @@ use varve_bucket::{Bucket, PutOutcome, paths};
 use varve_model::format::Data;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::random_bytes;
-use varve_service::TenantDeletion;
+use varve_service::{DeletionState, TenantDeletion};
 
 const MAX_RECORD_BYTES: u64 = 64 << 10;
 /// Maximum number of records that are read concurrently.
@@ -45,6 +45,20 @@ pub(crate) async fn newest(bucket: &Bucket, tenant: &TenantId) -> Result<Record,
         Some(number) => read(bucket, tenant, number).await,
         None => Ok(Record::default()),
     }
+}
+
+/// Checks that the bucket records no deletion of `tenant`, not even a scheduled deletion.
+///
+/// # Errors
+/// Returns `Forbidden` if the tenant has a deletion. Also fails if the record cannot be read.
+pub async fn check_not_deleted(bucket: &Bucket, tenant: &TenantId) -> Result<(), Error> {
+    let state = match newest(bucket, tenant).await?.deletion.map(|deletion| deletion.state) {
+        None => return Ok(()),
+        Some(DeletionState::Scheduled) => "is scheduled for deletion",
+        Some(DeletionState::Purging | DeletionState::Deleted) => "was deleted",
+    };
+    let message = format!("tenant {tenant} {state}; restore it with `varve tenants restore`");
+    Err(Error::new(ErrorKind::Forbidden, message))
 }
 
 /// Updates `records` from the bucket, reading only the objects that are new.

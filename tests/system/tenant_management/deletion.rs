@@ -199,13 +199,18 @@ fn data_that_arrives_after_the_purge_does_not_return_with_the_name() {
     let varve = reconfigure(varve, "200ms");
     wait_for_state(&varve, "deleted");
 
-    // An import adds blocks without passing through an ingester.
+    // An import is refused. An import that does not know the deletion adds blocks.
     let blocks = sample_blocks();
     let block = blocks.iter().find(|block| block.kind == "deletions").expect("find the block");
     let mut import = crate::tools(dir.path());
     import.args(["import", "--restore-deleted", "--tenant", "team", "--bucket-url", &url]);
     let output = import.arg(block.path.parent().expect("a parent")).output().expect("run varve");
+    let is_refused = String::from_utf8_lossy(&output.stdout).contains("tenant team was deleted");
+    assert!(is_refused && !output.status.success(), "{output:?}");
+    std::fs::rename(&records, &hidden).expect("hide the records");
+    let output = import.output().expect("run varve");
     assert!(output.status.success(), "{output:?}");
+    std::fs::rename(&hidden, &records).expect("move the records back");
     assert_restore_purges(&varve);
     wait_for_state(&varve, "deleted");
 

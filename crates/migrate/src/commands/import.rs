@@ -10,7 +10,7 @@ use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, SystemClock};
 
 use super::{CommandError, Context, PrintFn, RemoteRead};
-use crate::import::{Import, ImportOptions, Job, Outcome, Plan, SkippedBlock};
+use crate::import::{Import, ImportOptions, Job, Outcome, Plan, SkippedBlock, TenantCheck};
 use crate::{Ingesters, Location, Scratch};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,6 +45,7 @@ pub async fn import(
     context: Context,
     source: ImportSource,
     ingesters: Ingesters,
+    check_tenant: TenantCheck,
     options: ImportOptions,
     limits: &dyn Fn(&TenantId) -> TenantLimits,
 ) -> Result<(), CommandError> {
@@ -60,8 +61,15 @@ pub async fn import(
         }
     };
     let (url, dry_run) = (catalog.bucket().url().to_owned(), options.dry_run);
-    let import =
-        Arc::new(Import::new(location, catalog, ingesters, &SystemClock, scratch, options));
+    let import = Arc::new(Import::new(
+        location,
+        catalog,
+        ingesters,
+        check_tenant,
+        &SystemClock,
+        scratch,
+        options,
+    ));
     let Plan { jobs, mut skipped } = import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
     let blocks = || jobs.iter().flat_map(|job| &job.blocks);
     let series = blocks().map(|block| block.meta.stats.num_series).sum();

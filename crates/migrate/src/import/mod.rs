@@ -30,11 +30,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use ulid::Ulid;
 use varve_bucket::Catalog;
-use varve_model::TenantId;
+use varve_model::{Error, TenantId};
 use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
 use self::deleted::PastDeletions;
@@ -44,6 +45,9 @@ pub use self::plan::{Job, Plan, SkippedBlock};
 use self::relabel::Relabeling;
 use crate::error::Result;
 use crate::{Ingesters, Location, MigrateError, Scratch};
+
+/// A function that fails if samples must not be imported into a tenant.
+pub type TenantCheck = Box<dyn Fn(TenantId) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
 
 /// Options for an [`Import`].
 #[derive(Clone, Debug, Default)]
@@ -76,6 +80,7 @@ pub struct Import {
     source: Location,
     catalog: Catalog,
     ingesters: Ingesters,
+    check_tenant: TenantCheck,
     scratch: Scratch,
     options: ImportOptions,
     /// Number of series read so far, over all jobs.
@@ -101,17 +106,19 @@ pub enum Outcome {
 }
 
 impl Import {
-    /// Creates an import from `source` into the bucket of `catalog`.
+    /// Creates an import from `source` into the bucket of `catalog`. Each job calls `check_tenant`
+    /// when it starts and before it commits.
     pub fn new(
         source: Location,
         catalog: Catalog,
         ingesters: Ingesters,
+        check_tenant: TenantCheck,
         clock: &dyn Clock,
         scratch: Scratch,
         options: ImportOptions,
     ) -> Self {
         let (id, series) = (new_id(clock.now_ms()), AtomicU64::new(0));
-        Self { id, source, catalog, ingesters, scratch, options, series }
+        Self { id, source, catalog, ingesters, check_tenant, scratch, options, series }
     }
 
     /// Returns the ID with which this import can be undone.
@@ -175,6 +182,7 @@ impl Import {
     }
 
     async fn import(self: Arc<Self>, job: &Job) -> Result<Outcome> {
+        (self.check_tenant)(job.tenant.clone()).await.map_err(MigrateError::Tenant)?;
         if self.catalog.refresh(&job.tenant).await?.has_cut(job.cut).await? {
             return Ok(Outcome::AlreadyImported);
         }

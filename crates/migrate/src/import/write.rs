@@ -9,6 +9,7 @@ use super::deleted::PastDeletions;
 use super::gaps::{CONTEXT_MS, new_samples};
 use super::read::JobData;
 use super::{Import, Job, Outcome};
+use crate::MigrateError;
 use crate::error::Result;
 
 impl Import {
@@ -50,6 +51,9 @@ impl Import {
             }
         }
         if !blocks.is_empty() {
+            runtime
+                .block_on((self.check_tenant)(job.tenant.clone()))
+                .map_err(MigrateError::Tenant)?;
             let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {

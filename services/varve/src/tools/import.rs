@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use varve_migrate::commands::{ImportSource, RemoteRead, TenantLimits, import};
-use varve_migrate::import::ImportOptions;
+use varve_migrate::import::{ImportOptions, TenantCheck};
 use varve_model::{METRIC_NAME, TenantId};
 use varve_runtime::Files;
 
@@ -101,7 +101,12 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
         context.bucket_client = client;
     }
     let ingesters = ingesters(&config, context.catalog.bucket()).await?;
-    import(context, source, ingesters, options, &limits).await
+    let bucket = context.catalog.bucket().clone();
+    let check_tenant: TenantCheck = Box::new(move |tenant| {
+        let bucket = bucket.clone();
+        Box::pin(async move { varve_tenants::check_not_deleted(&bucket, &tenant).await })
+    });
+    import(context, source, ingesters, check_tenant, options, &limits).await
 }
 
 fn source(source: String, flags: &ImportFlags) -> Result<ImportSource, Failure> {
