@@ -13,7 +13,7 @@ use varve_wire::v1::tenants_client::TenantsClient;
 use varve_wire::v1::{ReloadDeletionsRequest, UnreachableNode};
 
 use crate::TenantManager;
-use crate::records::{self, Record};
+use crate::records::{self, Record, Records};
 
 /// Fails if any node is in `unreachable`.
 fn require_reachable(unreachable: &[UnreachableNode]) -> Result<(), Error> {
@@ -35,16 +35,30 @@ impl TenantManager {
         Ok(self.bucket().now_ms().await?.unwrap_or_else(|| self.deps.clock.now_ms()))
     }
 
-    /// Reads the deletions from the bucket. This process enforces them on return.
+    /// Reads the deletions from the bucket and saves them in the data directory. This process
+    /// enforces them on return.
     pub(crate) async fn reload_deletions(&self) -> Result<(), Error> {
-        let mut records = self.records.lock().await;
-        let result = records::update(self.bucket(), &mut records).await;
+        let _one_at_a_time = self.reloading.lock().await;
+        let mut stored = self.records.lock().clone();
+        let result = records::update(self.bucket(), &mut stored).await;
+        match result {
+            Ok(()) => self.change_records(|records| *records = stored),
+            // Other nodes may have provided newer records in the meantime.
+            Err(_) => self.adopt_newer(stored),
+        }
+        self.save_deletions().await;
+        result
+    }
+
+    /// Changes the records that this process enforces.
+    pub(crate) fn change_records(&self, change: impl FnOnce(&mut Records)) {
+        let mut records = self.records.lock();
+        change(&mut records);
         self.deletion_records.store(records.values().map(|r| r.number).sum(), Ordering::Relaxed);
         let deletions = records.iter().filter_map(|(id, new)| Some((id.clone(), new.deletion?)));
         let tenants = &self.deps.tenants;
         tenants.deleted.replace(deletions.collect());
         tenants.known.retain(|tenant| !tenants.deleted.is_purged(tenant));
-        result
     }
 
     /// Reloads the deletions on all nodes, and fails if that fails on a node that is up. The other

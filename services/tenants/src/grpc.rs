@@ -10,7 +10,7 @@ use varve_wire::status::status;
 use varve_wire::v1;
 use varve_wire::v1::tenants_server::{Tenants, TenantsServer};
 
-use crate::TenantManager;
+use crate::{TenantManager, copies};
 
 impl TenantManager {
     /// Returns the gRPC service of this manager.
@@ -47,6 +47,15 @@ impl Tenants for TenantManager {
     ) -> Result<Response<v1::AnnounceTenantResponse>, Status> {
         self.add_names(std::iter::once(request.get_ref().tenant.as_str()));
         Ok(Response::new(v1::AnnounceTenantResponse {}))
+    }
+
+    async fn deletion_records(
+        &self,
+        _: Request<v1::DeletionRecordsRequest>,
+    ) -> Result<Response<v1::DeletionRecordsResponse>, Status> {
+        let json = copies::encode(&self.records.lock());
+        let json = json.map_err(|error| status(error.kind, error.message))?;
+        Ok(Response::new(v1::DeletionRecordsResponse { json: json.into() }))
     }
 
     async fn reload_deletions(

@@ -6,6 +6,7 @@
 //! purges the tenants whose grace period has ended.
 
 mod config;
+mod copies;
 mod creation;
 mod deletion;
 mod discovery;

@@ -98,6 +98,8 @@ pub struct Deps {
     pub write_timeout: Duration,
     /// The file in which the names of the tenants are saved.
     pub names_file: PathBuf,
+    /// The file in which the deletion records are saved.
+    pub deletions_file: PathBuf,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
     /// The registry for the per-tenant metrics.
@@ -108,12 +110,16 @@ pub struct Deps {
 pub struct TenantManager {
     pub(crate) config: Config,
     pub(crate) deps: Deps,
-    /// The deletion records as last read. The lock is held while they are read again.
-    pub(crate) records: tokio::sync::Mutex<Records>,
     /// The number of records in the bucket, including superseded ones, according to `records`.
     pub(crate) deletion_records: AtomicU64,
     /// Notified if another node may know other records than this one.
     pub(crate) records_may_differ: Notify,
+    /// The deletion records that this process enforces.
+    pub(crate) records: Mutex<Records>,
+    /// Held while the records are read from the bucket.
+    pub(crate) reloading: tokio::sync::Mutex<()>,
+    /// The records in the data directory. Held while the file is read or written.
+    pub(crate) saved_records: tokio::sync::Mutex<Records>,
     /// The usage of the whole cluster at the last poll. Empty unless this node is the owner.
     pub(crate) cluster_usage: Arc<Mutex<UsageByTenant>>,
     /// Whether a discovery has reached the bucket and all nodes since this process started.
@@ -141,9 +147,11 @@ impl TenantManager {
             refusals: Refusals::new(&deps.registry)?,
             config,
             deps,
-            records: tokio::sync::Mutex::default(),
             deletion_records: AtomicU64::new(0),
             records_may_differ: Notify::new(),
+            records: Mutex::default(),
+            reloading: tokio::sync::Mutex::default(),
+            saved_records: tokio::sync::Mutex::default(),
             cluster_usage,
             knows_all_tenants: AtomicBool::new(false),
         });
@@ -151,15 +159,21 @@ impl TenantManager {
         Ok(manager)
     }
 
-    /// Reads the tenants and their deletions, and returns whether the deletions were read. Call this
-    /// before the process accepts requests. An unavailable bucket does not prevent the start.
+    /// Reads the tenants and their deletions, and returns whether the deletions were read from
+    /// the bucket. Call this before the process accepts requests. If the bucket is unavailable, the
+    /// deletions come from the data directory and the other nodes.
     pub async fn load(&self) -> bool {
+        self.load_saved_deletions().await;
         let (deletions, ..) = tokio::join!(
             timeout(STARTUP_TIMEOUT, self.reload_deletions()),
             timeout(STARTUP_TIMEOUT, self.discover_in_bucket()),
             timeout(STARTUP_TIMEOUT, self.load_names()),
         );
-        matches!(deletions, Ok(Ok(())))
+        let is_loaded = matches!(deletions, Ok(Ok(())));
+        if !is_loaded {
+            Box::pin(self.copy_deletions_from_nodes()).await;
+        }
+        is_loaded
     }
 
     /// Runs the periodic work until shutdown. Call this after the roles have started. `is_loaded` is
@@ -216,6 +230,7 @@ impl TenantManager {
                     watchdog.failed(&error);
                     // The bucket's own health check reports an outage to the operator.
                     tracing::debug!(%error, "failed to read the deletions of tenants, retrying");
+                    self.copy_deletions_from_nodes().await;
                 }
             }
         }

@@ -61,7 +61,8 @@ impl TenantManager {
 
     /// Ends the grace periods that have expired, and returns all tenants to purge.
     async fn start_purges(&self) -> Result<Vec<(TenantId, Record)>, Error> {
-        let (known, mut due) = (self.records.lock().await.clone(), Vec::new());
+        let known = self.records.lock().clone();
+        let mut due = Vec::new();
         for (tenant, record) in known {
             let Some(deletion) = record.deletion else { continue };
             let record = match deletion.state {

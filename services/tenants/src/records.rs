@@ -19,7 +19,7 @@ const MAX_RECORD_BYTES: u64 = 64 << 10;
 const READ_CONCURRENCY: usize = 32;
 
 /// One state of a tenant's deletion. The default precedes the first record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) number: u64,
     /// The deletion, or `None` if the tenant was restored.

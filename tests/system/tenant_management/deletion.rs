@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
+use varve_testkit::Fault;
 use varve_testkit::blocks::sample_blocks;
 use varve_tests::http;
 use varve_tests::process::wait_for;
@@ -12,6 +13,7 @@ use varve_wire::prompb::v1::{MetricMetadata, WriteRequest};
 
 use super::{TIMEOUT, call, cli, files, recent_time, write};
 use crate::BINARY;
+use crate::bucket_faults::FaultyBucket;
 use crate::cluster::Cluster;
 
 const CONFIG: &str = "
@@ -217,4 +219,26 @@ fn data_that_arrives_after_the_purge_does_not_return_with_the_name() {
     cli(&varve, &["restore", "team"]).expect("restore the name");
     let names = call(&varve, "team", ("GET", "/api/v1/label/__name__/values"), "").json();
     assert_eq!(names["data"], json!([]), "{names}");
+}
+
+#[test]
+fn deletion_is_enforced_after_a_restart_without_the_bucket() {
+    let (dir, bucket) = (tempfile::tempdir().expect("create a directory"), FaultyBucket::start());
+    let config = format!("{}server: {{admin_api: true}}", bucket.config(""));
+    let mut first = Varve::new(BINARY, "first", dir.path()).config(&config).started();
+    let second = Varve::new(BINARY, "second", dir.path()).roles("querier");
+    let mut second = second.config(&config).started();
+    assert_eq!(write_sample(&first, "team", recent_time()), 204);
+    second.kill();
+    cli(&first, &["delete", "team", "--yes"]).expect("schedule the deletion");
+    first.kill();
+
+    bucket.proxy.set_rule(|_| Fault::Status(503));
+    first.start();
+    assert_eq!(count(&first, "team"), Err(403));
+    // The second node was down during the deletion, so only the first node has a copy.
+    second.launch();
+    wait_for("the second node enforces the deletion", TIMEOUT, || {
+        (call(&second, "team", QUERY, "").status == 403).then_some(())
+    });
 }

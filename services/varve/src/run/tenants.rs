@@ -56,6 +56,7 @@ pub(super) fn manager(
         ingesters: members(shared, Role::Ingester),
         write_timeout: shared.config.distributor.request_timeout.0,
         names_file: shared.config.data_dir.join("known-tenants"),
+        deletions_file: shared.config.data_dir.join("tenant-deletions.json"),
         clock: Arc::clone(&shared.clock),
         registry: shared.registry.clone(),
     };
