@@ -152,6 +152,18 @@ impl Reader {
         })
     }
 
+    /// Removes the last known catalog version of `tenant` from memory and from the disk.
+    ///
+    /// # Errors
+    /// Fails if the tenant's file cannot be removed.
+    pub async fn wipe_last_known(&self, tenant: &TenantId) -> Result<(), Error> {
+        let Some(last_known) = &self.last_known else { return Ok(()) };
+        last_known.wipe(tenant).await.map_err(|error| {
+            let text = format!("failed to remove the saved catalog of tenant {tenant}: {error}");
+            Error::new(ErrorKind::Internal, text)
+        })
+    }
+
     /// Returns the newest topology.
     pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.topology.borrow())

@@ -92,6 +92,12 @@ impl ResultsCache {
         self.entries.usage()
     }
 
+    /// Removes the results of a tenant.
+    pub(crate) async fn wipe(&self, tenant: &TenantId) {
+        let prefix = format!("{tenant} ");
+        self.entries.flush_if(move |key, _| key.starts_with(&prefix)).await;
+    }
+
     /// Returns the result of a range query whose steps are independent of each other. `evaluate` is
     /// called for the steps that are not cached.
     pub(crate) async fn get_or_evaluate<F: Future<Output = Result<QueryOutput, Error>>>(

@@ -161,6 +161,17 @@ impl Service {
         self.activity.cancel(tenant, number)
     }
 
+    /// Removes the cached results and the last known catalog version of `tenant`.
+    ///
+    /// # Errors
+    /// Fails if the file of the catalog version cannot be removed.
+    pub async fn wipe_caches(&self, tenant: &TenantId) -> Result<(), Error> {
+        if let Some(cache) = &self.cache {
+            cache.wipe(tenant).await;
+        }
+        self.reader.wipe_last_known(tenant).await
+    }
+
     /// Stores the selectors of this querier's queries in the bucket until shutdown.
     pub async fn record_queries(&self, token: ShutdownToken) {
         self.last_queried.run(token).await;

@@ -2,6 +2,7 @@
 
 use prometheus::{PullingGauge, Registry};
 use varve_bucket::FileCache;
+use varve_model::{Error, TenantId};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 
 use crate::Config;
@@ -16,6 +17,17 @@ pub struct Gateway {
     /// The estimated memory of the blocks that are being read.
     pub(crate) inflight: MemoryPool,
     pub(crate) blocks_in_flight: usize,
+}
+
+impl Gateway {
+    /// Removes the blocks of `tenants` from the memory caches, and erases the disk cache.
+    ///
+    /// # Errors
+    /// Fails if the cache files cannot be written.
+    pub async fn wipe_caches(&self, tenants: &[TenantId]) -> Result<(), Error> {
+        self.readers.wipe(tenants);
+        self.readers.cache.wipe(tenants).await
+    }
 }
 
 /// Creates a store-gateway, which implements the `Store` gRPC service.

@@ -67,6 +67,13 @@ impl Readers {
         requested
     }
 
+    /// Evicts all readers of `tenants`.
+    pub(crate) fn wipe(&self, tenants: &[TenantId]) {
+        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        readers.retain(|(tenant, _), _| !tenants.contains(tenant));
+        self.pool.purge();
+    }
+
     /// Evicts readers that were last used before `before`, oldest first, until a quarter of the
     /// budget is free.
     fn evict(&self, readers: &mut ReadersById, before: Instant) {

@@ -18,6 +18,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod wipe;
 
 pub use config::Config;
 pub use manager::{Deps, Roles, StoredSize, TenantManager};

@@ -28,7 +28,7 @@ use crate::usage::UsageByTenant;
 /// Varve.
 const OWNERSHIP_KEY: &str = "tenants";
 /// How long a round of a background task may take before it is reported as stalled.
-const LONGEST_ROUND: Duration = Duration::from_secs(3600);
+pub(crate) const LONGEST_ROUND: Duration = Duration::from_secs(3600);
 /// Maximum time for which reading the tenants and their deletions may delay the start of a process.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum delay before a failed read of the deletions is retried.
@@ -80,6 +80,10 @@ pub trait Roles: Send + Sync {
 
     /// Returns the objects that hold the alert state of the tenant's rule groups.
     async fn alert_state_objects(&self, tenant: &TenantId) -> Result<Vec<ObjectPath>, Error>;
+
+    /// Removes the blocks, catalogs and query results of `tenants` from the caches of this process,
+    /// in memory and on disk.
+    async fn wipe_caches(&self, tenants: &[TenantId]) -> Result<(), Error>;
 }
 
 /// The dependencies of a [`TenantManager`].
@@ -100,6 +104,8 @@ pub struct Deps {
     pub names_file: PathBuf,
     /// The file in which the deletion records are saved.
     pub deletions_file: PathBuf,
+    /// The file with the deletion records for which the caches were last wiped.
+    pub wiped_file: PathBuf,
     /// The source of the current time.
     pub clock: Arc<dyn Clock>,
     /// The registry for the per-tenant metrics.
@@ -186,6 +192,7 @@ impl TenantManager {
             () = Box::pin(self.track_usage()) => {}
             () = Box::pin(self.track_deletions(is_loaded)) => {}
             () = Box::pin(self.purge_periodically()) => {}
+            () = Box::pin(self.wipe_periodically()) => {}
         }
     }
 

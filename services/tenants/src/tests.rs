@@ -11,6 +11,7 @@ use varve_wire::v1::{TenantUsage, TenantUsageResponse};
 
 use crate::records::{self, Record, Records};
 use crate::usage::sum;
+use crate::wipe::may_follow_purge;
 
 fn tenant(name: &str) -> TenantId {
     TenantId::new(name).unwrap()
@@ -84,4 +85,12 @@ async fn damaged_record_does_not_hide_other_deletions() {
     let mut all = Records::new();
     assert_eq!(records::update(&bucket, &mut all).await.unwrap_err().kind, ErrorKind::Corrupt);
     assert_eq!(all, Records::from([(tenant("b"), Record { number: 1, deletion: scheduled })]));
+}
+
+#[test]
+fn caches_are_wiped_once_after_a_purge_even_if_the_name_was_restored() {
+    let deleted = Record { number: 3, deletion: deletion(DeletionState::Deleted) };
+    assert_eq!([0, 2, 3].map(|handled| may_follow_purge(deleted, handled)), [true, true, false]);
+    let restored = Record { number: 4, deletion: None };
+    assert_eq!([1, 2, 3].map(|handled| may_follow_purge(restored, handled)), [true, true, false]);
 }

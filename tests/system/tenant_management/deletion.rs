@@ -242,3 +242,24 @@ fn deletion_is_enforced_after_a_restart_without_the_bucket() {
         (call(&second, "team", QUERY, "").status == 403).then_some(())
     });
 }
+
+#[test]
+fn purge_wipes_the_caches_in_memory_and_on_disk() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = format!("{CONFIG}store_gateway: {{cache: {{disk_size: 16MiB}}}}");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    assert_eq!(write_sample(&varve, "team", recent_time()), 204);
+    varve.ship();
+    assert_eq!(count(&varve, "team"), Ok(1));
+    let cached = || {
+        let [blocks, catalog] = ["cache", "catalog"].map(|dir| files(&varve.data_dir().join(dir)));
+        [
+            blocks.iter().any(|(_, content)| content.windows(12).any(|key| key == b"team/blocks/")),
+            catalog.iter().any(|(name, _)| name == "team.json.zst"),
+            varve.metric("varve_store_gateway_reader_cache_bytes") > 0.0,
+        ]
+    };
+    wait_for("the caches are filled", TIMEOUT, || (cached() == [true; 3]).then_some(()));
+    cli(&varve, &["delete", "team", "--yes", "--grace-period", "0"]).expect("delete the tenant");
+    wait_for("the caches are wiped", TIMEOUT, || (cached() == [false; 3]).then_some(()));
+}

@@ -46,6 +46,22 @@ pub(super) fn open(dir: &Path, bytes: usize) -> io::Result<Engine> {
     Ok(engine.with_buffer_pool_size(buffer).with_submit_queue_size_threshold(buffer))
 }
 
+/// Replaces the content of all cache files with zeros, durably. The files keep their sizes, because
+/// the cache has them open. Performs blocking I/O.
+pub(super) fn erase(dir: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(PREFIX) {
+            let file = std::fs::OpenOptions::new().write(true).open(entry.path())?;
+            let size = file.metadata()?.len();
+            file.set_len(0)?;
+            file.set_len(size)?;
+            file.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes the cache files numbered `count` and higher. A previous process with a larger cache may
 /// have left them, and they would never be reused.
 fn remove_excess_files(dir: &Path, count: usize) -> io::Result<()> {

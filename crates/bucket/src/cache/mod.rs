@@ -10,6 +10,7 @@
 mod disk;
 mod fetch;
 mod warm_up;
+mod wipe;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

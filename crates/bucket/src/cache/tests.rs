@@ -139,6 +139,28 @@ async fn errors_are_returned_and_not_cached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wipe_leaves_no_page_of_the_tenant_and_the_cache_stays_usable() {
+    let (rig, dir) = (rig().await, tempfile::tempdir().unwrap());
+    let disk_dir = Some(dir.path().to_owned());
+    let config = CacheConfig { disk_dir, disk_size: ByteSize(16 << 20), ..small() };
+    let cache = cache(&rig.bucket, config).await;
+    let files = cache.files(&tenant(), &rig.entry);
+    let is_on_disk = || {
+        let paths = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        let mut contents = paths.map(|path| std::fs::read(path).unwrap());
+        contents.any(|content| content.windows(16).any(|bytes| bytes == &rig.bytes[..16]))
+    };
+    for _ in 0..2 {
+        assert_eq!(files.read("f", 0..SIZE).await.unwrap(), rig.bytes);
+        assert_eq!(rig.store.take_log().len(), 3, "all pages are fetched");
+        cache.0.pages.storage().wait().await;
+        assert!(is_on_disk());
+        cache.wipe(&[tenant()]).await.unwrap();
+        assert!(!is_on_disk());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_cache_survives_restart() {
     let rig = rig().await;
     let dir = tempfile::tempdir().unwrap();

@@ -100,6 +100,22 @@ impl LastKnown {
         Ok(LatestSnapshot { snapshot, is_confirmed: true })
     }
 
+    /// Removes the last known version of `tenant` from memory and from the disk.
+    ///
+    /// # Errors
+    /// Fails if the tenant's file cannot be removed.
+    pub async fn wipe(&self, tenant: &TenantId) -> io::Result<()> {
+        let entry = self.tenants.lock().remove(tenant).unwrap_or_default();
+        // Wait for a write of the file that is in flight, and cancel the queued writes.
+        let _written = entry.written.lock().await;
+        *entry.known.lock() = None;
+        let path = self.path(tenant);
+        match spawn_blocking(move || std::fs::remove_file(path)).await? {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
     fn entry(&self, tenant: &TenantId) -> Arc<Entry> {
         Arc::clone(self.tenants.lock().entry(tenant.clone()).or_default())
     }

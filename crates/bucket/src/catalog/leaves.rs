@@ -88,6 +88,15 @@ impl Leaves {
         task.await.unwrap_or_else(|error| Err(BucketError::task_failed(&path, error).into()))
     }
 
+    /// Removes the leaves of a tenant from memory and from the local disk.
+    pub(crate) async fn wipe(&self, tenant: &TenantId) {
+        let prefix = format!("{}/", paths::tenant(tenant));
+        self.cache.flush_if(move |path, _| path.as_str().starts_with(&prefix)).await;
+        if let Some(files) = self.files.get() {
+            files.retain(tenant, &[]).await;
+        }
+    }
+
     /// Caches a leaf that this process has just read or written. `bytes` is the encoded leaf.
     pub(crate) fn remember(
         &self,

@@ -50,6 +50,7 @@ mod snapshot;
 mod stranded;
 mod tenant;
 mod warm_up;
+mod wipe;
 
 pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey, QuarantinedBlock};
 pub use config::CatalogConfig;

@@ -58,6 +58,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) ruler: OnceLock<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
     pub(crate) ingester: OnceLock<Ingester>,
+    /// Set once the store-gateway has started, if this process has that role.
+    pub(crate) gateway: OnceLock<varve_store_gateway::Gateway>,
     /// Set once the tenant manager, which owns this value, has been created.
     pub(crate) tenant_manager: OnceLock<Weak<varve_tenants::TenantManager>>,
     pub(crate) shutdown: Shutdown,

@@ -151,6 +151,7 @@ pub(crate) async fn serve(
         querier: OnceLock::new(),
         ruler: OnceLock::new(),
         ingester: OnceLock::new(),
+        gateway: OnceLock::new(),
         tenant_manager: OnceLock::new(),
         shutdown: shutdown.clone(),
     });

@@ -80,8 +80,9 @@ pub(super) async fn start(
     let mut file_cache = None;
     if shared.config.has(Role::StoreGateway) {
         let (cache, settings) = (open_file_cache(shared).await?, &shared.config.store_gateway);
-        stores.blocks =
-            Some(varve_store_gateway::start(settings, cache.clone(), &shared.registry)?);
+        let gateway = varve_store_gateway::start(settings, cache.clone(), &shared.registry)?;
+        let _ = admin.gateway.set(gateway.clone());
+        stores.blocks = Some(gateway);
         file_cache = Some(cache);
     }
     routes.add_service(

@@ -57,6 +57,7 @@ pub(super) fn manager(
         write_timeout: shared.config.distributor.request_timeout.0,
         names_file: shared.config.data_dir.join("known-tenants"),
         deletions_file: shared.config.data_dir.join("tenant-deletions.json"),
+        wiped_file: shared.config.data_dir.join("wiped-tenants.json"),
         clock: Arc::clone(&shared.clock),
         registry: shared.registry.clone(),
     };
@@ -122,5 +123,18 @@ impl Roles for ProcessAdmin {
 
     async fn alert_state_objects(&self, tenant: &TenantId) -> Result<Vec<ObjectPath>, Error> {
         varve_ruler::state_objects(self.catalog()?.bucket(), tenant).await
+    }
+
+    async fn wipe_caches(&self, tenants: &[TenantId]) -> Result<(), Error> {
+        for tenant in tenants {
+            self.catalog()?.wipe_cache(tenant).await;
+            if let Some(querier) = self.querier.get() {
+                querier.wipe_caches(tenant).await?;
+            }
+        }
+        match self.gateway.get() {
+            Some(gateway) => gateway.wipe_caches(tenants).await,
+            None => Ok(()),
+        }
     }
 }
