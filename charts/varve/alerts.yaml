@@ -322,6 +322,13 @@ groups:
           summary: "A compactor's clock is ahead of the bucket's clock."
           description: "The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} ahead, so its compactor has paused."
           runbook_url: docs/operations/runbooks.md#varveclockaheadofbucket
+      - alert: VarveRetentionShortened
+        expr: max by (job) (varve_compactor_pending_retention_timestamp_seconds) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A shorter retention is about to remove data."
+          description: "The compactors of {{ $labels.job }} apply a shorter retention at {{ $value | humanizeTimestamp }}."
+          runbook_url: docs/operations/runbooks.md#varveretentionshortened
       - alert: VarveRetentionDisagreement
         expr: max by (job) (varve_compactor_retention_disagreement) > 0
         for: 30m

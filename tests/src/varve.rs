@@ -16,6 +16,8 @@ use crate::process::{Process, free_port, wait_for};
 pub const NO_ROLLUPS: &str = "limits: {inline: {defaults: {rollups_1h_after: 0}}}\n";
 /// The configuration section that keeps raw blocks in days, for tests that count blocks or jobs.
 pub const NO_WEEKS: &str = "compactor: {merge_weeks_after: 0}\n";
+/// The configuration section that applies a shortened retention at the next compactor run.
+pub const NO_RETENTION_DELAY: &str = "compactor: {retention_delay: 0}\n";
 
 /// A Varve process that can be killed and restarted with the same data directory.
 pub struct Varve {

@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::Value;
 use varve_tests::http::{Response, get};
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
+use varve_tests::varve::{NO_RETENTION_DELAY, NO_ROLLUPS, NO_WEEKS, Varve};
 
 use crate::BINARY;
 
@@ -164,7 +164,8 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     // The quarantined block has no rollup to replace it, so it is kept when the other raw samples
     // expire.
     varve.kill();
-    let varve = varve.config("limits: {inline: {defaults: {raw_retention: 30d}}}\n").started();
+    let limits = "limits: {inline: {defaults: {raw_retention: 30d}}}\n";
+    let varve = varve.config(&format!("{NO_RETENTION_DELAY}{limits}")).started();
     assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
     check(&varve);
 }

@@ -49,6 +49,7 @@ impl Fixture {
         let config = serde_json::json!({
             "server": {"admin_api": true},
             "catalog": {"max_staleness": 0},
+            "compactor": {"retention_delay": 0},
             "limits": {"file": write_limits(&dir, "")},
         });
         let varve = Varve::new(BINARY, "varve", dir.path()).config(&config.to_string()).started();

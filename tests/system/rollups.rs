@@ -13,7 +13,7 @@ use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{get, post};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use crate::BINARY;
 
@@ -52,7 +52,7 @@ impl Server {
         let limits = dir.join("limits.yaml");
         let config = format!(
             "server: {{admin_api: true}}\ningester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
-             limits: {{file: '{}'}}\n",
+             {NO_RETENTION_DELAY}limits: {{file: '{}'}}\n",
             limits.display()
         );
         let mut server = Self { varve: Varve::new(BINARY, "varve", dir).config(&config), limits };

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use crate::BINARY;
 use crate::cluster::Cluster;
@@ -122,7 +122,8 @@ fn reported_usage_matches_written_data() {
     let limits = dir.path().join("limits.yaml");
     std::fs::write(&limits, "defaults: {}\n").expect("write limits");
     let config = format!(
-        "server: {{admin_api: true}}\ncatalog: {{max_staleness: 0}}\nlimits: {{file: '{}'}}\n",
+        "server: {{admin_api: true}}\ncatalog: {{max_staleness: 0}}\n\
+         {NO_RETENTION_DELAY}limits: {{file: '{}'}}\n",
         limits.display()
     );
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();

@@ -16,10 +16,10 @@
 //! <tenant>/undone-imports/<start>_<end>_<v>     marker: an import into this range was undone
 //! __varve/written                               written by the health probe
 //! __varve/clock                                 written to read the store's clock
-//! __varve/retention/<hash>.json                 the retention settings of a compactor
 //! __varve/check/<ulid>/<n>                      temporary objects of the check of the store
 //! __varve/check/existing-<n>                    an object that the check tries to create again
 //! __varve/unsuitable                            marker: the defects of the store, one per line
+//! __varve/retention/<hash>.json                 current or replaced retention settings
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster

@@ -13,12 +13,11 @@ use prometheus::Registry;
 use tokio::sync::Semaphore;
 use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
-use varve_bucket::paths::ObjectPath;
 use varve_model::{Error, TenantId};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
-use crate::agreement::{PUBLISH_CHECK_INTERVAL, PUBLISH_INTERVAL, Settings};
+use crate::agreement::Publication;
 use crate::damage::Recheck;
 use crate::health::Findings;
 use crate::metrics::Metrics;
@@ -46,8 +45,8 @@ pub struct Compactor {
     pub(crate) oversized_merges: Mutex<HashSet<Vec<Ulid>>>,
     pub(crate) node: String,
     pub(crate) ownership: Ownership,
-    /// The retention settings of the other compactors and their paths, as of the last run.
-    pub(crate) other_settings: Mutex<Vec<(ObjectPath, Settings)>>,
+    /// The retention settings in the bucket, as of the last read.
+    pub(crate) publications: Mutex<Vec<Publication>>,
     pub(crate) findings: Mutex<Findings>,
     /// The error of each block that a compaction could not read, although its checksums are
     /// correct.
@@ -121,7 +120,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     Ok(Compactor {
         node,
         ownership: Ownership::new(membership),
-        other_settings: Mutex::default(),
+        publications: Mutex::default(),
         findings: Mutex::default(),
         failed_once: Mutex::default(),
         rechecks: Mutex::default(),
@@ -148,7 +147,7 @@ impl Compactor {
             tokio::select! {
                 () = token.cancelled() => {}
                 () = self.run_periodically() => {}
-                () = self.publish_settings() => {}
+                () = self.publish_periodically() => {}
             }
         })
     }
@@ -167,21 +166,6 @@ impl Compactor {
                     tracing::warn!(%error, "compactor run failed, retrying at the next interval");
                 }
             }
-        }
-    }
-
-    /// Keeps this compactor's retention settings in the bucket up to date.
-    async fn publish_settings(&self) {
-        let mut published: Option<(Settings, tokio::time::Instant)> = None;
-        loop {
-            let settings = self.settings();
-            let is_current = published
-                .as_ref()
-                .is_some_and(|(old, at)| *old == settings && at.elapsed() < PUBLISH_INTERVAL);
-            if !is_current && self.publish(&settings).await.is_ok() {
-                published = Some((settings, tokio::time::Instant::now()));
-            }
-            tokio::time::sleep(PUBLISH_CHECK_INTERVAL).await;
         }
     }
 
@@ -215,8 +199,8 @@ impl Compactor {
         trigger: Trigger,
     ) -> BoxFuture<'_, Result<BTreeMap<TenantId, CompactionSummary>, Error>> {
         Box::pin(async move {
-            self.read_other_settings(self.check_clock().await?).await?;
-            self.metrics.disagreement.set(self.disagreement().is_some().into());
+            self.check_clock().await?;
+            self.read_publications().await?;
             let is_all_tenants = tenant.is_none();
             let tenants = match tenant {
                 Some(tenant) => vec![tenant],

@@ -47,6 +47,10 @@ pub struct Config {
     /// replaced blocks that await deletion. 0 means no limit.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub max_bucket_size: ByteSize,
+    /// Time before a change takes effect that removes more data, such as a shorter retention, a new
+    /// retention rule or a lower `compactor.max_bucket_size`. `varve tools bucket apply-retention`
+    /// skips the delay. Use the same value on all processes. 0 applies changes immediately.
+    pub retention_delay: HumanDuration,
 }
 
 impl Default for Config {
@@ -64,6 +68,7 @@ impl Default for Config {
             erase_delay: HumanDuration::from_secs(6 * 60 * 60),
             max_block_size: ByteSize(4 << 30),
             max_bucket_size: ByteSize(0),
+            retention_delay: HumanDuration::from_secs(24 * 60 * 60),
         }
     }
 }

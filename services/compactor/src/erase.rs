@@ -55,7 +55,8 @@ impl Compactor {
     ) -> BoxFuture<'a, Result<CompactionSummary, Error>> {
         Box::pin(async move {
             // Rewrites apply retention, so they need the same safeguards as a run.
-            self.read_other_settings(self.check_clock().await?).await?;
+            self.check_clock().await?;
+            self.read_publications().await?;
             let _lock = self.tenant_locks.lock(tenant).await;
             let mut run = TenantRun::new(Trigger::Request { force: false });
             self.erase_and_roll_up(tenant, true, &mut run).await.map(|()| run.summary)

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use varve_model::date::CivilTime;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
+use crate::agreement::PendingChange;
 
 /// How far this node's clock may be ahead of the bucket's clock, in milliseconds. Retention and
 /// garbage collection would otherwise delete data early.
 const MAX_CLOCK_LEAD_MS: i64 = 600_000;
+
+/// Maximum number of shortened settings that a problem names.
+const MAX_NAMED_SETTINGS: usize = 5;
 
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,20 +81,20 @@ pub(crate) fn set_count(
 }
 
 impl Compactor {
-    /// Returns the current time according to the bucket, in milliseconds since the epoch.
+    /// Compares this node's clock with the bucket's clock.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable, or if this node's clock is far ahead of the bucket's.
-    pub(crate) async fn check_clock(&self) -> Result<i64, Error> {
+    pub(crate) async fn check_clock(&self) -> Result<(), Error> {
         let own_ms = self.clock.now_ms();
         let Some(bucket_ms) = self.catalog.bucket().now_ms().await? else {
-            return Ok(i64::MIN / 2);
+            return Ok(());
         };
         let lead_s =
             Some(own_ms - bucket_ms).filter(|lead| *lead > MAX_CLOCK_LEAD_MS).map(|ms| ms / 1000);
         self.findings.lock().clock_lead_s = lead_s;
         self.metrics.clock_offset.set((own_ms - bucket_ms) as f64 / 1000.0);
-        lead_s.map_or(Ok(bucket_ms), |seconds| {
+        lead_s.map_or(Ok(()), |seconds| {
             let text = format!("this node's clock is {seconds} s ahead of the bucket's clock");
             Err(Error::new(ErrorKind::Unavailable, text))
         })
@@ -136,14 +141,17 @@ impl Compactor {
 
     /// Returns the problems that the last runs have found.
     pub fn problems(&self) -> Vec<Problem> {
-        let disagreement = self.disagreement().map(|(summary, path)| Problem { group: "",
+        let disagreement = self.disagreement().map(|summary| Problem {
+            group: "",
             summary,
-            impact: "the longest retention is applied, so the bucket may keep more data than intended",
-            remedy: format!(
-                "give all compactors the same settings. The settings of a stopped compactor apply \
-                 for a day, or until you delete {path}"
-            ),
+            impact: "the longest retention is applied, so the bucket may keep more data than \
+                     intended",
+            remedy: "give all compactors the same settings. The settings of a stopped compactor \
+                     apply for a day, unless you run: varve tools bucket apply-retention \
+                     --stopped NAME"
+                .to_owned(),
         });
+        let pending = self.pending_change().map(pending_change_problem);
         let (findings, node) = (self.findings.lock(), &self.node);
         let clock = findings.clock_lead_s.map(|seconds| Problem {
             group: "compactors have inaccurate clocks",
@@ -189,6 +197,25 @@ impl Compactor {
                 .to_owned(),
         });
         let of_tenants = damaged.chain(quarantined).chain(stranded).chain(failed);
-        [clock, disagreement].into_iter().flatten().chain(of_tenants).collect()
+        [clock, pending, disagreement].into_iter().flatten().chain(of_tenants).collect()
+    }
+}
+
+fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChange) -> Problem {
+    let unnamed = settings.len().saturating_sub(MAX_NAMED_SETTINGS);
+    let names = settings.into_iter().take(MAX_NAMED_SETTINGS);
+    let names: Vec<String> =
+        names.chain((unnamed > 0).then(|| format!("{unnamed} more"))).collect();
+    Problem {
+        group: "",
+        summary: format!(
+            "a shorter retention takes effect at {}Z: {}",
+            CivilTime::from_unix(effective_ms / 1000),
+            names.join(", ")
+        ),
+        impact: "data beyond the new limits is then removed permanently",
+        remedy: "if the change is a mistake, revert it. To apply it now, run: varve tools bucket \
+                 apply-retention"
+            .to_owned(),
     }
 }

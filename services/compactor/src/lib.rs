@@ -42,6 +42,7 @@ mod weeks;
 #[cfg(test)]
 mod tests;
 
+pub use agreement::{PublishedRetention, SkippedDelay, published_retentions, skip_retention_delay};
 pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
 pub use health::{Problem, Progress};

@@ -18,6 +18,7 @@ pub(crate) struct Metrics {
     pub(crate) quarantined: IntGauge,
     pub(crate) stranded: IntGauge,
     pub(crate) disagreement: IntGauge,
+    pub(crate) pending_retention: Gauge,
     pub(crate) last_success: Gauge,
     pub(crate) clock_offset: Gauge,
 }
@@ -92,6 +93,11 @@ impl Metrics {
                 registry,
                 "varve_compactor_retention_disagreement",
                 "1 if another compactor has different retention settings, and 0 otherwise.",
+            )?,
+            pending_retention: gauge(
+                registry,
+                "varve_compactor_pending_retention_timestamp_seconds",
+                "Unix time at which a shortened retention takes effect, or 0 if none is pending.",
             )?,
             last_success: gauge(
                 registry,

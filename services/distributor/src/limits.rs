@@ -221,6 +221,22 @@ impl Limits {
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
     }
 
+    fn with_retention_of(&self, other: &Self) -> Self {
+        let is_shorter = |period: HumanDuration, than: HumanDuration| {
+            !period.0.is_zero() && (than.0.is_zero() || period < than)
+        };
+        let (mut limits, longest) = (self.clone(), other.longest_retention());
+        if is_shorter(self.longest_retention(), longest) {
+            limits.retention = longest;
+        }
+        if is_shorter(self.raw_retention, other.raw_retention)
+            && is_shorter(self.raw_retention, longest)
+        {
+            limits.raw_retention = other.raw_retention;
+        }
+        limits
+    }
+
     /// Returns whether any metric or group has a series limit.
     pub(crate) fn has_group_limits(&self) -> bool {
         self.max_series_per_metric > 0
@@ -368,6 +384,18 @@ impl Overrides {
     /// Returns the default limits, and the limits of each tenant that has its own.
     pub fn all(&self) -> (&Limits, &HashMap<TenantId, Limits>) {
         (&self.defaults, &self.tenants)
+    }
+
+    /// Returns these limits, extended to accept all samples that are within the retention of
+    /// `other`.
+    pub fn with_retention_of(&self, other: &Self) -> Self {
+        let tenants = self.tenants.keys().chain(other.tenants.keys());
+        let extend =
+            |id: &TenantId| (id.clone(), self.tenant(id).with_retention_of(other.tenant(id)));
+        let defaults = self.defaults.with_retention_of(&other.defaults);
+        let mut tenants: HashMap<TenantId, Limits> = tenants.map(extend).collect();
+        tenants.retain(|id, limits| self.tenants.contains_key(id) || *limits != defaults);
+        Self { defaults, tenants }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use super::{
     ADMIN_API, FaultyBucket, RELEASE_SOON, TENANT, TIMEOUT, assert_count, count_and_warnings,
@@ -11,7 +11,8 @@ use super::{
 use crate::BINARY;
 
 fn retention(period: &str) -> String {
-    format!("{RELEASE_SOON}limits: {{inline: {{defaults: {{retention: {period}}}}}}}\n")
+    let limits = format!("limits: {{inline: {{defaults: {{retention: {period}}}}}}}\n");
+    format!("{RELEASE_SOON}{NO_RETENTION_DELAY}{limits}")
 }
 
 pub(super) fn delete_series(varve: &Varve, metric: &str) {
@@ -100,4 +101,40 @@ fn expired_blocks_are_restored_without_deleted_series() {
     varve.compact(&[("force", "true")]);
     assert_count(&varve, "m", 20);
     assert_count(&varve, "secret", 0);
+}
+
+#[test]
+fn shortened_retention_removes_and_refuses_nothing_until_its_delay_is_skipped() {
+    let dir = temp_dir();
+    let ((bucket, _), limits) = (local_bucket(dir.path()), dir.path().join("limits.yml"));
+    let set_retention = |period: &str| {
+        let yaml = format!("defaults: {{retention: {period}, out_of_order_window: 60d}}");
+        std::fs::write(&limits, yaml).expect("write the limits");
+    };
+    set_retention("1y");
+    let config = format!("{RELEASE_SOON}{bucket}limits: {{file: '{}'}}\n", limits.display());
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let skip = || tool(dir.path(), "varve", &["apply-retention"]);
+    write(&varve, "m", days_ago(20));
+    write(&varve, "m", days_ago(1));
+    assert!(skip().expect_err("no change is pending").contains("no delayed retention change"));
+
+    // A reload with a wrong unit is rejected, and a valid period is delayed.
+    set_retention("13m");
+    wait_for_problem(&varve, "396d for 13 month");
+    set_retention("7d");
+    wait_for_problem(&varve, "a shorter retention takes effect at");
+    write(&varve, "m", days_ago(19));
+    varve.terminate();
+    varve.start();
+    write(&varve, "m", days_ago(18));
+    ship_and_release(&varve);
+    varve.compact(&[("force", "true")]);
+    wait_for_count(&varve, "m", 40);
+    assert!(varve.metric("varve_compactor_pending_retention_timestamp_seconds") > 0.0);
+
+    assert!(skip().expect("skip the delay").contains("the default retention"));
+    varve.compact(&[]);
+    wait_for_count(&varve, "m", 10);
+    assert!(varve.metric("varve_compactor_pending_retention_timestamp_seconds") < 1.0);
 }

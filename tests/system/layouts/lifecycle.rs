@@ -12,7 +12,7 @@ use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{get, post};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use super::BlockKind::{FiveMinutes, Hour, Week};
 use super::{
@@ -178,7 +178,7 @@ fn weeks_of_history_stay_correct_through_every_storage_stage() {
     let bucket = dir.path().join("bucket");
     let configure = |name: &str, limits: &str| {
         let config = format!(
-            "server: {{admin_api: true}}\n\
+            "server: {{admin_api: true}}\n{NO_RETENTION_DELAY}\
              limits: {{inline: {{defaults: {{out_of_order_window: 60d, {limits}}}}}}}\n"
         );
         Varve::new(BINARY, name, dir.path())

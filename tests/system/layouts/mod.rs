@@ -112,7 +112,7 @@ impl Layout {
             format!(
                 "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
                  querier: {{max_concurrent: 100, features: {FEATURES}}}\n\
-                 compactor: {{merge_weeks_after: {}}}\n\
+                 compactor: {{merge_weeks_after: {}, retention_delay: 0}}\n\
                  limits: {{inline: {{defaults: {{out_of_order_window: 60d, {limits}}}}}}}\n",
                 if weeks { "1d" } else { "0" }
             )

@@ -6,7 +6,7 @@ use varve_tests::client::Client;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::report::report;
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use super::{ENABLED, FEATURES, MINUTE, Reference, T0, delta, deltas, export, seconds, try_export};
 use crate::BINARY;
@@ -78,7 +78,7 @@ fn retries_change_no_total_in_heads_blocks_or_rollups() {
     set_limits("");
     let config = format!(
         "{FEATURES}ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
-         limits: {{file: '{}'}}\n",
+         {NO_RETENTION_DELAY}limits: {{file: '{}'}}\n",
         limits.display()
     );
     let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();

@@ -151,8 +151,8 @@ fn retention_warnings(jobs: &[Job], limits: &dyn Fn(&TenantId) -> TenantLimits) 
     }
     let warnings = expired.into_iter().map(|((tenant, expiry), (period, blocks))| match expiry {
         Expiry::Deleted => format!(
-            "tenant {tenant} keeps samples for {period}: {blocks} blocks are older, and the next \
-             compactor run will delete their samples (see the `retention` limit)"
+            "tenant {tenant} keeps samples for {period}: {blocks} blocks are older, and the \
+             compactor will delete their samples (see the `retention` limit)"
         ),
         Expiry::RolledUp => format!(
             "tenant {tenant} keeps raw samples for {period}: {blocks} blocks are older, and will \

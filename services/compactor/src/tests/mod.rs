@@ -2,6 +2,7 @@
 
 mod early_rollups;
 mod fleet;
+mod retention_delay;
 mod spike;
 mod weeks;
 
@@ -77,7 +78,19 @@ impl Fixture {
         self.member(name, Membership::ALONE, retention, config)
     }
 
+    /// Returns a compactor that applies `retention` without a delay.
     fn member(
+        &self,
+        name: &str,
+        membership: Membership,
+        retention: Retention,
+        config: Config,
+    ) -> Compactor {
+        let config = Config { retention_delay: HumanDuration::default(), ..config };
+        self.start(name, membership, retention, config)
+    }
+
+    fn start(
         &self,
         name: &str,
         membership: Membership,

@@ -29,6 +29,7 @@ mod table_store;
 mod tasks;
 mod tenants;
 mod warm_up;
+mod write_retention;
 
 use std::net::SocketAddr;
 use std::pin::pin;

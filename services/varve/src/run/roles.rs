@@ -95,7 +95,7 @@ pub(super) async fn start(
     // The ruler runs its queries and writes its results in-process, so it needs both a querier and
     // a distributor.
     let own_writer = if writer.is_some() || rules.is_some() {
-        let distributor = distributor(shared, ingester.clone())?;
+        let distributor = distributor(shared, ingester.clone()).await?;
         let _ = admin.distributor.set(Arc::clone(&distributor));
         Some(distributor)
     } else {
@@ -172,13 +172,17 @@ async fn open_file_cache(shared: &SharedDeps) -> Result<FileCache, Failure> {
     Ok(cache)
 }
 
-fn distributor(shared: &SharedDeps, own: Option<Ingester>) -> Result<Arc<Distributor>, Failure> {
+async fn distributor(
+    shared: &SharedDeps,
+    own: Option<Ingester>,
+) -> Result<Arc<Distributor>, Failure> {
+    let limits = super::write_retention::limits(shared).await;
     let (topology, pool) = (shared.topology.clone(), Arc::clone(&shared.pool));
     let deadline = shared.config.distributor.request_timeout.0;
     let own = own.map(|own| Arc::new(own) as _);
     let deps = varve_distributor::Deps {
         partitions: Arc::new(GrpcPartitions::new(topology, pool, deadline).with_in_process(own)),
-        limits: shared.overrides.clone(),
+        limits,
         clock: Arc::clone(&shared.clock),
         tenants: Arc::clone(&shared.tenants),
         fingerprint_key: random_bytes(),

@@ -1,7 +1,7 @@
 //! Flags of `varve tools bucket`.
 
 use clap::{Args, Subcommand};
-use varve_compactor::{Restored, restore_expired};
+use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
 use varve_migrate::commands::{self, Context};
 use varve_model::TenantId;
 use varve_runtime::{Clock, Files, SystemClock};
@@ -31,6 +31,16 @@ pub(crate) enum BucketCommand {
     /// List blocks again that retention has removed within `catalog.deletion_delay`. Raise the
     /// retention on the compactors first. Deleted series stay deleted.
     RestoreExpired(TenantFlags),
+    /// Apply all shortened retention settings without waiting for `compactor.retention_delay`. The
+    /// next compactor run then removes the older data.
+    ApplyRetention {
+        /// Name of a stopped compactor whose settings no longer apply, as shown by `varve cluster
+        /// status`. Can be repeated.
+        #[arg(long, value_name = "NAME")]
+        stopped: Vec<String>,
+        #[command(flatten)]
+        flags: RunFlags,
+    },
 }
 
 /// The bucket, and the tenants that a command applies to.
@@ -77,7 +87,25 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
             commands::rebuild_catalogs(context, tenants).await
         }
         BucketCommand::RestoreExpired(flags) => restore(flags).await,
+        BucketCommand::ApplyRetention { stopped, flags } => {
+            apply_retention(context(&flags.config()?)?, &stopped).await
+        }
     }
+}
+
+async fn apply_retention(context: Context, stopped: &[String]) -> Result<(), Failure> {
+    let SkippedDelay { settings, longer_compactors } =
+        skip_retention_delay(context.catalog.bucket(), stopped).await?;
+    for setting in settings {
+        print(&format!("ended the delay of {setting}"))?;
+    }
+    for node in longer_compactors {
+        print_warning(&format!(
+            "the longer retention of compactor {node} still applies; change its settings, or pass \
+             --stopped if it no longer runs"
+        ));
+    }
+    Ok(())
 }
 
 async fn restore(flags: TenantFlags) -> Result<(), Failure> {

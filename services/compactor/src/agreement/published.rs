@@ -1,0 +1,78 @@
+//! Reads the retention settings that compactors have published in the bucket.
+
+use varve_bucket::paths::{self, ObjectPath};
+use varve_bucket::{Bucket, ObjectInfo};
+use varve_model::{Error, TenantId};
+
+use super::settings::{Settings, longer};
+use crate::Retention;
+
+/// Maximum size of the published settings.
+const MAX_BYTES: u64 = 64 << 20;
+
+/// One object with settings.
+#[derive(Clone)]
+pub(crate) struct Publication {
+    pub(super) path: ObjectPath,
+    /// The time of the last write according to the bucket, in milliseconds since the epoch.
+    pub(super) modified_ms: i64,
+    pub(super) settings: Settings,
+}
+
+pub(super) async fn read_all(bucket: &Bucket) -> Result<Vec<Publication>, Error> {
+    let mut all = Vec::new();
+    for ObjectInfo { path, modified_ms, .. } in bucket.list_dir(&paths::retention()).await?.objects
+    {
+        let bytes = match bucket.get(&path, MAX_BYTES).await {
+            Err(error) if error.is_not_found() => continue,
+            bytes => bytes?,
+        };
+        // Unknown periods count as unlimited, which pauses retention but not compaction.
+        let settings = serde_json::from_slice(&bytes).unwrap_or_else(|_| Settings {
+            node: format!("the undecodable object {path}"),
+            ..Settings::default()
+        });
+        all.push(Publication { path, modified_ms, settings });
+    }
+    Ok(all)
+}
+
+/// The current or replaced periods of one compactor. The longest period of the retention rules
+/// replaces the rules.
+#[derive(Clone, Debug)]
+pub struct PublishedRetention {
+    /// The periods of tenants without their own limits.
+    pub defaults: Retention,
+    /// The periods of the other tenants, by name.
+    pub tenants: Vec<(String, Retention)>,
+}
+
+/// Returns all periods that the compactors still apply.
+///
+/// # Errors
+/// Fails if the bucket is unavailable.
+pub async fn published_retentions(bucket: &Bucket) -> Result<Vec<PublishedRetention>, Error> {
+    let all = read_all(bucket).await?.into_iter().map(|Publication { settings, .. }| {
+        let defaults = settings.default.without_rules();
+        let tenants = settings.tenants.into_iter().map(|(id, of)| (id, of.without_rules()));
+        PublishedRetention { defaults, tenants: tenants.collect() }
+    });
+    Ok(all.collect())
+}
+
+/// Returns the longest periods of a tenant and the highest `compactor.max_bucket_size` that any
+/// compactor has published. The periods of retention rules are merged into the default period.
+pub(crate) async fn published_limits(
+    bucket: &Bucket,
+    tenant: &TenantId,
+) -> Result<Option<(Retention, u64)>, Error> {
+    let mut limits: Option<(Retention, u64)> = None;
+    for Publication { settings, .. } in read_all(bucket).await? {
+        let periods = settings.of(tenant);
+        let first = (periods.without_rules(), settings.max_bucket_size);
+        let (retention, max_bytes) = limits.get_or_insert(first);
+        periods.extend(retention);
+        *max_bytes = longer(*max_bytes, settings.max_bucket_size);
+    }
+    Ok(limits)
+}
