@@ -208,8 +208,8 @@ impl Compactor {
             };
             let results = stream::iter(tenants.clone()).map(|tenant| async move {
                 let summary = self.process_tenant(&tenant, trigger).await;
-                self.note_catalog_damage(&tenant, summary.is_err()).await;
-                (tenant, summary)
+                let reported = self.report_damage(&tenant).await;
+                (tenant, summary.and_then(|summary| reported.map(|()| summary)))
             });
             let mut results = results.buffer_unordered(self.config.tenant_concurrency.max(1));
             let (mut all, mut first_error) = (BTreeMap::new(), None);
@@ -262,7 +262,6 @@ impl Compactor {
         self.report_failed_jobs(tenant, run.failed.take());
         let report = gc::collect(&self.catalog, tenant).await?;
         self.metrics.deleted.inc_by(report.manifests + report.leaves + report.files);
-        self.count_quarantined(tenant).await?;
         let measured = self.measure_stored_bytes(tenant).await;
         self.process_stranded(tenant, report.stranded, &run).await?;
         released

@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::catalog::QuarantinedBlock;
+use varve_bucket::catalog::{Damage, QuarantinedBlock};
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
 use crate::compaction::Outcome;
-use crate::health::set_count;
 
 /// Start of the reason for quarantining a block whose checksums are correct. Verifying such a block
 /// again proves nothing, so only a forced compaction releases it.
@@ -88,25 +87,14 @@ impl Compactor {
         is_due
     }
 
-    /// Records whether the tenant's catalog is damaged, after a run that failed or succeeded.
-    pub(crate) async fn note_catalog_damage(&self, tenant: &TenantId, has_failed: bool) {
-        let read = async { self.catalog.refresh(tenant).await?.all_blocks().await };
-        let error = if has_failed { read.await.err() } else { None };
-        let damaged = &mut self.findings.lock().damaged_catalogs;
-        match error.filter(|error| error.is_version_gone() || error.kind() == ErrorKind::Corrupt) {
-            Some(error) => damaged.insert(tenant.clone(), error.to_string()),
-            None => damaged.remove(tenant),
-        };
-    }
-
-    /// Updates the number of the tenant's quarantined blocks in the status and the metrics.
-    pub(crate) async fn count_quarantined(&self, tenant: &TenantId) -> Result<(), Error> {
-        let count = self.catalog.newest(tenant).await?.quarantined().await?.len();
-        self.metrics.quarantined.set(set_count(
-            &mut self.findings.lock().quarantined,
-            tenant,
-            count,
-        ));
+    /// Updates the damage of the tenant in the status and the metrics.
+    pub(crate) async fn report_damage(&self, tenant: &TenantId) -> Result<(), Error> {
+        self.catalog.check_damage(tenant).await?;
+        let counts = self.catalog.damage().into_iter().map(|(_, damage)| match damage {
+            Damage::QuarantinedBlocks(count) => count,
+            Damage::UnreadableCatalog(_) => 0,
+        });
+        self.metrics.quarantined.set(i64::try_from(counts.sum::<usize>()).unwrap_or(i64::MAX));
         Ok(())
     }
 }

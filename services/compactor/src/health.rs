@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use varve_bucket::Catalog;
+use varve_bucket::catalog::Damage;
 use varve_model::date::CivilTime;
 use varve_model::{Error, ErrorKind, TenantId};
 
@@ -51,10 +53,6 @@ pub struct Progress {
 pub(crate) struct Findings {
     /// How far this node's clock is ahead of the bucket's, in seconds, if that is too far.
     clock_lead_s: Option<i64>,
-    /// The error of each tenant whose catalog cannot be read.
-    pub(crate) damaged_catalogs: BTreeMap<TenantId, String>,
-    /// The number of quarantined blocks of each tenant that has any.
-    pub(crate) quarantined: BTreeMap<TenantId, usize>,
     /// The number of stranded blocks of each tenant that has any.
     pub(crate) stranded: BTreeMap<TenantId, usize>,
     /// The last measured catalog version of each tenant, and the size of its blocks in bytes.
@@ -162,26 +160,12 @@ impl Compactor {
             impact: "this node does not compact, expire or delete blocks",
             remedy: "synchronize the clocks of the node and the object store".to_owned(),
         });
-        let quarantined = findings.quarantined.iter().map(|(tenant, count)| Problem { group: "tenants have quarantined blocks",
-            summary: format!("tenant {tenant} has {count} quarantined block(s)"),
-            impact: "queries of their time range return incomplete results with a warning",
-            remedy: format!(
-                "find them with `varve tools bucket ls --tenants {tenant}` and restore their files; \
-                 intact blocks are released automatically"
-            ),
-        });
         let stranded = findings.stranded.iter().map(|(tenant, count)| Problem {
             group: "tenants have blocks that their catalog does not list",
             summary: format!(
                 "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
             ),
             impact: "queries do not return their samples",
-            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
-        });
-        let damaged = findings.damaged_catalogs.iter().map(|(tenant, error)| Problem {
-            group: "catalogs are damaged",
-            summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
-            impact: "the tenant's queries of history fail, and its samples may not be shipped",
             remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
         });
         let failed = findings.failed_jobs.iter().map(|(tenant, failed)| Problem {
@@ -196,7 +180,7 @@ impl Compactor {
                      run retries the jobs"
                 .to_owned(),
         });
-        let of_tenants = damaged.chain(quarantined).chain(stranded).chain(failed);
+        let of_tenants = stranded.chain(failed);
         [clock, pending, disagreement].into_iter().flatten().chain(of_tenants).collect()
     }
 }
@@ -218,4 +202,26 @@ fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChang
                  apply-retention"
             .to_owned(),
     }
+}
+
+/// Returns a problem for each tenant whose data this process has found damaged, in any role.
+pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
+    let problems = catalog.damage().into_iter().map(|(tenant, damage)| match damage {
+        Damage::QuarantinedBlocks(count) => Problem {
+            group: "tenants have quarantined blocks",
+            summary: format!("tenant {tenant} has {count} quarantined block(s)"),
+            impact: "queries of their time range return incomplete results with a warning",
+            remedy: format!(
+                "find them with `varve tools bucket ls --tenants {tenant}` and restore their \
+                 files; intact blocks are released automatically"
+            ),
+        },
+        Damage::UnreadableCatalog(error) => Problem {
+            group: "catalogs are damaged",
+            summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
+            impact: "the tenant's queries of history fail, and its samples may not be shipped",
+            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
+        },
+    });
+    problems.collect()
 }

@@ -45,7 +45,7 @@ mod tests;
 pub use agreement::{PublishedRetention, SkippedDelay, published_retentions, skip_retention_delay};
 pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
 pub use config::Config;
-pub use health::{Problem, Progress};
+pub use health::{Problem, Progress, damage_problems};
 pub use ownership::{Membership, MembershipFn};
 pub use restore::{Restored, restore_expired};
 pub use retention::{Retention, RetentionSource};

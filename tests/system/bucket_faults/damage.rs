@@ -78,8 +78,9 @@ fn damaged_block_is_quarantined_by_a_query_and_released_when_it_is_restored() {
         });
         let (count, warnings) = count_and_warnings(&varve, "m");
         assert!(count == 10 && warnings.contains(&id), "{count} {warnings}");
-        varve.compact(&[]);
+        // The status does not wait for a compactor run.
         wait_for_problem(&varve, "tenant t has 1 quarantined block(s)");
+        varve.compact(&[]);
         assert!(
             tool(dir.path(), "varve", &["ls"]).expect("list the blocks").contains("quarantined: ")
         );
@@ -159,4 +160,23 @@ fn catalog_without_its_leaves_is_reported_until_it_is_rebuilt() {
         varve.cluster(&["status"]).ok().filter(|status| !status.contains("is damaged"))
     });
     assert_count(&varve, "m", 60);
+}
+
+#[test]
+fn catalog_damage_that_a_query_finds_is_reported_without_a_compactor() {
+    let dir = temp_dir();
+    let (bucket, path) = local_bucket(dir.path());
+    let roles = "distributor,ingester,querier,store-gateway";
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&bucket).roles(roles).started();
+    write(&varve, "m", days_ago(3));
+    varve.ship();
+    varve.terminate();
+    for leaf in fs::read_dir(path.join("t/catalog/leaf")).expect("list the leaves").flatten() {
+        fs::write(leaf.path(), "junk").expect("damage the leaf");
+    }
+    // The local copies of the leaves would hide the damage.
+    let _ = fs::remove_dir_all(varve.data_dir().join("catalog"));
+    varve.start();
+    query(&varve, "m");
+    wait_for_problem(&varve, "the catalog of tenant t is damaged");
 }

@@ -12,6 +12,7 @@ use foyer::{Cache, CacheBuilder};
 use varve_model::TenantId;
 use varve_runtime::trace;
 
+use super::damage::Suspects;
 use super::error::Result;
 use super::format::{Leaf, LeafRef};
 use super::leaf_files::LeafFiles;
@@ -38,6 +39,7 @@ pub(crate) struct Leaves {
     cache: Cache<paths::ObjectPath, Arc<Leaf>>,
     /// The copies on local disk, if the process keeps any.
     pub(crate) files: OnceLock<LeafFiles>,
+    pub(crate) suspects: Suspects,
 }
 
 impl Leaves {
@@ -50,7 +52,7 @@ impl Leaves {
             256 + leaf.blocks.iter().map(entry).sum::<usize>() + leaf.cuts.len() * 24
         };
         let cache = CacheBuilder::new(capacity).with_weighter(weight).build();
-        Self { bucket, cache, files: OnceLock::new() }
+        Self { bucket, cache, files: OnceLock::new(), suspects: Suspects::default() }
     }
 
     /// Returns the memory used by the cached leaves, in bytes.

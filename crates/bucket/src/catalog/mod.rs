@@ -24,6 +24,7 @@ mod change;
 mod commit;
 mod config;
 mod contention;
+mod damage;
 mod deleted_cuts;
 mod deletions;
 mod disk_limit;
@@ -54,6 +55,7 @@ mod wipe;
 
 pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey, QuarantinedBlock};
 pub use config::CatalogConfig;
+pub use damage::Damage;
 pub use deletions::MAX_DELETIONS;
 pub use error::{CatalogError, Result};
 pub use floor::Floor;

@@ -47,7 +47,16 @@ impl Inner {
     }
 
     /// Finds the newest version like [`Self::refresh`]. The caller must hold `state.refreshing`.
-    pub(crate) fn search<'a>(
+    pub(crate) async fn search(
+        &self,
+        tenant: &TenantId,
+        state: &Tenant,
+        strict: bool,
+    ) -> Result<Arc<Snapshot>> {
+        self.leaves.suspects.note_read(tenant, self.find_newest(tenant, state, strict).await)
+    }
+
+    fn find_newest<'a>(
         &'a self,
         tenant: &'a TenantId,
         state: &'a Tenant,

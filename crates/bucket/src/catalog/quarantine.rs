@@ -127,6 +127,7 @@ impl Catalog {
         let outcome = self.commit(tenant, change).await?;
         if matches!(outcome, CommitOutcome::Applied { .. }) {
             self.0.bucket.metrics().quarantined.inc();
+            self.0.leaves.suspects.add(tenant);
             tracing::error!(%tenant, block = %id, reason, "quarantined unreadable block");
         }
         Ok(outcome)

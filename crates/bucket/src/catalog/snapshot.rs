@@ -156,14 +156,15 @@ impl Snapshot {
 
     pub(crate) fn leaf<'a>(&'a self, reference: &'a LeafRef) -> BoxFuture<'a, Result<Arc<Leaf>>> {
         Box::pin(async move {
-            match self.leaves.read(&self.tenant, reference).await {
+            let leaf = match self.leaves.read(&self.tenant, reference).await {
                 Err(CatalogError::Bucket(error)) if error.is_not_found() => {
                     let (tenant, version) = (self.tenant.clone(), self.version());
                     let path = crate::paths::leaf(&tenant, &reference.name).to_string();
                     Err(CatalogError::LeafMissing { tenant, version, path })
                 }
                 other => other,
-            }
+            };
+            self.leaves.suspects.note_read(&self.tenant, leaf)
         })
     }
 }

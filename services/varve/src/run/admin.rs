@@ -13,7 +13,7 @@ use tokio::task::JoinError;
 use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
-use varve_compactor::{Compactor, Problem};
+use varve_compactor::{Compactor, Problem, damage_problems};
 use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
@@ -242,13 +242,16 @@ impl ProcessAdmin {
         let own =
             [failure, self.stale_address_problem(), bucket, cache, self.trace_export_problem()];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
+        let damage = self.catalog.get().into_iter().flat_map(|catalog| damage_problems(catalog));
         let compactor =
-            compactor.map(|Problem { group, summary, impact, remedy }| ClusterProblem {
-                summary,
-                impact: impact.to_owned(),
-                remedy,
-                group: group.to_owned(),
-                ..Default::default()
+            damage.chain(compactor).map(|Problem { group, summary, impact, remedy }| {
+                ClusterProblem {
+                    summary,
+                    impact: impact.to_owned(),
+                    remedy,
+                    group: group.to_owned(),
+                    ..Default::default()
+                }
             });
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
         own.into_iter()

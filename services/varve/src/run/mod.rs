@@ -229,6 +229,7 @@ pub(crate) async fn serve(
         "Memory used by the cached catalog leaves, in bytes.",
         Box::new(move || cached.cache_memory() as f64),
     )?))?;
+    tokio::spawn(Catalog::clone(&catalog).watch_damage());
     let _ = admin.catalog.set(Arc::clone(&catalog));
 
     let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
