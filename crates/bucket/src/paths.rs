@@ -20,6 +20,7 @@
 //! __varve/check/existing-<n>                    an object that the check tries to create again
 //! __varve/unsuitable                            marker: the defects of the store, one per line
 //! __varve/retention/<hash>.json                 current or replaced retention settings
+//! __varve/scrub.json                            the progress of the verification of all blocks
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
@@ -150,6 +151,11 @@ pub fn retention() -> ObjectPath {
 /// Returns the path of the retention settings of the compactor on `node`.
 pub fn retention_of(node: &str) -> ObjectPath {
     retention().join(&format!("{:032x}.json", xxhash_rust::xxh3::xxh3_128(node.as_bytes())))
+}
+
+/// Returns the path of the progress of the scrub, which verifies all blocks.
+pub fn scrub() -> ObjectPath {
+    probe().join("scrub.json")
 }
 
 /// Returns the directory of uploaded rule groups.

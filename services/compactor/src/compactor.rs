@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -47,6 +47,8 @@ pub struct Compactor {
     pub(crate) ownership: Ownership,
     /// The retention settings in the bucket, as of the last read.
     pub(crate) publications: Mutex<Vec<Publication>>,
+    /// The earliest time of the next step of the scrub, in milliseconds since the epoch.
+    pub(crate) scrub_due_ms: AtomicI64,
     pub(crate) findings: Mutex<Findings>,
     /// The error of each block that a compaction could not read, although its checksums are
     /// correct.
@@ -121,6 +123,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         node,
         ownership: Ownership::new(membership),
         publications: Mutex::default(),
+        scrub_due_ms: AtomicI64::new(0),
         findings: Mutex::default(),
         failed_once: Mutex::default(),
         rechecks: Mutex::default(),
@@ -148,6 +151,7 @@ impl Compactor {
                 () = token.cancelled() => {}
                 () = self.run_periodically() => {}
                 () = self.publish_periodically() => {}
+                () = self.scrub_periodically() => {}
             }
         })
     }

@@ -51,6 +51,13 @@ pub struct Config {
     /// retention rule or a lower `compactor.max_bucket_size`. `varve tools bucket apply-retention`
     /// skips the delay. Use the same value on all processes. 0 applies changes immediately.
     pub retention_delay: HumanDuration,
+    /// Minimum interval between two passes of the scrub, which verifies the checksums of all blocks
+    /// and quarantines damaged blocks. 0 disables the scrub.
+    pub scrub_interval: HumanDuration,
+    /// Maximum average number of bytes that the scrub reads per day, on all compactors together.
+    /// Each block counts as 16MiB more than its size, which also limits the requests. A pass that
+    /// needs more takes longer than `compactor.scrub_interval`.
+    pub scrub_bytes_per_day: ByteSize,
 }
 
 impl Default for Config {
@@ -69,6 +76,8 @@ impl Default for Config {
             max_block_size: ByteSize(4 << 30),
             max_bucket_size: ByteSize(0),
             retention_delay: HumanDuration::from_secs(24 * 60 * 60),
+            scrub_interval: HumanDuration::from_secs(7 * 24 * 60 * 60),
+            scrub_bytes_per_day: ByteSize(32 << 30),
         }
     }
 }
@@ -87,6 +96,11 @@ impl Config {
         }
         if self.max_block_size.0 == 0 {
             return Err("compactor.max_block_size must be greater than 0".to_owned());
+        }
+        if self.scrub_bytes_per_day.0 == 0 {
+            return Err("compactor.scrub_bytes_per_day must be greater than 0; to disable the \
+                        scrub, set compactor.scrub_interval to 0"
+                .to_owned());
         }
         Ok(())
     }

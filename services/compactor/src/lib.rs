@@ -15,6 +15,8 @@
 //! catalog commits. Any number of compactors may therefore run concurrently: if two changes
 //! conflict, only one of them is committed. To avoid such conflicts, the compactors divide the jobs
 //! of steps 1 to 5 among themselves (`ownership`).
+//!
+//! Independently of these runs, `scrub` verifies the checksums of all blocks.
 
 mod agreement;
 mod compaction;
@@ -33,6 +35,7 @@ mod restore;
 mod retention;
 mod rollups;
 mod scratch;
+mod scrub;
 mod size_limit;
 mod stranded;
 mod tenant_locks;

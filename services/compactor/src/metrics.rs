@@ -14,6 +14,7 @@ pub(crate) struct Metrics {
     pub(crate) compaction_seconds: Histogram,
     pub(crate) bytes_read: IntCounter,
     pub(crate) bytes_written: IntCounter,
+    pub(crate) scrubbed: IntCounterVec,
     pub(crate) failed_jobs: IntGauge,
     pub(crate) quarantined: IntGauge,
     pub(crate) stranded: IntGauge,
@@ -73,6 +74,12 @@ impl Metrics {
             bytes_written: counter(
                 "varve_compactor_written_bytes_total",
                 "Total size of the blocks written by compactions.",
+            )?,
+            scrubbed: counter_vec(
+                "varve_compactor_scrubbed_blocks_total",
+                "Total number of blocks that the scrub has visited, by outcome: ok, damaged, or \
+                 failed if the block or its catalog could not be read.",
+                &["outcome"],
             )?,
             failed_jobs: gauge(
                 registry,

@@ -3,6 +3,7 @@
 mod early_rollups;
 mod fleet;
 mod retention_delay;
+mod scrub;
 mod spike;
 mod weeks;
 

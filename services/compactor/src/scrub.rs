@@ -1,0 +1,158 @@
+//! The *scrub*, which verifies all blocks slowly, so that damage is found while a backup exists.
+//!
+//! A pass visits the blocks in the order of their tenants and IDs. Its position and the time of its
+//! next step are stored in one object, so a pass continues after a restart and all compactors share
+//! one budget. The compactors take turns by day. Two concurrent steps only repeat some work.
+
+use std::sync::atomic::Ordering;
+
+use serde::{Deserialize, Serialize};
+use varve_block::BlockEntry;
+use varve_bucket::paths;
+use varve_model::{DAY_MS, Error, ErrorKind, TenantId};
+
+use crate::{Compactor, Membership};
+
+/// Bytes that each block counts in addition to its size. They limit the requests for small blocks.
+const BLOCK_OVERHEAD_BYTES: u64 = 16 << 20;
+/// Minimum age of a verified block, in milliseconds. Compaction soon replaces most younger blocks.
+const MIN_AGE_MS: i64 = DAY_MS;
+/// Maximum size of the stored progress.
+const MAX_PROGRESS_BYTES: u64 = 4096;
+
+/// The progress of the scrub, as stored in the bucket. Times are in milliseconds since the epoch.
+#[derive(Default, Serialize, Deserialize)]
+struct ScrubProgress {
+    /// The start of the current or last pass.
+    started_ms: Option<i64>,
+    /// The time up to which the budget has been used.
+    spent_until_ms: i64,
+    /// The tenant and the ID of the last visited block, or `None` between passes.
+    position: Option<(String, String)>,
+}
+
+impl Compactor {
+    /// Performs a step of the scrub every `compactor.interval`.
+    pub(crate) async fn scrub_periodically(&self) {
+        loop {
+            tokio::time::sleep(self.config.interval.0).await;
+            if let Err(error) = self.scrub().await {
+                tracing::warn!(%error, "failed to scrub blocks, continuing at the next interval");
+            }
+        }
+    }
+
+    /// Verifies the blocks that the budget allows, and quarantines the damaged blocks. Makes no
+    /// request while the last known progress shows that no work is due.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable. A block or catalog that cannot be read is skipped until
+    /// the next pass, so that it does not stop the scrub.
+    pub(crate) async fn scrub(&self) -> Result<(), Error> {
+        let (now_ms, Membership { index, count }) =
+            (self.clock.now_ms(), self.ownership.membership());
+        let has_turn = (now_ms / DAY_MS).unsigned_abs() % count.max(1) as u64 == index as u64;
+        let is_enabled = !self.config.scrub_interval.0.is_zero();
+        if !is_enabled || !has_turn || now_ms < self.scrub_due_ms.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut progress = self.read_scrub_progress().await?;
+        let mut result = Ok(());
+        if self.due_ms(&progress) <= now_ms {
+            // A time from a clock that is ahead would pause the scrub of all compactors.
+            self.check_clock().await?;
+            result = self.scrub_step(&mut progress, now_ms).await;
+            let bytes = serde_json::to_vec(&progress);
+            let bytes = bytes.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
+            self.catalog.bucket().put(&paths::scrub(), bytes.into()).await?;
+        }
+        self.scrub_due_ms.store(self.due_ms(&progress), Ordering::Relaxed);
+        result
+    }
+
+    async fn read_scrub_progress(&self) -> Result<ScrubProgress, Error> {
+        match self.catalog.bucket().get(&paths::scrub(), MAX_PROGRESS_BYTES).await {
+            // Undecodable progress only restarts the pass.
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
+            Err(error) if error.is_not_found() => Ok(ScrubProgress::default()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the earliest time of the next step.
+    fn due_ms(&self, progress: &ScrubProgress) -> i64 {
+        let last_pass = progress.started_ms.filter(|_| progress.position.is_none());
+        let interval_ms = self.config.scrub_interval.as_ms();
+        last_pass.map_or(0, |ms| ms.saturating_add(interval_ms)).max(progress.spent_until_ms)
+    }
+
+    /// Continues or starts a pass, until the budget up to `now_ms` is used.
+    async fn scrub_step(&self, progress: &mut ScrubProgress, now_ms: i64) -> Result<(), Error> {
+        let mut tenants = self.catalog.tenants().await?;
+        if progress.position.is_none() {
+            progress.started_ms = Some(now_ms);
+        }
+        // Unused budget is saved for one interval at most.
+        let earliest_ms = now_ms.saturating_sub(self.config.interval.as_ms());
+        progress.spent_until_ms = progress.spent_until_ms.max(earliest_ms);
+        let last = progress.position.clone().unwrap_or_default();
+        tenants.retain(|tenant| tenant.as_str() >= last.0.as_str());
+        for tenant in &tenants {
+            for block in self.blocks_to_scrub(tenant, now_ms).await {
+                let position = (tenant.to_string(), block.id.to_string());
+                if position <= last {
+                    continue;
+                }
+                if progress.spent_until_ms > now_ms {
+                    return Ok(());
+                }
+                let bytes = block.size().saturating_add(BLOCK_OVERHEAD_BYTES);
+                let days = bytes as f64 / self.config.scrub_bytes_per_day.0 as f64;
+                let cost_ms = (days * DAY_MS as f64) as i64;
+                progress.spent_until_ms = progress.spent_until_ms.saturating_add(cost_ms);
+                progress.position = Some(position);
+                self.scrub_block(tenant, &block).await?;
+            }
+        }
+        progress.position = None;
+        Ok(())
+    }
+
+    /// Returns the tenant's readable blocks that are old enough, sorted by ID.
+    async fn blocks_to_scrub(&self, tenant: &TenantId, now_ms: i64) -> Vec<BlockEntry> {
+        let read = async { self.catalog.newest(tenant).await?.all_blocks().await };
+        let mut blocks = read.await.unwrap_or_else(|error| {
+            tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
+            self.metrics.scrubbed.with_label_values(&["failed"]).inc();
+            Vec::new()
+        });
+        blocks.retain(|b| b.quarantine_reason.is_none() && b.created_ms <= now_ms - MIN_AGE_MS);
+        blocks.sort_by_key(|block| block.id);
+        blocks
+    }
+
+    async fn scrub_block(&self, tenant: &TenantId, block: &BlockEntry) -> Result<(), Error> {
+        let outcome = self.verify_or_quarantine(tenant, block).await;
+        let label = match outcome {
+            Ok(true) => "ok",
+            Ok(false) => "damaged",
+            Err(_) => "failed",
+        };
+        self.metrics.scrubbed.with_label_values(&[label]).inc();
+        outcome.map(drop).map_err(|error| {
+            Error::new(error.kind, format!("block {} of tenant {tenant}: {error}", block.id))
+        })
+    }
+
+    /// Returns `false` if the block is damaged and has been quarantined.
+    async fn verify_or_quarantine(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+    ) -> Result<bool, Error> {
+        if self.catalog.find_damage(tenant, block).await?.is_none() {
+            return Ok(true);
+        }
+        Ok(self.catalog.quarantine_if_damaged(tenant, block.into()).await?.is_none())
+    }
+}

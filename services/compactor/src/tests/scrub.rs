@@ -1,0 +1,76 @@
+//! Tests of the scrub, which verifies all blocks in the background.
+
+use super::*;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+impl Fixture {
+    /// Creates three blocks that are old enough to be verified.
+    async fn with_blocks_to_scrub() -> Self {
+        let fixture = Self::new();
+        for window in 1..4 {
+            fixture.ship(window * WINDOW_MS).await;
+        }
+        fixture.clock.advance(2 * DAY);
+        fixture
+    }
+}
+
+fn count(compactor: &Compactor, outcome: &str) -> u64 {
+    compactor.metrics.scrubbed.with_label_values(&[outcome]).get()
+}
+
+#[tokio::test]
+async fn scrub_quarantines_a_damaged_block_and_makes_no_requests_between_passes() {
+    let fixture = Fixture::with_blocks_to_scrub().await;
+    let compactor = fixture.compactor("one");
+    compactor.scrub().await.unwrap();
+    assert_eq!(count(&compactor, "ok"), 3);
+
+    let (catalog, damaged) = (fixture.catalog(), fixture.blocks().await[1].id);
+    let file = paths::block_file(&TenantId::anonymous(), damaged, "samples.parquet");
+    let mut bytes = catalog.bucket().get(&file, 1 << 20).await.unwrap().to_vec();
+    bytes[20] ^= 1;
+    catalog.bucket().put(&file, bytes.into()).await.unwrap();
+    fixture.store.take_log();
+    for _ in 0..7 {
+        compactor.scrub().await.unwrap();
+        fixture.clock.advance(DAY);
+    }
+    assert_eq!(fixture.store.take_log(), Vec::<String>::new());
+
+    compactor.scrub().await.unwrap();
+    assert_eq!((count(&compactor, "ok"), count(&compactor, "damaged")), (5, 1));
+    assert!(fixture.blocks().await[1].quarantine_reason.is_some());
+}
+
+#[tokio::test]
+async fn restarted_compactors_share_one_pass_and_one_budget() {
+    let fixture = Fixture::with_blocks_to_scrub().await;
+    // The budget is enough for slightly more than one small block per day.
+    let config = Config { scrub_bytes_per_day: ByteSize(17 << 20), ..Config::default() };
+    let mut verified = Vec::new();
+    for _ in 0..4 {
+        let mut of_day = [0, 0];
+        for index in [0, 1, 0, 1] {
+            let membership = Membership { index, count: 2 };
+            let compactor = fixture.member("one", membership, Retention::default(), config.clone());
+            compactor.scrub().await.unwrap();
+            of_day[index] += count(&compactor, "ok");
+        }
+        verified.push(of_day);
+        fixture.clock.advance(DAY);
+    }
+    assert_eq!(verified, [[0, 1], [1, 0], [0, 1], [0, 0]]);
+}
+
+#[tokio::test]
+async fn unreachable_block_is_skipped_but_not_quarantined() {
+    let fixture = Fixture::with_blocks_to_scrub().await;
+    let compactor = fixture.compactor("one");
+    let _gate = fixture.store.hold_call("anonymous/blocks/");
+    compactor.scrub().await.unwrap_err();
+    compactor.scrub().await.unwrap();
+    assert_eq!((count(&compactor, "failed"), count(&compactor, "ok")), (1, 2));
+    assert!(fixture.blocks().await.iter().all(|block| block.quarantine_reason.is_none()));
+}
