@@ -225,7 +225,10 @@ impl Compactor {
         match self.catalog.commit(tenant, change).await {
             Ok(_) => Ok(Outcome::Committed(ids)),
             Err(error) if error.kind() == ErrorKind::Conflict => Ok(Outcome::Conflict),
-            Err(error) => Err(error.into()),
+            Err(error) => {
+                self.id_leads.note_commit_error(tenant, &error);
+                Err(error.into())
+            }
         }
     }
 
@@ -287,10 +290,8 @@ impl Compactor {
             buffer_bytes: buffers.bytes(),
             label_limits: self.label_limits(),
         };
-        let new_id = move || {
-            let random = u128::from_le_bytes(random_bytes());
-            Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random)
-        };
+        let id_time_ms = self.id_leads.id_time_ms(tenant, now_ms);
+        let new_id = move || Ulid::from_parts(id_time_ms, u128::from_le_bytes(random_bytes()));
         let (scratch, runtime) = (self.scratch.clone(), Handle::current());
         let (_cancel_on_drop, canceled) = oneshot::channel::<()>();
         let work = varve_runtime::spawn_blocking(move || {

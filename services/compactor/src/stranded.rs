@@ -67,7 +67,8 @@ impl Compactor {
             uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
         let entries = self.upload_metadata(tenant, &uploaded).await?;
-        self.catalog.replace_stranded(tenant, block, entries).await?;
+        let replaced = self.catalog.replace_stranded(tenant, block, entries).await;
+        replaced.inspect_err(|error| self.id_leads.note_commit_error(tenant, error))?;
         Ok(false)
     }
 }
