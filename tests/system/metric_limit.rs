@@ -68,8 +68,9 @@ fn exploding_metric_is_capped_and_other_series_are_accepted() {
         let response = write_as(writer, "probe", "probe", first..first + 3);
         response.body.contains("max_series_per_metric_overrides").then_some(())
     });
-    assert_eq!(write(writer, "exploding", 0..300).status, 204);
+    // New series cannot take the places of the moved series, even if they arrive first.
     assert_eq!(write(writer, "exploding", 300..900).status, 400);
+    assert_eq!(write(writer, "exploding", 0..300).status, 204);
     assert_eq!(count(writer, "exploding"), 300);
     // The series that have moved away do not count toward the share of the first partition.
     assert_eq!(write(writer, "healthy", 0..230).status, 204);

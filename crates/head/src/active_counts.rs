@@ -5,13 +5,17 @@
 //! its place in the counts until it is written again or becomes inactive. It also keeps its labels,
 //! which a new grouping and a later deletion need. After a deletion, its whole footprint stays
 //! charged, so that new series cannot take its memory.
+//!
+//! A series that another head has handed over is recorded like a released series.
 
 use hashbrown::HashMap;
 use varve_model::{HashRange, Labels, Matcher, TimeRange};
 
+use crate::MovedSeries;
 use crate::dictionary::{Dictionary, Pair};
 use crate::footprint;
 use crate::group_counts::GroupCounts;
+use crate::ha_dedup::Writer;
 use crate::hash_counts::HashCounts;
 use crate::page_activity::INACTIVE;
 use crate::series::Series;
@@ -36,12 +40,13 @@ pub(crate) struct ActiveCounts {
     deletion_periods: usize,
 }
 
-/// An active series that the head has just removed.
+/// An active series that a head has removed or handed over.
 pub(crate) struct RemovedSeries {
     pub(crate) pairs: Vec<Pair>,
     pub(crate) age: usize,
     /// The timestamp of the newest sample.
     pub(crate) newest: i64,
+    pub(crate) writer: Writer,
     /// The memory that the removal has freed, in bytes.
     pub(crate) footprint: u64,
 }
@@ -53,12 +58,14 @@ struct ReleasedSeries {
     is_active: bool,
     /// The memory that stays charged, in bytes.
     footprint: u32,
-    /// Whether `footprint` covers the return of the series, and not only its labels.
+    /// Whether the series may use the reserve of the series memory when it returns.
     is_reserved: bool,
     /// The labels, unless the series is inactive or was loaded from a manifest.
     labels: Option<SharedLabels>,
     /// The timestamp of the newest sample, if `labels` is set.
     newest: i64,
+    /// The sender of the newest sample, if `labels` is set.
+    writer: Writer,
 }
 
 impl ActiveCounts {
@@ -93,9 +100,39 @@ impl ActiveCounts {
 
     /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
     pub(crate) fn add_released(&mut self, hash: u64, removed: RemovedSeries) {
-        let RemovedSeries { pairs, age, newest, footprint } = removed;
-        let is_reserved = self.deletion_periods > 0;
-        let footprint = if is_reserved { footprint } else { footprint::of_released(footprint) };
+        let (is_reserved, freed) = (self.deletion_periods > 0, removed.footprint);
+        let footprint = if is_reserved { freed } else { footprint::of_released(freed) };
+        self.add_with_labels(hash, RemovedSeries { footprint, ..removed }, is_reserved);
+    }
+
+    /// Records a series that another head has handed over, and that this head lacks. An existing
+    /// record is kept, unless a restart has dropped its labels.
+    pub(crate) fn add_moved(&mut self, moved: &MovedSeries) {
+        let hash = moved.labels.hash64();
+        let age = moved.age.map(|age| age as usize).filter(|age| *age < INACTIVE);
+        let lacks_labels =
+            self.released.get(&hash).map(|known| known.is_active && known.labels.is_none());
+        match (age, lacks_labels) {
+            (None, None) => self.add_released_hash(hash, false),
+            (Some(age), None | Some(true)) => {
+                let pair =
+                    |(name, value): (&str, &str)| Pair { name: name.into(), value: value.into() };
+                let pairs: Vec<Pair> = moved.labels.iter().map(pair).collect();
+                let distinct = pairs.iter().filter(|pair| !self.released_pairs.contains(pair));
+                let of_pairs: u64 = distinct.map(|pair| footprint::of_pair(&pair.value)).sum();
+                let footprint =
+                    footprint::of_released(footprint::of_series(pairs.len()) + of_pairs);
+                let (newest, writer) = (moved.newest, Writer::from_u32(moved.writer));
+                let series = RemovedSeries { pairs, age, newest, writer, footprint };
+                self.add_with_labels(hash, series, true);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records an active series, and charges `removed.footprint` for it.
+    fn add_with_labels(&mut self, hash: u64, removed: RemovedSeries, is_reserved: bool) {
+        let RemovedSeries { pairs, age, newest, writer, footprint } = removed;
         let series = ReleasedSeries {
             age: age as u8,
             is_active: true,
@@ -103,6 +140,7 @@ impl ActiveCounts {
             is_reserved,
             labels: Some(self.released_pairs.add(pairs)),
             newest,
+            writer,
         };
         self.replace_released(hash, series);
     }
@@ -167,6 +205,23 @@ impl ActiveCounts {
     pub(crate) fn released_footprint_of(&self, labels: &Labels) -> u64 {
         let reserved = self.find_released(labels).filter(|series| series.is_reserved);
         reserved.map_or(0, |series| series.footprint.into())
+    }
+
+    /// Returns the sender and the timestamp of a released series' newest sample. The writer has no
+    /// server if the sender is unknown.
+    pub(crate) fn released_writer(&self, labels: &Labels) -> Option<(Writer, i64)> {
+        self.find_released(labels).map(|series| (series.writer, series.newest))
+    }
+
+    /// Returns the state to hand over for a released series, unless its labels are unknown.
+    pub(crate) fn to_moved(&self, hash: u64) -> Option<MovedSeries> {
+        let series = self.released.get(&hash)?;
+        Some(MovedSeries {
+            labels: series.labels.as_ref()?.to_labels(),
+            age: Some(series.age.into()),
+            newest: series.newest,
+            writer: series.writer.to_u32(),
+        })
     }
 
     fn find_released(&self, labels: &Labels) -> Option<&ReleasedSeries> {

@@ -28,8 +28,8 @@ use crate::state::State;
 use crate::tenant::{DEFAULT_OUT_OF_ORDER, Tenant};
 use crate::{AppendLimits, AppendOutcome, HeadError, Refusal, RefusalReason, Result};
 
-/// Factor by which returning and moved series may exceed a series limit. New series can use up the
-/// limit before these series arrive.
+/// Factor by which returning series may exceed a series limit. New series can use up the limit
+/// before these series arrive.
 const RETURNING_SERIES_LIMIT_FACTOR: u64 = 2;
 
 /// The sender of a batch, and the stored samples that the batch is compared with. The default is a
@@ -114,14 +114,10 @@ pub(crate) async fn append(
     AppendContext { ha_server, shipped, memory }: AppendContext<'_>,
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
-    let mut checked = count_and_check(inner, &batch, &limits, &HashSet::new()).await?;
-    if !checked.skipped.is_empty() {
-        let is_refused = |position| checked.skipped.get(position).is_some();
-        let moved = shipped.find_moved(ShippedQuery::for_moved(&batch, is_refused)).await;
-        if !moved.is_empty() {
-            drop(checked);
-            checked = count_and_check(inner, &batch, &limits, &moved).await?;
-        }
+    let mut checked = count_and_check(inner, &batch, &limits).await?;
+    if !checked.skipped.is_empty() && shipped.wait_for_moved_series().await {
+        drop(checked);
+        checked = count_and_check(inner, &batch, &limits).await?;
     }
     if !checked.unknown.is_empty() {
         return Ok(AppendOutcome { unknown: checked.unknown, ..AppendOutcome::default() });
@@ -221,7 +217,6 @@ async fn count_and_check(
     inner: &Inner,
     batch: &WriteBatch,
     limits: &AppendLimits,
-    moved: &HashSet<Labels>,
 ) -> Result<BatchCheck> {
     let range = batch.series.iter().find_map(|one| match &one.id {
         SeriesId::New(labels) => Some(HashRange::of(labels.hash64(), limits.range_bits)),
@@ -236,7 +231,7 @@ async fn count_and_check(
             });
             match uncounted {
                 Some(grouping) => grouping,
-                None => return Ok(check(inner, (&state, range), batch, limits, moved)),
+                None => return Ok(check(inner, (&state, range), batch, limits)),
             }
         };
         let (shared, id) = (Arc::clone(&inner.shared), batch.tenant.clone());
@@ -261,7 +256,6 @@ fn check(
     (state, range): (&State, Option<HashRange>),
     batch: &WriteBatch,
     limits: &AppendLimits,
-    moved: &HashSet<Labels>,
 ) -> BatchCheck {
     let tenant = state.tenants.get(&batch.tenant);
     let unknown = match limits.limits_series() {
@@ -285,11 +279,8 @@ fn check(
             if activity == Activity::Active || new.contains(labels) {
                 continue;
             }
-            let has_moved = moved.contains(labels);
-            let is_new = activity == Activity::Unknown && !has_moved;
+            let is_new = activity == Activity::Unknown;
             let factor = if is_new { 1 } else { RETURNING_SERIES_LIMIT_FACTOR };
-            // A group is often limited to far less than its size, and its growth often causes a split.
-            let group_factor = if has_moved { u64::MAX } else { factor };
             let uses_reserve = limits.rule_reserve > 0
                 && series >= limits.max_series.saturating_sub(limits.rule_reserve);
             // Returning series above the limit must not displace rule results from their reserve.
@@ -297,7 +288,7 @@ fn check(
             let tenant_factor = if fits_reserve { RETURNING_SERIES_LIMIT_FACTOR } else { factor };
             if limits.max_series > 0 && series >= limits.max_series.saturating_mul(tenant_factor) {
                 skipped.insert(i, SkipReason::Refused(RefusalReason::SeriesLimit));
-            } else if let Err(at) = groups.admit(labels, group_factor) {
+            } else if let Err(at) = groups.admit(labels, factor) {
                 skipped.insert(i, SkipReason::Refused(limits.groups[at].reason()));
                 refusing_limits.insert(i, at);
             } else {

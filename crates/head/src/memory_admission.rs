@@ -4,13 +4,13 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use varve_model::{Labels, TenantId};
+use varve_model::TenantId;
 use varve_runtime::RateLimitedLog;
 use varve_runtime::memory::Lease;
 use varve_wire::batch::{SeriesId, WriteBatch};
 
 use crate::footprint::{self, PAIR_SLOT_BYTES};
-use crate::ha_dedup::{ShippedQuery, ShippedSamples};
+use crate::ha_dedup::ShippedSamples;
 use crate::partition::Inner;
 use crate::skipped::{SkipReason, SkippedSeries};
 use crate::{RefusalReason, Result};
@@ -95,14 +95,13 @@ pub(crate) async fn admit(
     (memory, shipped): (&dyn SeriesMemory, &dyn ShippedSamples),
 ) -> Result<AdmittedSeries> {
     let mut admitted = AdmittedSeries::default();
-    let costs = series_costs(inner, batch, |position, _, _| skipped.get(position).is_none());
+    let costs = series_costs(inner, batch, |position, _| skipped.get(position).is_none());
     let mut refused = admitted.request(memory, (&batch.tenant, origin), costs)?;
     if !refused.is_empty() {
         let is_refused = |position| refused.binary_search(&position).is_ok();
-        let moved = shipped.find_moved(ShippedQuery::for_moved(batch, is_refused)).await;
-        let costs = series_costs(inner, batch, |position, labels, is_released| {
-            is_refused(position) && (is_released || moved.contains(labels))
-        });
+        shipped.wait_for_moved_series().await;
+        let costs =
+            series_costs(inner, batch, |position, is_reserved| is_reserved && is_refused(position));
         let candidates: HashSet<usize> = costs.iter().map(|(position, _)| *position).collect();
         refused.retain(|position| !candidates.contains(position));
         refused.extend(admitted.request(memory, (&batch.tenant, SeriesOrigin::Moved), costs)?);
@@ -129,11 +128,11 @@ pub(crate) async fn admit(
 }
 
 /// Returns the position and the additional footprint of each included series that the head lacks.
-/// The last argument of `is_included` is whether a deletion of other series has released the series.
+/// The last argument of `is_included` is whether the series has the origin [`SeriesOrigin::Moved`].
 fn series_costs(
     inner: &Inner,
     batch: &WriteBatch,
-    is_included: impl Fn(usize, &Labels, bool) -> bool,
+    is_included: impl Fn(usize, bool) -> bool,
 ) -> Vec<(usize, u64)> {
     if batch.series.iter().all(|series| matches!(series.id, SeriesId::Known(_))) {
         return Vec::new();
@@ -146,9 +145,7 @@ fn series_costs(
     for (position, series) in batch.series.iter().enumerate() {
         let SeriesId::New(labels) = &series.id else { continue };
         let charged = tenant.map_or(0, |tenant| tenant.active.released_footprint_of(labels));
-        if !is_included(position, labels, charged > 0)
-            || tenant.is_some_and(|t| t.find(labels).is_some())
-        {
+        if !is_included(position, charged > 0) || tenant.is_some_and(|t| t.find(labels).is_some()) {
             continue;
         }
         let mut cost = footprint::of_series(labels.len());

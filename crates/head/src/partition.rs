@@ -2,7 +2,7 @@
 //!
 //! Every change goes through the log and is applied by [`crate::task`]. Reads take a snapshot under
 //! a short lock. Sealing is implemented in [`crate::sealing`]. Further methods are in
-//! [`crate::partition_activity`] and [`crate::partition_memory`].
+//! [`crate::partition_activity`], [`crate::partition_memory`] and [`crate::moved_series`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -156,10 +156,10 @@ impl Partition {
     /// already sent count as accepted but are not stored again. [`varve_block::ha`] defines which
     /// samples are duplicates.
     ///
-    /// The series limits never refuse an active series. They are twice as high for a series that
-    /// returns after it was inactive or that has moved here from an earlier head, so that new series
-    /// do not displace it. If the tenant has a series limit, the reference of an inactive series is
-    /// reported as unknown, because the check needs its labels.
+    /// The series limits never refuse an active series, including one that an earlier head has
+    /// handed over. They are twice as high for a series that returns after it was inactive, so that
+    /// new series do not displace it. If the tenant has a series limit, the reference of an inactive
+    /// series is reported as unknown, because the check needs its labels.
     ///
     /// # Errors
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use hashbrown::HashSet;
+use varve_model::Labels;
 
 use crate::dictionary::Pair;
 
@@ -16,6 +17,11 @@ impl SharedLabels {
     pub(crate) fn get(&self, name: &str) -> &str {
         self.0.iter().find(|pair| &*pair.name == name).map_or("", |pair| &*pair.value)
     }
+
+    /// Returns a copy of the label set.
+    pub(crate) fn to_labels(&self) -> Labels {
+        Labels::from_sorted(self.0.iter().map(|pair| (&*pair.name, &*pair.value)))
+    }
 }
 
 /// The distinct pairs of some label sets.
@@ -26,6 +32,10 @@ impl SharedPairs {
     /// Creates a label set. The caller must eventually pass it to [`Self::remove`].
     pub(crate) fn add(&mut self, pairs: Vec<Pair>) -> SharedLabels {
         SharedLabels(pairs.into_iter().map(|pair| self.intern(pair)).collect())
+    }
+
+    pub(crate) fn contains(&self, pair: &Pair) -> bool {
+        self.0.contains(pair)
     }
 
     fn intern(&mut self, pair: Pair) -> Arc<Pair> {

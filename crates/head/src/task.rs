@@ -1,7 +1,7 @@
 //! The task that applies one partition's log in order.
 //!
-//! Only this task adds data to the state or releases data. A seal then drops the released data and
-//! moves the other data into files ([`crate::sealing`]).
+//! Only this task adds samples to the state or releases them. A seal then drops the released data
+//! and moves the other data into files ([`crate::sealing`]).
 
 use std::sync::Arc;
 

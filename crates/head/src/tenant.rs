@@ -234,7 +234,9 @@ impl Tenant {
         match (hash, pairs) {
             (Some(hash), Some(pairs)) => {
                 let (newest, footprint) = (series.newest, before - self.index.footprint());
-                self.active.add_released(hash, RemovedSeries { pairs, age, newest, footprint });
+                let removed =
+                    RemovedSeries { pairs, age, newest, writer: series.writer, footprint };
+                self.active.add_released(hash, removed);
             }
             (Some(hash), None) => self.active.add_released_hash(hash, false),
             (None, _) => {}

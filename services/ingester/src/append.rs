@@ -76,6 +76,13 @@ impl Ingester {
         }
         self.take_over(&hosted, &topology).await?;
         let earlier_heads_until = self.admit_tenant(&hosted, &request.tenant, &topology).await?;
+        let handover = self.series_handover(&hosted, &request.tenant);
+        if let Some(handover) = &handover
+            && (limits.limits_series() || request.ha_server != 0)
+        {
+            // Boxing keeps the future of every append small.
+            Box::pin(handover.wait_briefly()).await;
+        }
         self.check_disk(request.batch.len())?;
         self.check_unsealed(&hosted, &request.tenant)?;
         let admitted =
@@ -84,7 +91,7 @@ impl Ingester {
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
-        let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until);
+        let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until, handover);
         let memory = ReplicaMemory { ingester: self.clone(), replica };
         let cpu = CpuShare::of(&request.tenant);
         let task = tokio::spawn(trace::inherit(async move {

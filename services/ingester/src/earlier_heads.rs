@@ -1,10 +1,11 @@
 //! Reads the samples that other heads stored before a series moved to its current head, so that HA
-//! deduplication continues across splits and partition moves, and the series limit does not refuse
-//! moved series.
+//! deduplication continues across splits and partition moves. The gaps that a backlog may fill are
+//! known only from these samples.
 //!
 //! The *earlier heads* of a replica are the former groups of its partition, and the groups of the
 //! partitions from which its hash range was split.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -39,15 +40,33 @@ impl Ingester {
         self.clock.now_ms().saturating_add(SPLIT_MARGIN_MS)
     }
 
-    /// Returns the groups of the earlier heads that may hold unshipped samples.
+    /// Returns the groups of the earlier heads. A group that received the series later comes first.
     pub(crate) fn earlier_groups(&self, hosted: &HostedReplica, tenant: &str) -> Vec<Arc<Group>> {
         let ancestors = self.ancestors(hosted, tenant);
         let is_earlier = |group: &&Arc<Group>| match group.partition == hosted.id {
             true => group.number() < hosted.group_number,
             false => ancestors.contains(&group.partition),
         };
-        let topology = self.topology.borrow();
-        topology.groups().filter(|group| !group.has_shipped).filter(is_earlier).cloned().collect()
+        let mut groups: Vec<Arc<Group>> =
+            self.topology.borrow().groups().filter(is_earlier).cloned().collect();
+        // The replica's own partition has no position among the ancestors, and `None` sorts first.
+        let position = |group: &Group| ancestors.iter().position(|id| *id == group.partition);
+        groups.sort_by_key(|group| (position(group), Reverse(group.number())));
+        groups
+    }
+
+    /// Returns the local replica of an earlier head, or `None` if it has no data.
+    ///
+    /// # Errors
+    /// `NotOpen` if the replica is on disk but not open.
+    pub(crate) fn earlier_replica(&self, replica: u64) -> Result<Option<Arc<HostedReplica>>> {
+        let replicas = self.replicas.read();
+        let hosted = replicas.get(&replica).cloned();
+        if hosted.is_none() && self.unopened.lock().contains_key(&replica) {
+            return Err(IngesterError::NotOpen(replica));
+        }
+        // A replica is opened by its first append, so any other replica has no data.
+        Ok(hosted)
     }
 
     fn ancestors(&self, hosted: &HostedReplica, tenant: &str) -> Vec<u32> {
@@ -109,13 +128,8 @@ impl Ingester {
     /// has reached [`MAX_READ_BYTES`].
     pub(crate) async fn run_lookup(&self, request: v1::LookupRequest) -> Result<v1::SelectFrame> {
         let (tenant, range) = convert::read_scope(request.scope.as_ref())?;
-        let hosted = self.replicas.read().get(&request.replica).cloned();
-        let Some(hosted) = hosted else {
-            return match self.unopened.lock().contains_key(&request.replica) {
-                true => Err(IngesterError::NotOpen(request.replica)),
-                // A replica is opened by its first append, so this replica has no samples.
-                false => Ok(v1::SelectFrame::default()),
-            };
+        let Some(hosted) = self.earlier_replica(request.replica)? else {
+            return Ok(v1::SelectFrame::default());
         };
         if !hosted.leads() {
             return Err(IngesterError::NoLeader(hosted.id));

@@ -11,6 +11,7 @@ use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
 
 use crate::error::Result as IngesterResult;
+use crate::series_handover::HandoverFrames;
 use crate::{Ingester, append_many};
 
 impl Ingester {
@@ -35,6 +36,7 @@ impl Ingester {
 #[async_trait]
 impl Ingest for Ingester {
     type AppendManyStream = BoxStream<'static, Result<v1::AppendResult, Status>>;
+    type HandOverStream = HandoverFrames;
 
     async fn append(
         &self,
@@ -74,6 +76,16 @@ impl Ingest for Ingester {
         request: Request<v1::LookupRequest>,
     ) -> Result<Response<v1::SelectFrame>, Status> {
         self.respond("lookup", self.run_lookup(request.into_inner()).await)
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<v1::HandOverRequest>,
+    ) -> Result<Response<Self::HandOverStream>, Status> {
+        match self.counted("hand_over", self.run_hand_over(request.into_inner()).await)? {
+            Some(frames) => Ok(Response::new(frames)),
+            None => Err(Status::not_found("this ingester has no data of the replica")),
+        }
     }
 }
 

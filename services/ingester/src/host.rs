@@ -204,8 +204,10 @@ impl Ingester {
         };
         let prefer = done.run_until_cancelled(self.follow_preferred_leader(&hosted));
         let deactivate = done.run_until_cancelled(hosted.deactivate_idle_series());
-        let ((), (), _, _, failed) =
-            futures::join!(ship, self.seal_loop(&hosted, &done), prefer, deactivate, watch);
+        let hand_over = done.run_until_cancelled(self.start_series_handovers(&hosted));
+        let seal = self.seal_loop(&hosted, &done);
+        let ((), (), _, _, _, failed) =
+            futures::join!(ship, seal, prefer, deactivate, hand_over, watch);
         failed.map_or(Ok(hosted), |error| Err(IngesterError::Head(error)))
     }
 

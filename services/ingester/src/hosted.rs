@@ -22,7 +22,7 @@ use crate::Config;
 use crate::active::InactiveSeries;
 use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
-
+use crate::series_handover::SeriesHandover;
 use crate::ship::PendingBlocks;
 
 /// Maximum bytes of unapplied log entries that are checked for samples at shutdown.
@@ -61,6 +61,8 @@ pub(crate) struct HostedReplica {
     /// The tenants whose queries are known to read this partition (rule T-9), each with its result
     /// of [`crate::Ingester::earlier_heads_until`].
     pub admitted_tenants: parking_lot::RwLock<HashMap<String, i64>>,
+    /// The handover of each tenant's series from the earlier heads, including ended handovers.
+    pub series_handovers: parking_lot::RwLock<HashMap<String, SeriesHandover>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
     pub damaged: CancellationToken,
     /// When the replica next compares its shipped cuts with the catalogs. `None` means at once.
@@ -224,6 +226,7 @@ impl Opener {
             is_readable: AtomicBool::new(false),
             caught_up_term: AtomicU64::new(0),
             admitted_tenants: parking_lot::RwLock::default(),
+            series_handovers: parking_lot::RwLock::default(),
             damaged: CancellationToken::new(),
             next_catalog_check: parking_lot::Mutex::default(),
             commit_lost: Notify::new(),

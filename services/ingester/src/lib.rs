@@ -43,6 +43,7 @@ mod scope;
 mod scrub;
 mod seal;
 mod select;
+mod series_handover;
 mod series_memory;
 mod series_usage;
 mod ship;

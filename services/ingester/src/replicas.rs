@@ -14,7 +14,7 @@ use crate::hosted::{HostedReplica, RetirementStage};
 
 /// Timeout for a majority to confirm that a replica is the leader. A follower responds only after
 /// its pending writes are on disk, so this must allow for slow disks.
-const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Ingester {
     pub(crate) async fn run_replicas(&self, request: v1::ReplicasRequest) -> v1::ReplicasResponse {
@@ -70,7 +70,7 @@ pub(crate) async fn catch_up_with_earlier_terms(hosted: &HostedReplica) -> bool 
 ///
 /// A replica qualifies if a majority confirms that it is the leader. It also qualifies if it
 /// accepts no more batches and all of its samples have been shipped.
-async fn up_to_date(hosted: &HostedReplica) -> bool {
+pub(crate) async fn up_to_date(hosted: &HostedReplica) -> bool {
     let Some(group) = &hosted.group else { return true };
     if hosted.check_damage().is_some() {
         return false;

@@ -5,7 +5,7 @@
 //! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
 //! batch is appended anyway: a duplicate is better than a lost sample.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use varve_model::{
 
 use crate::Ingester;
 use crate::hosted::HostedReplica;
+use crate::series_handover::SeriesHandover;
 
 /// Timeout for one read, including its wait for a permit. It bounds the delay of an append.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,9 +36,6 @@ pub(crate) const MAX_READ_BYTES: usize = 32 << 20;
 const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
 /// Time read after the requested range, so that the head finds shipped samples beyond a gap.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
-/// Time after a split or move during which series that exceed the series limit are looked up in the
-/// earlier heads, in milliseconds. Every active series is written at least once in this time.
-const MOVED_SERIES_PERIOD_MS: i64 = 10 * 60_000;
 
 pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -66,6 +64,8 @@ pub(crate) struct EarlierSamples {
     ingester: Ingester,
     hosted: Arc<HostedReplica>,
     earlier_heads_until: i64,
+    /// The handover of the tenant's series, if it was running at the start of the append.
+    handover: Option<SeriesHandover>,
 }
 
 impl ShippedSamples for EarlierSamples {
@@ -77,14 +77,11 @@ impl ShippedSamples for EarlierSamples {
         self.read_all(query).boxed()
     }
 
-    fn find_moved(&self, query: ShippedQuery) -> BoxFuture<'_, HashSet<Labels>> {
+    fn wait_for_moved_series(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let end = self.earlier_heads_until.saturating_add(MOVED_SERIES_PERIOD_MS);
-            if self.ingester.clock.now_ms() > end {
-                return HashSet::new();
-            }
-            let found = self.read_heads(&query, query.range).await;
-            found.into_iter().flatten().map(|series| series.labels).collect()
+            let Some(handover) = &self.handover else { return false };
+            handover.wait().await;
+            true
         })
     }
 }
@@ -94,8 +91,14 @@ impl EarlierSamples {
         ingester: &Ingester,
         hosted: &Arc<HostedReplica>,
         earlier_heads_until: i64,
+        handover: Option<SeriesHandover>,
     ) -> Self {
-        Self { ingester: ingester.clone(), hosted: Arc::clone(hosted), earlier_heads_until }
+        Self {
+            ingester: ingester.clone(),
+            hosted: Arc::clone(hosted),
+            earlier_heads_until,
+            handover,
+        }
     }
 
     async fn read_all(&self, query: ShippedQuery) -> Vec<EncodedSeries> {
@@ -118,7 +121,8 @@ impl EarlierSamples {
         query: &ShippedQuery,
         range: TimeRange,
     ) -> Option<Vec<EncodedSeries>> {
-        let groups = self.ingester.earlier_groups(&self.hosted, query.tenant.as_str());
+        let mut groups = self.ingester.earlier_groups(&self.hosted, query.tenant.as_str());
+        groups.retain(|group| !group.has_shipped);
         if groups.is_empty() {
             return Some(Vec::new());
         }
@@ -149,7 +153,7 @@ impl EarlierSamples {
         let mut failed = failed.lock();
         failed.retain(|_, failure| is_recent(failure));
         if failed.insert(tenant.clone(), Instant::now()).is_none() {
-            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored, and moved series may be refused if a series limit is reached");
+            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored");
         }
         None
     }

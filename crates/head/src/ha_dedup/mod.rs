@@ -135,8 +135,10 @@ impl HaDeduplicator {
             // The summary is new, a sender without a replica label has written to the series, or
             // later blocks have been read.
             if summary.newest() == i64::MIN || summary.newest() < stored.newest() {
-                let source =
-                    series.and_then(|series| ha.numbers.source(series, files, released_until));
+                let source = match series {
+                    Some(series) => ha.numbers.source(series, files, released_until),
+                    None => ha.numbers.released_source(tenant, &sent.id),
+                };
                 *summary = HaDedup::resume(&stored, source);
             }
             stored.may_be_ahead = series.is_none_or(|s| s.newest < summary.newest());
@@ -229,6 +231,13 @@ impl ServerNumbers {
             _ => series.newest,
         };
         Some(Source { replica, newest: series.newest, alone_after })
+    }
+
+    /// Returns the server that wrote the newest sample of a released or moved series, if it is known.
+    fn released_source(&mut self, tenant: Option<&Tenant>, id: &SeriesId) -> Option<Source> {
+        let SeriesId::New(labels) = id else { return None };
+        let (writer, newest) = tenant?.active.released_writer(labels)?;
+        Some(Source { replica: self.assign(writer.server()?)?, newest, alone_after: newest })
     }
 }
 

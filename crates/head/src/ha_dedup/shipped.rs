@@ -3,7 +3,7 @@
 //! This happens if a server lags so far that the head has released the time of its samples, or if
 //! the series has moved to this head since then.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -23,9 +23,6 @@ use crate::tenant::{Tenant, label_hash};
 
 /// Maximum distance between a sample and a block that may hold its original, in milliseconds.
 const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
-/// Maximum time between the samples of a moved series in its earlier head and in this head, in
-/// milliseconds.
-const MOVED_SERIES_GAP_MS: i64 = 10 * 60_000;
 
 /// Shipped chunks by the label hash of their series.
 pub(super) type ShippedChunks = HashMap<u64, Vec<EncodedChunk>>;
@@ -40,10 +37,10 @@ pub trait ShippedSamples: Sync {
     /// appear more than once. The result is incomplete if blocks cannot be read in time.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
 
-    /// Returns the requested series that have recently moved here from an earlier head. The result
-    /// is incomplete if that head cannot be read in time.
-    fn find_moved(&self, _query: ShippedQuery) -> BoxFuture<'_, HashSet<Labels>> {
-        Box::pin(async { HashSet::new() })
+    /// Waits for a running handover of the tenant's series from its earlier heads. Returns whether
+    /// [`crate::Partition::add_moved_series`] may have added series since the append started.
+    fn wait_for_moved_series(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
     }
 }
 
@@ -58,29 +55,6 @@ pub struct ShippedQuery {
     pub range: TimeRange,
     /// The catalog version that contains all samples that the head has released.
     pub released_at: u64,
-}
-
-impl ShippedQuery {
-    /// Returns the request to [`ShippedSamples::find_moved`] for the new series of a batch at the
-    /// included positions.
-    pub(crate) fn for_moved(batch: &WriteBatch, is_included: impl Fn(usize) -> bool) -> Self {
-        let (mut series, mut first, mut last) = (HashSet::new(), i64::MAX, i64::MIN);
-        for (_, sent) in batch.series.iter().enumerate().filter(|(at, _)| is_included(*at)) {
-            if let SeriesId::New(labels) = &sent.id {
-                series.insert(labels);
-                times(sent).for_each(|time| (first, last) = (first.min(time), last.max(time)));
-            }
-        }
-        Self {
-            tenant: batch.tenant.clone(),
-            series: series.into_iter().cloned().collect(),
-            range: TimeRange::new(
-                first.min(last).saturating_sub(MOVED_SERIES_GAP_MS),
-                last.saturating_add(MOVED_SERIES_GAP_MS),
-            ),
-            released_at: 0,
-        }
-    }
 }
 
 impl HaDeduplicator {

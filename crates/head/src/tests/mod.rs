@@ -16,6 +16,7 @@ mod ha_random;
 mod harness;
 mod memory_admission;
 mod model;
+mod moved_series;
 mod orphan_files;
 mod random;
 mod replicas;

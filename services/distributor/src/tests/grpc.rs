@@ -14,8 +14,9 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use varve_wire::v1::append_result::Outcome;
 use varve_wire::v1::ingest_server::{Ingest, IngestServer};
 use varve_wire::v1::{
-    AppendManyRequest, AppendRequest, AppendResponse, AppendResult, LookupRequest, NotLeader,
-    ReleaseRequest, ReleaseResponse, SelectFrame, ShipRequest, ShipResponse,
+    AppendManyRequest, AppendRequest, AppendResponse, AppendResult, HandOverFrame, HandOverRequest,
+    LookupRequest, NotLeader, ReleaseRequest, ReleaseResponse, SelectFrame, ShipRequest,
+    ShipResponse,
 };
 
 use super::fake::{FakePartitions, Fault};
@@ -23,6 +24,7 @@ use super::*;
 use crate::{GrpcPartitions, Partitions};
 
 type Results = BoxStream<'static, Result<AppendResult, Status>>;
+type Frames = BoxStream<'static, Result<HandOverFrame, Status>>;
 
 /// An ingester that leads all partitions, and the number of calls that it has received.
 struct Server(Arc<FakePartitions>, Arc<AtomicU32>);
@@ -30,6 +32,7 @@ struct Server(Arc<FakePartitions>, Arc<AtomicU32>);
 #[async_trait]
 impl Ingest for Server {
     type AppendManyStream = Results;
+    type HandOverStream = Frames;
 
     async fn append_many(
         &self,
@@ -69,6 +72,10 @@ impl Ingest for Server {
 
     async fn lookup(&self, _: Request<LookupRequest>) -> Result<Response<SelectFrame>, Status> {
         Ok(Response::new(SelectFrame::default()))
+    }
+
+    async fn hand_over(&self, _: Request<HandOverRequest>) -> Result<Response<Frames>, Status> {
+        Err(Status::unimplemented("distributors do not use this call"))
     }
 }
 
@@ -120,6 +127,7 @@ struct FormerLeader {
 #[async_trait]
 impl Ingest for FormerLeader {
     type AppendManyStream = Results;
+    type HandOverStream = Frames;
 
     async fn append_many(
         &self,
@@ -150,6 +158,10 @@ impl Ingest for FormerLeader {
 
     async fn lookup(&self, _: Request<LookupRequest>) -> Result<Response<SelectFrame>, Status> {
         Ok(Response::new(SelectFrame::default()))
+    }
+
+    async fn hand_over(&self, _: Request<HandOverRequest>) -> Result<Response<Frames>, Status> {
+        Err(Status::unimplemented("distributors do not use this call"))
     }
 }
 

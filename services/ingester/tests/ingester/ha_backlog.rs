@@ -11,7 +11,7 @@ use crate::common::*;
 
 const A: u64 = 0xa;
 const B: u64 = 0xb;
-const ALL_PARTITIONS: [u32; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
+pub(crate) const ALL_PARTITIONS: [u32; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 const UNCHECKED: &str = "varve_ingester_unchecked_ha_batches_total";
 
 /// Returns a replica's scrapes of two series, with the scrape number as the value.
@@ -84,7 +84,7 @@ async fn backlog_is_stored_while_the_bucket_is_unavailable() {
 
 /// Returns two partitions of the tenant. The second is split from a partition that is split from
 /// the first.
-fn first_and_fourth_partition() -> (u32, u32) {
+pub(crate) fn first_and_fourth_partition() -> (u32, u32) {
     let order = partition_order(tenant().as_str(), 10);
     (order[0], order[3])
 }
@@ -138,7 +138,7 @@ async fn restart_does_not_count_as_a_split() {
 }
 
 /// Returns the samples in the head of one partition.
-async fn read_partition(node: &Node, live: &RunningIngester, partition: u32) -> Content {
+pub(crate) async fn read_partition(node: &Node, live: &RunningIngester, partition: u32) -> Content {
     let replica = node.topology.borrow().group(partition).unwrap().number();
     // A replica serves reads by its ID only after it has been listed.
     Store::replicas(&live.ingester, Request::new(Default::default())).await.unwrap();

@@ -7,7 +7,7 @@ mod common;
 mod formats;
 mod ha_backlog;
 mod moves;
-mod series_limit;
+mod series_handover;
 mod service;
 mod simulation;
 

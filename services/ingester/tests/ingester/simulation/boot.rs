@@ -137,7 +137,8 @@ impl World {
             cluster: None,
             bucket_isolated: tokio::sync::watch::channel(false).1,
             data_dir: self.scratch.path().to_owned(),
-            topology: watch::channel(topology(&PARTITIONS)).1,
+            // The simulation has no network, so the earlier heads of its partitions must be local.
+            topology: watch::channel(topology(&Vec::from_iter(0..10))).1,
             address: here(),
             pool: no_network(),
             catalog: Arc::clone(&catalog),

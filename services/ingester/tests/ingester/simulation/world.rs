@@ -19,7 +19,7 @@ use super::read::BlockCache;
 
 /// Number of boots per seed. Each ends with a crash.
 pub(crate) const BOOTS: u64 = 10;
-/// The partitions that the ingester hosts.
+/// The partitions that receive appends.
 pub(crate) const PARTITIONS: [u32; 2] = [3, 8];
 /// The start time of the simulation, at a window boundary.
 pub(crate) const BEGIN_MS: i64 = 238_889 * WINDOW_MS;

@@ -1,0 +1,121 @@
+//! Hands the state of a tenant's series from one head to another, after a split or a move.
+//!
+//! The receiving head records each series like a released series ([`crate::active_counts`]). The
+//! series then counts toward the limits and has a known HA writer before its first sample arrives.
+//! Like all activity, these records are not in the log and never affect how an entry is applied.
+
+use std::sync::Arc;
+
+use varve_model::{HashRange, Labels, TenantId};
+
+use crate::Partition;
+use crate::page_activity::{INACTIVE, age_at};
+use crate::series::Series;
+use crate::sweep::step;
+use crate::task::Shared;
+use crate::tenant::Tenant;
+
+/// Number of series that are read or added per lock acquisition. It equals the size of a page.
+const SERIES_PER_LOCK: usize = 64;
+
+/// The state of one series in the head from which it moves.
+#[derive(Clone, Debug)]
+pub struct MovedSeries {
+    /// The label set.
+    pub labels: Labels,
+    /// Number of five-minute periods that have begun since the last write, or `None` if the series
+    /// is inactive.
+    pub age: Option<u32>,
+    /// The timestamp of the newest sample, in milliseconds since the Unix epoch.
+    pub newest: i64,
+    /// The HA server that wrote the newest sample, encoded as in a seal's manifest.
+    pub writer: u32,
+}
+
+/// An iterator over the series that a head hands over. Each item holds the lock once and has up to
+/// 64 series. An item can be empty.
+pub struct MovedSeriesReader {
+    shared: Arc<Shared>,
+    tenant: TenantId,
+    range: HashRange,
+    pages: std::vec::IntoIter<u64>,
+    /// The hashes of the remaining released series. They are listed after the last page, because a
+    /// concurrent sweep can add to them.
+    released: Option<Vec<u64>>,
+}
+
+impl Iterator for MovedSeriesReader {
+    type Item = Vec<MovedSeries>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (state, range) = (self.shared.state.read(), self.range);
+        let tenant = state.tenants.get(&self.tenant)?;
+        if let Some(page) = self.pages.next() {
+            let pages = [page];
+            let inside = tenant.series.in_pages(&pages).filter(|s| range.contains(s.first_hash()));
+            let moved: Vec<_> = inside.filter_map(|series| tenant.to_moved(series)).collect();
+            return Some(moved);
+        }
+        let released = self.released.get_or_insert_with(|| {
+            let hashes = tenant.active.released_labels().map(|(hash, _)| hash);
+            hashes.filter(|hash| range.contains(*hash)).collect()
+        });
+        if released.is_empty() {
+            return None;
+        }
+        let hashes = released.split_off(released.len().saturating_sub(SERIES_PER_LOCK));
+        Some(hashes.into_iter().filter_map(|hash| tenant.active.to_moved(hash)).collect())
+    }
+}
+
+impl Tenant {
+    /// Returns the state of a series, unless the series is inactive and has no recent sample.
+    fn to_moved(&self, series: &Series) -> Option<MovedSeries> {
+        let age = self.series.age(series.reference);
+        let may_return = age < INACTIVE || age_at(self.max_time, series.newest) < INACTIVE;
+        may_return.then(|| MovedSeries {
+            labels: self.index.dictionary().labels(&series.pairs),
+            age: (age < INACTIVE).then_some(age as u32),
+            newest: series.newest,
+            writer: series.writer.to_u32(),
+        })
+    }
+}
+
+impl Partition {
+    /// Returns a tenant's series in `range` that are active or have ended recently, in no particular
+    /// order. A series may appear twice.
+    pub fn moved_series(&self, tenant: &TenantId, range: HashRange) -> MovedSeriesReader {
+        let state = self.inner.shared.state.read();
+        let has_series = |one: &&Tenant| one.hash_range().is_some_and(|held| held.overlaps(range));
+        let pages = state.tenants.get(tenant).filter(has_series).map(|one| one.series.pages());
+        MovedSeriesReader {
+            shared: Arc::clone(&self.inner.shared),
+            tenant: tenant.clone(),
+            range,
+            pages: pages.unwrap_or_default().into_iter(),
+            released: None,
+        }
+    }
+
+    /// Records series that another head has handed over, except the series that this head knows.
+    /// An active series counts toward the series limits of this replica, which do not refuse it. The
+    /// records expire after at most 20 minutes, and the next seal stores only their hashes.
+    pub fn add_moved_series(&self, tenant: &TenantId, series: &[MovedSeries]) {
+        let shared = &self.inner.shared;
+        for chunk in series.chunks(SERIES_PER_LOCK) {
+            step(&shared.state, |state| {
+                // An entry has the same effect on an absent tenant and on a new one.
+                let receiver = state.tenants.entry(tenant.clone()).or_default();
+                let before = receiver.head_memory();
+                for moved in chunk {
+                    if receiver.find(&moved.labels).is_none() {
+                        receiver.active.add_moved(moved);
+                    }
+                }
+                state.memory.replace(before, receiver.head_memory());
+                shared.leases.follow(state);
+            });
+        }
+    }
+}

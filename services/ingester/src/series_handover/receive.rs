@@ -1,0 +1,152 @@
+//! The side of a handover that runs on the new replica: it requests the series from each earlier
+//! head, and adds them to its own head.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Request, Status};
+use varve_cluster::{Group, GroupMember, MAX_MESSAGE, TenantRanges};
+use varve_head::{MovedSeries, Partition};
+use varve_model::{TenantId, TimeRange};
+use varve_runtime::cpu::CpuShare;
+use varve_wire::v1::ingest_client::IngestClient;
+use varve_wire::v1::ingest_server::Ingest;
+use varve_wire::{convert, v1};
+
+use super::{HandoverFrames, STALL_TIMEOUT};
+use crate::Ingester;
+use crate::error::Result;
+use crate::hosted::HostedReplica;
+use crate::scope::paced;
+use crate::shipped_reads::ReadError;
+
+/// Timeout for a group to start its response, and for each frame.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between attempts while appends may be waiting for the handover.
+const SHORT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between later attempts.
+const LONG_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+impl Ingester {
+    /// Receives a tenant's series from all earlier heads of `hosted`, and retries until every head
+    /// has responded or the partition has moved. Sends the time of each frame to `progress`.
+    pub(super) async fn receive_series(
+        &self,
+        hosted: &HostedReplica,
+        tenant: &TenantId,
+        progress: &watch::Sender<Instant>,
+    ) {
+        let (started, mut received, mut has_warned) = (Instant::now(), BTreeSet::new(), false);
+        while self.is_current(hosted) {
+            let mut failure = None;
+            // The first record of a series is kept, and the latest heads come first.
+            for group in self.earlier_groups(hosted, tenant.as_str()) {
+                if received.contains(&group.number()) {
+                    continue;
+                }
+                match self.receive_from(&group, hosted, tenant, progress).await {
+                    Ok(()) => _ = received.insert(group.number()),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            let Some(error) = failure else { return };
+            let is_late = started.elapsed() >= STALL_TIMEOUT;
+            if is_late && !has_warned {
+                has_warned = true;
+                tracing::warn!(
+                    %tenant, partition = hosted.id, %error,
+                    "failed to receive series from an earlier partition, retrying; moved series may \
+                     be refused if a series limit is reached"
+                );
+            }
+            sleep(if is_late { LONG_RETRY_PAUSE } else { SHORT_RETRY_PAUSE }).await;
+        }
+    }
+
+    async fn receive_from(
+        &self,
+        group: &Group,
+        hosted: &HostedReplica,
+        tenant: &TenantId,
+        progress: &watch::Sender<Instant>,
+    ) -> Result<(), ReadError> {
+        // Only the distributors know the current range. The largest range contains it.
+        let available = self.topology.borrow().partitions();
+        let range = TenantRanges::ending_with(tenant.as_str(), available, hosted.id)
+            .range_of(hosted.id)
+            .unwrap_or_default();
+        let scope = v1::Scope {
+            hash_range: convert::hash_range(range),
+            ..convert::scope(tenant, TimeRange::ALL)
+        };
+        let opened = timeout(RESPONSE_TIMEOUT, self.request_from_group(group, &scope)).await?;
+        let Some(mut frames) = opened? else { return Ok(()) };
+        loop {
+            let Some(frame) = timeout(RESPONSE_TIMEOUT, frames.next()).await? else {
+                return Ok(());
+            };
+            let (frame, partition, id) = (frame?, Arc::clone(&hosted.partition), tenant.clone());
+            let add = move || add_frame(&partition, &id, frame);
+            paced(CpuShare::of(tenant.as_str()), "series handover", add).await?;
+            progress.send_replace(Instant::now());
+        }
+    }
+
+    /// Returns the response of the first member that has all entries of `group`. Returns `None` if
+    /// the group has no series or cannot send them.
+    async fn request_from_group(
+        &self,
+        group: &Group,
+        scope: &v1::Scope,
+    ) -> Result<Option<HandoverFrames>, Status> {
+        let mut responses = FuturesUnordered::new();
+        for member in &group.members {
+            if !member.is_removed() {
+                responses.push(self.request_from_member(member, scope));
+            }
+        }
+        let (mut without_data, mut is_supported) = (0, true);
+        let mut failure = Status::unavailable("too few replicas of the group are left");
+        while let Some(response) = responses.next().await {
+            match response {
+                Ok(frames) => return Ok(Some(frames)),
+                Err(status) if status.code() == Code::NotFound => without_data += 1,
+                // The leader may be a node of release 0.1.0.
+                Err(status) if status.code() == Code::Unimplemented => is_supported = false,
+                Err(status) => failure = status,
+            }
+            if without_data > group.members.len() / 2 {
+                return Ok(None);
+            }
+        }
+        if is_supported { Err(failure) } else { Ok(None) }
+    }
+
+    async fn request_from_member(
+        &self,
+        member: &GroupMember,
+        scope: &v1::Scope,
+    ) -> Result<HandoverFrames, Status> {
+        let request = v1::HandOverRequest { scope: Some(scope.clone()), replica: member.replica };
+        if member.address == self.address {
+            return Ok(Ingest::hand_over(self, Request::new(request)).await?.into_inner());
+        }
+        let channel = self.pool.channel(&member.address);
+        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut client = IngestClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        Ok(client.hand_over(request).await?.into_inner().boxed())
+    }
+}
+
+fn add_frame(partition: &Partition, tenant: &TenantId, frame: v1::HandOverFrame) -> Result<()> {
+    let mut series = Vec::with_capacity(frame.series.len());
+    for v1::MovedSeries { labels, age, newest, writer } in frame.series {
+        series.push(MovedSeries { labels: convert::read_labels(&labels)?, age, newest, writer });
+    }
+    partition.add_moved_series(tenant, &series);
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! The side of a handover that runs on an earlier head: it streams the series, one frame at a time.
+
+use futures::stream::{self, BoxStream, StreamExt};
+use tokio::time::timeout;
+use tonic::Status;
+use varve_head::{MovedSeries, MovedSeriesReader};
+use varve_runtime::cpu::CpuShare;
+use varve_wire::{convert, v1};
+
+use crate::Ingester;
+use crate::error::{IngesterError, Result};
+use crate::replicas::{READ_BARRIER_TIMEOUT, up_to_date};
+use crate::scope::{blocking, paced};
+
+/// Size of the label sets at which a frame ends, in bytes.
+const FRAME_BYTES: usize = 256 << 10;
+/// Maximum number of items of a [`MovedSeriesReader`] per frame. It bounds the time between frames
+/// if few series are in the requested range.
+const MAX_FRAME_ITEMS: usize = 256;
+
+/// The response to a handover request.
+pub(crate) type HandoverFrames = BoxStream<'static, Result<v1::HandOverFrame, Status>>;
+
+impl Ingester {
+    /// Returns the requested series, or `None` if this ingester has no data of the replica.
+    ///
+    /// # Errors
+    /// Fails if the replica is not open or may lack acknowledged entries.
+    pub(crate) async fn run_hand_over(
+        &self,
+        request: v1::HandOverRequest,
+    ) -> Result<Option<HandoverFrames>> {
+        let (tenant, _) = convert::read_scope(request.scope.as_ref())?;
+        let range = convert::read_hash_range(request.scope.as_ref().and_then(|s| s.hash_range))?;
+        let Some(hosted) = self.earlier_replica(request.replica)? else { return Ok(None) };
+        if !timeout(READ_BARRIER_TIMEOUT, up_to_date(&hosted)).await.unwrap_or(false) {
+            return Err(IngesterError::NoLeader(hosted.id));
+        }
+        let cpu = CpuShare::of(tenant.as_str());
+        let open = move || Ok(hosted.partition.moved_series(&tenant, range));
+        let reader = blocking("series handover", open).await?;
+        let frames = stream::try_unfold(reader, move |mut reader| {
+            paced(cpu.clone(), "series handover", move || {
+                Ok(next_frame(&mut reader).map(|frame| (frame, reader)))
+            })
+        });
+        Ok(Some(frames.map(|frame| frame.map_err(Status::from)).boxed()))
+    }
+}
+
+/// Returns the next frame, or `None` after the last series.
+fn next_frame(reader: &mut MovedSeriesReader) -> Option<v1::HandOverFrame> {
+    let (mut frame, mut bytes) = (None::<v1::HandOverFrame>, 0);
+    for item in reader.take(MAX_FRAME_ITEMS) {
+        let series = &mut frame.get_or_insert_default().series;
+        for MovedSeries { labels, age, newest, writer } in item {
+            bytes += labels.as_bytes().len();
+            series.push(v1::MovedSeries { labels: convert::labels(&labels), age, newest, writer });
+        }
+        if bytes >= FRAME_BYTES {
+            break;
+        }
+    }
+    frame
+}

@@ -1,0 +1,86 @@
+//! Tests for the series limit and the HA writer of series that a split or a move brings to a replica.
+
+use std::ops::Range;
+
+use varve_cluster::partition_order;
+use varve_model::Labels;
+
+use crate::common::*;
+use crate::ha_backlog::{ALL_PARTITIONS, first_and_fourth_partition, read_partition};
+
+const A: u64 = 0xa;
+const B: u64 = 0xb;
+
+/// Returns series in the hash range of the tenant's fourth partition. They have samples at the given
+/// seconds after a time shortly before the node's clock.
+fn series(numbers: Range<usize>, seconds: &[i64]) -> Content {
+    let samples: Vec<_> = seconds.iter().map(|s| (MID_WINDOW - 250_000 + s * 1000, 1.0)).collect();
+    let is_in_range = |name: &String| {
+        let labels = Labels::from_pairs([("__name__", name.as_str()), ("job", "test")]).unwrap();
+        labels.hash64() >> 62 == 3
+    };
+    let names = (0..10_000).map(|n| format!("m{n}")).filter(is_in_range);
+    names.take(numbers.end).skip(numbers.start).map(|name| (name, samples.clone())).collect()
+}
+
+/// Writes one sample to each series, and returns the number of refused series.
+async fn refused(
+    live: &RunningIngester,
+    (partition, ha_server): (u32, u64),
+    max_series: u64,
+    numbers: Range<usize>,
+) -> usize {
+    let next = series(numbers, &[30]);
+    live.append_limited(partition, ha_server, max_series, &next).await.unwrap().refusals.len()
+}
+
+#[tokio::test]
+async fn series_keep_their_places_across_a_split_and_a_crash() {
+    for ha_server in [0, A] {
+        let (mut node, (old, new)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+        let live = node.start().await;
+        live.append_ha(old, ha_server, &series(10..30, &[0])).await.unwrap();
+        let sender = (new, ha_server);
+        assert_eq!(refused(&live, sender, 5, 0..8).await, 8, "new series arrive first");
+        assert_eq!(live.ingester.series_by_tenant(|_| 4)[&tenant()], 20);
+        let live = node.crash(live).await;
+        assert_eq!(refused(&live, sender, 5, 0..8).await, 8);
+        assert_eq!(refused(&live, sender, 5, 10..30).await, 0, "the limit was lowered");
+        live.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn series_keep_their_places_across_a_move() {
+    let partition = partition_order(tenant().as_str(), 10)[0];
+    let node = Node::new(&[partition]);
+    let live = node.start().await;
+    live.append(partition, &series(10..30, &[0])).await.unwrap();
+    node.change(|topology| topology.moved(partition, [here()]));
+    assert_eq!(refused(&live, (partition, 0), 5, 0..8).await, 8, "new series arrive first");
+    assert_eq!(live.ingester.series_by_tenant(|_| 1)[&tenant()], 20);
+    assert_eq!(refused(&live, (partition, 0), 5, 10..30).await, 0);
+    live.stop().await;
+}
+
+#[tokio::test]
+async fn limit_applies_while_the_partition_from_before_a_split_is_unreachable() {
+    let (_, new) = first_and_fourth_partition();
+    let node = Node::new(&[new]);
+    let live = node.start().await;
+    assert_eq!(refused(&live, (new, 0), 5, 0..8).await, 3);
+    live.stop().await;
+}
+
+#[tokio::test]
+async fn ha_writer_keeps_its_irregular_sample_after_a_split() {
+    let (node, (old, new)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+    let live = node.start().await;
+    live.append_ha(old, A, &series(0..2, &[0, 60, 120, 180, 240])).await.unwrap();
+    // The refusal is returned only after the handover has ended.
+    assert_eq!(refused(&live, (new, 0), 1, 2..4).await, 2);
+    live.append_ha(new, A, &series(0..1, &[245])).await.unwrap();
+    live.append_ha(new, B, &series(1..2, &[245])).await.unwrap();
+    assert_eq!(read_partition(&node, &live, new).await, series(0..1, &[245]));
+    live.stop().await;
+}
