@@ -139,7 +139,7 @@ pub(crate) async fn append(
     let skipped = &mut checked.skipped;
     let mut duplicates = None;
     if let Some(server) = ha_server {
-        let sender = HaSender { server, shipped };
+        let sender = HaSender { server, now_ms: inner.clock.now_ms(), shipped };
         let removal =
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
         duplicates = Some(removal.await);

@@ -206,8 +206,9 @@ impl Ingester {
         let deactivate = done.run_until_cancelled(hosted.deactivate_idle_series());
         let hand_over = done.run_until_cancelled(self.start_series_handovers(&hosted));
         let seal = self.seal_loop(&hosted, &done);
-        let ((), (), _, _, _, failed) =
-            futures::join!(ship, seal, prefer, deactivate, hand_over, watch);
+        let markers = done.run_until_cancelled(hosted.store_dropped_markers());
+        let ((), (), _, _, _, _, failed) =
+            futures::join!(ship, seal, prefer, deactivate, hand_over, markers, watch);
         failed.map_or(Ok(hosted), |error| Err(IngesterError::Head(error)))
     }
 

@@ -27,6 +27,8 @@ use crate::ship::PendingBlocks;
 
 /// Maximum bytes of unapplied log entries that are checked for samples at shutdown.
 const MAX_UNAPPLIED_BYTES: usize = 1 << 20;
+/// Interval between checks whether dropped stale markers are due.
+const MARKER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A replica hosted by this ingester.
 pub(crate) struct HostedReplica {
@@ -128,6 +130,16 @@ impl HostedReplica {
         });
         let damage = self.partition.damage().or(unreadable.map(|error| error.to_string()));
         damage.inspect(|_| self.damaged.cancel())
+    }
+
+    /// Stores the dropped stale markers of HA pairs when they are due. Never returns.
+    pub(crate) async fn store_dropped_markers(&self) {
+        loop {
+            tokio::time::sleep(MARKER_POLL_INTERVAL).await;
+            if let Err(error) = self.partition.store_dropped_markers().await {
+                tracing::debug!(partition = self.id, %error, "failed to store stale markers");
+            }
+        }
     }
 
     /// Advances the replica to a retirement stage.

@@ -6,8 +6,8 @@
 //! [`HaDedup::resume`] rebuilds it.
 
 use super::gap::{
-    DEFAULT_INTERVAL, NEIGHBORS, Neighbors, is_gap, is_on_schedule, is_within_skew, median_step,
-    reaches,
+    DEFAULT_INTERVAL, LOOKBACK, NEIGHBORS, Neighbors, is_gap, is_on_schedule, is_within_skew,
+    median_step, reaches,
 };
 use super::gapless::GaplessRange;
 use super::interval::{IntervalEstimate, UNKNOWN};
@@ -44,6 +44,15 @@ pub struct Source {
     pub newest: i64,
     /// The time after which all stored samples are from this replica.
     pub alone_after: i64,
+}
+
+/// The wait for another replica, after a stale marker was dropped because that replica was alive.
+#[derive(Clone, Copy, Debug)]
+pub struct MarkerWait {
+    /// Timestamp of the sample that the other replica sent last.
+    pub other_time: i64,
+    /// The time within which a running replica sends its next sample.
+    pub timeout: u32,
 }
 
 /// The deduplication state of one series.
@@ -130,6 +139,24 @@ impl HaDedup {
     /// Returns whether `replica` may have written the newest sample.
     pub fn may_be_source(&self, replica: u16) -> bool {
         self.source == replica || self.source == 0
+    }
+
+    /// Returns the wait for the other replica, if the series ends with a dropped stale marker.
+    pub fn marker_wait(&self) -> Option<MarkerWait> {
+        let interval = match self.interval.get() {
+            UNKNOWN => DEFAULT_INTERVAL,
+            known => known.min(LOOKBACK),
+        };
+        (self.end == End::DroppedMarker).then(|| MarkerWait {
+            other_time: self.newest.saturating_sub(i64::from(self.other.age)),
+            timeout: interval + interval.max(MIN_LIVENESS_TIMEOUT),
+        })
+    }
+
+    /// Records that the other replica has stopped, so that a dropped stale marker is accepted when
+    /// it is passed again.
+    pub fn time_out_other(&mut self) {
+        self.other.is_scraping = false;
     }
 
     /// Returns whether the decision on a sample at `time` depends on stored samples that the

@@ -19,7 +19,7 @@ mod tests;
 
 use varve_model::{Histogram, is_stale, stale_nan};
 
-pub use dedup::{HaDedup, Source, StoredSamples};
+pub use dedup::{HaDedup, MarkerWait, Source, StoredSamples};
 pub use gap::{NEIGHBORS, fill_gaps};
 pub use merge::ReplicaMerge;
 

@@ -7,6 +7,7 @@
 //! The log and the seals record which server wrote the newest sample of each series.
 
 mod in_flight;
+mod markers;
 mod shipped;
 mod stored;
 mod writer;
@@ -15,10 +16,11 @@ use std::collections::HashMap;
 
 use parking_lot::{Mutex, RwLock};
 use varve_block::ha::{HaDedup, Point, Source};
-use varve_model::{TenantId, WINDOW_MS};
+use varve_model::{TenantId, WINDOW_MS, is_stale};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
+use self::markers::DroppedMarker;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
@@ -39,6 +41,8 @@ const PRUNE_SLACK: usize = 1_024;
 pub(crate) struct HaSender<'a> {
     /// Hash of the server's replica name.
     pub(crate) server: u64,
+    /// The arrival time of the batch, in milliseconds since the Unix epoch.
+    pub(crate) now_ms: i64,
     /// The source of stored samples that the head does not have.
     pub(crate) shipped: &'a dyn ShippedSamples,
 }
@@ -66,6 +70,8 @@ struct HaTenant {
     /// have written samples that the summaries lack.
     term: u64,
     in_flight: InFlight,
+    /// The last dropped stale marker of each series, by label hash.
+    dropped_markers: HashMap<u64, DroppedMarker>,
 }
 
 /// Assigns a small number to each HA server of a tenant, starting at 1.
@@ -151,6 +157,13 @@ impl HaDeduplicator {
                 let is_accepted = summary.accept(server, sample, &stored);
                 if is_accepted {
                     in_flight.push(hash, sample);
+                } else if is_stale(sample.value)
+                    && sample.time > summary.newest()
+                    && let Some(wait) = summary.marker_wait()
+                {
+                    let (time, since_ms) = (sample.time, sender.now_ms);
+                    let marker = DroppedMarker { server: sender.server, time, wait, since_ms };
+                    ha.dropped_markers.insert(hash, marker);
                 }
                 is_accepted
             });

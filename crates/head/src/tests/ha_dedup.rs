@@ -2,11 +2,12 @@
 //! are reported as accepted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, poll};
 use varve_block::EncodedSeries;
-use varve_model::{TimeRange, WINDOW_MS};
+use varve_model::{HashRange, TimeRange, WINDOW_MS, stale_nan};
 use varve_wire::batch::WriteBatch;
 
 use super::harness::{Fixture, T0, exemplar, floats, push, tenant, unlimited, value};
@@ -41,6 +42,17 @@ impl Fixture {
 
     async fn send(&self, server: u64, seconds: i64) -> Result<AppendOutcome> {
         self.send_batch(server, scrape(seconds)).await
+    }
+
+    async fn send_marker(&self, server: u64, seconds: i64) {
+        let marker = floats("up", &[(T0 + seconds * SECOND, stale_nan())]);
+        self.send_batch(server, marker).await.unwrap();
+    }
+
+    /// Advances the clock, and stores the markers that are then due.
+    async fn store_markers_after(&self, seconds: u64) {
+        self.clock.advance(Duration::from_secs(seconds));
+        self.partition.store_dropped_markers().await.unwrap();
     }
 
     /// Returns the stored timestamps, in seconds after T0.
@@ -153,6 +165,48 @@ async fn float_marker_ends_a_histogram_series_after_a_takeover() {
         fixture.send_batch(server, batch).await.unwrap();
     }
     assert_eq!(fixture.seconds(), [0, 15, 35, 50]);
+}
+
+/// Returns a head that has dropped the marker of server A at 45 seconds. Server B is one scrape behind.
+async fn with_dropped_marker() -> Fixture {
+    let fixture = Fixture::new(8).await;
+    for (server, seconds) in [(A, 0), (B, 5), (A, 15), (B, 20), (A, 30)] {
+        fixture.send(server, seconds).await.unwrap();
+    }
+    fixture.send_marker(A, 45).await;
+    fixture
+}
+
+#[tokio::test]
+async fn dropped_marker_is_stored_once_the_other_server_is_silent() {
+    let fixture = with_dropped_marker().await;
+    fixture.store_markers_after(20).await;
+    fixture.send(B, 35).await.unwrap();
+    fixture.store_markers_after(20).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30], "server B has sent a sample during the wait");
+    fixture.store_markers_after(30).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
+    assert_eq!(fixture.partition.series_count(&tenant("t"), HashRange::ALL), 0);
+}
+
+#[tokio::test]
+async fn dropped_marker_is_stored_if_a_lagging_server_ends_the_series_earlier() {
+    let fixture = with_dropped_marker().await;
+    fixture.send_marker(B, 25).await;
+    fixture.store_markers_after(30).await;
+    fixture.store_markers_after(30).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
+}
+
+#[tokio::test]
+async fn dropped_marker_is_discarded_if_the_series_continues() {
+    for (server, seconds) in [(B, 50), (A, 60)] {
+        let fixture = with_dropped_marker().await;
+        fixture.send(server, seconds).await.unwrap();
+        fixture.store_markers_after(60).await;
+        fixture.store_markers_after(60).await;
+        assert_eq!(fixture.seconds(), [0, 15, 30, seconds]);
+    }
 }
 
 /// A sender does not resend acknowledged samples, so a duplicate is acknowledged only once the
