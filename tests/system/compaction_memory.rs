@@ -79,7 +79,8 @@ fn spike_stays_unmerged_until_it_is_deleted() {
 #[test]
 fn spike_is_rolled_up_in_several_hash_ranges() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let varve = start_after_spike(dir.path(), "4MiB", "");
+    let limits = "limits: {inline: {defaults: {rollups_5m_min_samples: 0}}}\n";
+    let varve = start_after_spike(dir.path(), "4MiB", limits);
     varve.compact(&[]);
     assert_eq!(count_blocks(&varve), WINDOWS + 8, "the raw blocks and eight rollups");
     assert_eq!(count_samples(&varve, "spike"), WINDOWS * SERIES_PER_REQUEST);

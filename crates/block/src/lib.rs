@@ -44,6 +44,6 @@ pub use filter::{FILTER_FILE, FilterMatch, FilterQuery, LabelFilter};
 pub use meta::{BLOCK_JSON, BlockCounts, BlockMeta, FileMeta};
 pub use order::{SORT_LABELS, block_order};
 pub use provenance::Provenance;
-pub use read::{BlockReader, ReaderPool, SeriesExemplars, verify};
+pub use read::{BlockReader, Density, ReaderPool, SeriesExemplars, verify};
 pub use rollup::{EncodedRollup, EncodedWindows, IntegerSlice};
 pub use write::{BlockSpec, BlockWriter, FinishedBlock, Layout, MetadataBatch};

@@ -23,6 +23,7 @@ use crate::health::Findings;
 use crate::long_jobs::IdLeads;
 use crate::metrics::Metrics;
 use crate::ownership::Ownership;
+use crate::rollups::Densities;
 use crate::tenant_locks::TenantLocks;
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{Config, MembershipFn, RetentionSource};
@@ -45,6 +46,7 @@ pub struct Compactor {
     /// The sources of each merge whose labels do not fit in memory.
     pub(crate) oversized_merges: Mutex<HashSet<Vec<Ulid>>>,
     pub(crate) id_leads: IdLeads,
+    pub(crate) densities: Densities,
     pub(crate) node: String,
     pub(crate) ownership: Ownership,
     /// The retention settings in the bucket, as of the last read.
@@ -132,6 +134,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         rechecks: Mutex::default(),
         large_scan: tokio::sync::Mutex::new(()),
         oversized_merges: Mutex::default(),
+        densities: Densities::default(),
         postponed_evictions: AtomicU32::new(0),
         buffers: MemoryPool::of_process(MemoryUse::Compactions, config.max_buffer_memory.0),
         config,

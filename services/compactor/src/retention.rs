@@ -25,7 +25,7 @@ pub struct Retention {
     pub hour_rollups_after: i64,
     /// The minimum average number of samples per series in five minutes that a day needs to get
     /// 5-minute rollups at the age of `rollups_after`. Sparser days get them only when their raw
-    /// samples are about to expire.
+    /// samples are about to expire. With 0, sparse days get both resolutions early.
     pub min_density: u64,
 }
 

@@ -162,14 +162,15 @@ limits! {
     rollup_1h_retention: HumanDuration = HumanDuration::from_secs(0);
     /// Time after the end of a day (UTC) at which the day gets 1-hour rollups in addition to its raw
     /// samples. They speed up long-range queries, whose results differ only by rounding errors. 0
-    /// creates them only at `rollups_after`, or when the raw samples expire.
+    /// creates them only at `rollups_after`, or when the raw samples expire. A day with fewer than
+    /// 24 samples per series and hour gets them only when its raw samples expire.
     rollups_1h_after: HumanDuration = HumanDuration::from_secs(2 * 60 * 60);
     /// Time after the end of a day (UTC) at which the day gets both 5-minute and 1-hour rollups in
     /// addition to its raw samples. 0 creates 5-minute rollups only when the raw samples expire.
     rollups_after: HumanDuration = HumanDuration::from_secs(0);
     /// Minimum sample density for creating 5-minute rollups at `rollups_after`, as the average
-    /// number of samples per series in five minutes. A day of data with a lower density gets only
-    /// 1-hour rollups until its raw samples expire. 0 always creates 5-minute rollups.
+    /// number of samples per series in five minutes. A day of data with a lower density gets them
+    /// only when its raw samples expire. 0 disables the density check for both resolutions.
     rollups_5m_min_samples: u64 = 15;
     /// Retention periods for specific series, which override `retention`. The first matching rule
     /// applies.

@@ -49,7 +49,8 @@ const DEFAULT: Layout = Layout {
     name: "default",
     compacted: true,
     weeks: true,
-    limits: "",
+    // Random series are too short and too sparse to get rollups by default.
+    limits: "rollups_5m_min_samples: 0",
     late_samples: false,
     unfiltered: None,
     raw_expiry: false,

@@ -81,7 +81,11 @@ pub(super) fn compacted_setup(bench: &Bench, data: &Dataset, kind: Kind) -> io::
 /// Returns a setup with rollups for each day. Five-minute rollups require a scrape interval of
 /// 30 s or less.
 fn rollup_setup(bench: &Bench, data: &Dataset, kind: Kind) -> Setup {
-    let limits = json!({"rollups_after": "1d", "rollups_5m_min_samples": 8});
+    let limits = if data.interval <= 30 {
+        json!({"rollups_after": "1d", "rollups_5m_min_samples": 8})
+    } else {
+        json!({"rollups_5m_min_samples": 0})
+    };
     setup(bench, kind, &format!("{}-rolled", data.name())).with_limits(limits)
 }
 

@@ -12,6 +12,7 @@ mod budget;
 mod column;
 mod days;
 mod deletions;
+mod density;
 mod extras;
 mod hash_filter;
 mod page_cache;
@@ -48,6 +49,7 @@ use varve_runtime::memory::Lease;
 
 use self::batching::batched;
 use self::deletions::{Deletions, apply_to_stream};
+pub use self::density::Density;
 pub use self::pool::ReaderPool;
 use self::rows::{LabelProjection, MatchedSeries};
 use self::sample_table::SampleTable;

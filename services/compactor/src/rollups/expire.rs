@@ -43,8 +43,7 @@ impl Compactor {
         let now_ms = self.clock.now_ms();
         let closed = now_ms.saturating_sub(keep).saturating_sub(SHIPPING_GRACE_MS);
         let newest = self.catalog.refresh(tenant).await?;
-        let deadlines =
-            Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN, min_density: 0 };
+        let deadlines = Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN };
         let days = days(&newest, deadlines).await?;
         let (mut horizon, mut expired, mut rollups) = (i64::MIN, Vec::new(), Vec::new());
         for (end, day) in days.open(TimeRange::ALL) {

@@ -15,6 +15,7 @@
 
 mod backfill;
 mod cutoffs;
+mod density;
 mod expire;
 mod overlap;
 mod plan;
@@ -28,6 +29,7 @@ use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange, WEEK_MS};
 
+pub(crate) use self::density::Densities;
 pub(crate) use self::expire::SHIPPING_GRACE_MS;
 pub(crate) use self::plan::without_days;
 use self::plan::{Days, Deadlines, DueDays};
@@ -107,6 +109,7 @@ impl RollupPass<'_> {
             let rolled = self.roll_up(end, &days, &resolutions, newest.version()).await;
             self.ok_or_log(rolled);
         }
+        self.compactor.densities.retain(self.tenant, &days.raw_block_ids());
         Ok(newest.version())
     }
 
@@ -145,6 +148,9 @@ impl RollupPass<'_> {
         let (tenant, Some(day)) = (self.tenant, days.get(end)) else { return Ok(()) };
         let (mut targets, mut old) = (Vec::new(), Vec::new());
         for &resolution in resolutions {
+            if days.is_optional(day, resolution) && self.is_sparse(day, resolution).await? {
+                continue;
+            }
             let blocks: Vec<&BlockEntry> = day.rollups_of(resolution).map(Arc::as_ref).collect();
             // Skip the resolution if its joined rollup could not be split.
             if blocks.iter().all(|block| day.contains(block)) {
@@ -237,7 +243,6 @@ impl RollupPass<'_> {
             rolled_up: self.retention.rollup_age(resolution).map_or(i64::MIN, ago),
             closed: self.retention.raw().map_or(i64::MIN, ago),
             rollups_expired: self.retention.of_rollups(resolution).map_or(i64::MIN, ago),
-            min_density: self.retention.min_density,
         };
         let newest = self.compactor.catalog.refresh(self.tenant).await?;
         let mut days = days(&newest, deadlines).await?;

@@ -4,6 +4,7 @@ mod early_rollups;
 mod fleet;
 mod retention_delay;
 mod scrub;
+mod sparse_rollups;
 mod spike;
 mod weeks;
 
@@ -129,6 +130,21 @@ impl Fixture {
         series: &[Labels],
         metadata: &[(String, Metadata)],
     ) {
+        let mut samples = FloatSamples::default();
+        (1..100).for_each(|i| samples.push(cut.window_end - WINDOW_MS + i * 1000, i as f64, 0));
+        self.ship_with(cut, hashes, |writer| {
+            for labels in series.iter().filter(|labels| hashes.contains(labels.hash64())) {
+                writer.push(labels, samples.clone(), Default::default(), &[]).unwrap();
+            }
+            for (metric, metadata) in metadata {
+                writer.metadata(metric, metadata);
+            }
+        })
+        .await;
+    }
+
+    /// Ships a block with the contents that `fill` writes.
+    async fn ship_with(&self, cut: CutKey, hashes: HashRange, fill: impl FnOnce(&mut BlockWriter)) {
         let (tenant, window_end) = (TenantId::anonymous(), cut.window_end);
         let id = Ulid::from_parts(self.clock.now_ms() as u64, u128::from_le_bytes(random_bytes()));
         let source_version = self.catalog().refresh(&tenant).await.unwrap().version();
@@ -141,14 +157,7 @@ impl Fixture {
             BlockSpec { index: 1, min_hash: hashes.first(), max_hash: hashes.last(), ..spec },
         )
         .unwrap();
-        let mut samples = FloatSamples::default();
-        (1..100).for_each(|i| samples.push(window_end - WINDOW_MS + i * 1000, i as f64, 0));
-        for labels in series.iter().filter(|labels| hashes.contains(labels.hash64())) {
-            writer.push(labels, samples.clone(), Default::default(), &[]).unwrap();
-        }
-        for (metric, metadata) in metadata {
-            writer.metadata(metric, metadata);
-        }
+        fill(&mut writer);
         let block = writer.finish().unwrap();
         let catalog = self.catalog();
         for (name, file) in &block.files {

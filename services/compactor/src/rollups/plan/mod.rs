@@ -56,10 +56,6 @@ pub(super) struct Deadlines {
     pub(super) closed: i64,
     /// The rollups of days that ended by this time are past their retention.
     pub(super) rollups_expired: i64,
-    /// Minimum number of samples per series in five minutes that a day needs to get 5-minute
-    /// rollups while it still accepts samples. The 5-minute rollups of a sparser day would be no
-    /// smaller than its raw samples, so they are built only once the day accepts no more samples.
-    pub(super) min_density: u64,
 }
 
 /// The days that have or need rollups in one catalog version, keyed by their end time.
@@ -188,6 +184,13 @@ impl Days {
             .filter(|(end, day)| *end > self.raw_horizon || day.rollups.is_empty())
     }
 
+    /// Returns whether a due rollup of `day` would only speed up queries. That is not the case if it
+    /// is about to replace raw samples, or if it updates a rollup that has its moments.
+    pub(super) fn is_optional(&self, day: &Day, resolution: Resolution) -> bool {
+        day.range.end > self.deadlines.closed
+            && day.rollups_of(resolution).all(|block| block.lacks_moments && !day.is_expiring)
+    }
+
     /// Returns the IDs of all readable raw blocks.
     pub(super) fn raw_block_ids(&self) -> HashSet<Ulid> {
         self.days.values().flat_map(Day::readable).map(|block| block.id).collect()
@@ -228,10 +231,6 @@ impl Days {
         let others = self.open(TimeRange::new(self.deadlines.rollups_expired, i64::MAX));
         let others =
             others.filter(|(_, day)| !rolled_up.overlaps(day.range) && day.is_due(resolution));
-        let Deadlines { closed, min_density, .. } = self.deadlines;
-        let others = others.filter(|(end, day)| {
-            resolution == Resolution::Hour || *end <= closed || day.density() >= min_density
-        });
         let mut due: Vec<DueDays> = others
             .map(|(_, day)| DueDays { days: vec![day.range], ..DueDays::default() })
             .collect();
@@ -372,14 +371,6 @@ impl Day {
 
     fn has_quarantined_block(&self) -> bool {
         self.raw.iter().any(|block| block.quarantine_reason.is_some())
-    }
-
-    /// Returns the average number of samples per series in five minutes.
-    fn density(&self) -> u64 {
-        let window = Resolution::FiveMinutes.ms().unsigned_abs();
-        let windows = |b: &BlockEntry| b.series * (b.max_time.abs_diff(b.min_time) / window + 1);
-        let samples: u64 = self.readable().map(|block| block.samples).sum();
-        samples / self.readable().map(windows).sum::<u64>().max(1)
     }
 
     fn rollup_depth(&self) -> usize {

@@ -90,12 +90,8 @@ impl History {
     fn days(&self) -> Days {
         let closed =
             if self.keep_raw == 0 { i64::MIN } else { (self.today - self.keep_raw) * DAY_MS };
-        let deadlines = Deadlines {
-            rolled_up: (self.today - 1) * DAY_MS,
-            closed,
-            rollups_expired: i64::MIN,
-            min_density: 0,
-        };
+        let deadlines =
+            Deadlines { rolled_up: (self.today - 1) * DAY_MS, closed, rollups_expired: i64::MIN };
         Days::new(self.blocks.clone(), self.raw_horizon, deadlines)
     }
 
@@ -353,21 +349,4 @@ proptest! {
         history.round(resolution, None);
         history.check(resolution);
     }
-}
-
-#[test]
-fn sparse_days_get_five_minute_rollups_only_before_raw_samples_expire() {
-    let due = |seconds: u64, closed: i64| {
-        let range = TimeRange::new(0, DAY_MS);
-        let (min_time, max_time, series, samples) = (1, DAY_MS, 10, 10 * 86_400 / seconds);
-        let day =
-            BlockEntry { range, min_time, max_time, series, samples, ..block(0, 0, 1, 1, ALL) };
-        let deadlines =
-            Deadlines { rolled_up: DAY_MS, closed, rollups_expired: i64::MIN, min_density: 15 };
-        let days = Days::new(vec![day], i64::MIN, deadlines);
-        [Resolution::FiveMinutes, Resolution::Hour].map(|resolution| days.due(resolution).len())
-    };
-    assert_eq!(due(15, i64::MIN), [1, 1]);
-    assert_eq!(due(30, i64::MIN), [0, 1]);
-    assert_eq!(due(30, DAY_MS), [1, 1]);
 }

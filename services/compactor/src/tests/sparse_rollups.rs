@@ -1,0 +1,102 @@
+//! Tests that rollups are built early only if they are smaller than their raw samples.
+
+use super::*;
+
+const SECOND: i64 = 1000;
+const MINUTE: i64 = 60 * SECOND;
+const HOUR: i64 = 60 * MINUTE;
+
+/// A number of series, their scrape interval, and whether their values vary.
+type Group = (i64, i64, bool);
+
+/// Returns the default rollup settings of a tenant.
+fn defaults() -> Retention {
+    Retention { hour_rollups_after: 2 * HOUR, min_density: 15, ..Retention::default() }
+}
+
+impl Fixture {
+    /// Ships the first `windows` of each day, long after these days. Each day has its own series.
+    async fn with_scrapes(days: i64, windows: i64, groups: &[Group]) -> Self {
+        let fixture = Self::new();
+        fixture.clock.advance(Duration::from_secs(100 * 86_400));
+        for day in 0..days {
+            for window_end in (1..=windows).map(|window| day * DAY_MS + window * WINDOW_MS) {
+                let cut = CutKey { partition: 0, window_end, cut: 0 };
+                let fill = |writer: &mut BlockWriter| scrape(writer, day, window_end, groups);
+                fixture.ship_with(cut, HashRange::ALL, fill).await;
+            }
+        }
+        fixture
+    }
+
+    /// Returns the total size of the blocks of a resolution.
+    async fn size_of_resolution(&self, resolution: i64) -> u64 {
+        let blocks = self.blocks().await;
+        blocks.iter().filter(|b| b.resolution == resolution).map(BlockEntry::size).sum()
+    }
+}
+
+/// Writes one window of samples, with a few milliseconds of jitter.
+fn scrape(writer: &mut BlockWriter, day: i64, window_end: i64, groups: &[Group]) {
+    for (group, &(series, interval, varies)) in groups.iter().enumerate() {
+        for number in 0..series {
+            let mut samples = FloatSamples::default();
+            for i in 0..WINDOW_MS / interval {
+                let time = window_end - WINDOW_MS + SECOND + i * interval + i * i % 5;
+                let noise = (time / SECOND + number * 131).pow(2) % 9973;
+                samples.push(time, if varies { noise as f64 / 100.0 } else { 1.0 }, 0);
+            }
+            let labels = up(&format!("{day}-{group}-{number:04}"));
+            writer.push(&labels, samples, Default::default(), &[]).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn early_rollups_are_smaller_than_raw_samples_or_not_built() {
+    let cases: [(&[Group], bool); 7] = [
+        (&[(200, MINUTE, true)], true),
+        (&[(200, 2 * MINUTE, true)], true),
+        (&[(200, 5 * MINUTE, true)], false),
+        (&[(200, 15 * MINUTE, true)], false),
+        (&[(200, 2 * HOUR, true)], false),
+        (&[(100, 15 * SECOND, true), (100, 15 * MINUTE, true)], true),
+        (&[(50, 15 * SECOND, false), (150, 15 * MINUTE, true)], false),
+    ];
+    for (groups, is_built) in cases {
+        let fixture = Fixture::with_scrapes(1, 12, groups).await;
+        let compactor = fixture.compactor_with("one", defaults(), Config::default());
+        compactor.compact(None, false).await.unwrap();
+        assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
+        let raw = fixture.size_of_resolution(0).await;
+        let rollups = fixture.size_of_resolution(HOUR).await;
+        assert!(rollups < raw, "{groups:?}: {rollups} bytes for {raw} raw bytes");
+        assert_eq!(rollups > 0, is_built, "{groups:?}");
+    }
+}
+
+#[tokio::test]
+async fn sparse_day_is_rolled_up_before_its_raw_samples_expire() {
+    let fixture = Fixture::with_scrapes(1, 12, &[(200, 15 * MINUTE, true)]).await;
+    let retention = Retention { raw: DAY_MS, ..defaults() };
+    let compactor = fixture.compactor_with("one", retention, Config::default());
+    compactor.compact(None, false).await.unwrap();
+    let blocks = fixture.blocks().await;
+    let samples: BTreeMap<i64, u64> = blocks.iter().map(|b| (b.resolution, b.samples)).collect();
+    assert_eq!(samples, BTreeMap::from([(5 * MINUTE, 200 * 96), (HOUR, 200 * 96)]));
+}
+
+#[tokio::test]
+async fn five_minute_rollups_depend_on_the_scrape_interval_and_not_on_churn() {
+    for (interval, is_built) in [(15 * SECOND, true), (30 * SECOND, false)] {
+        let fixture = Fixture::with_scrapes(7, 1, &[(20, interval, true)]).await;
+        fixture.compactor("merging").compact(None, false).await.unwrap();
+        assert!(fixture.blocks().await.iter().all(BlockEntry::is_raw_week));
+
+        let retention = Retention { rollups_after: DAY_MS, ..defaults() };
+        let compactor = fixture.compactor_with("one", retention, Config::default());
+        compactor.compact(None, false).await.unwrap();
+        assert_eq!(fixture.size_of_resolution(5 * MINUTE).await > 0, is_built, "{interval}");
+        assert!(fixture.size_of_resolution(HOUR).await > 0);
+    }
+}
