@@ -18,7 +18,7 @@ use varve_model::TenantId;
 use varve_runtime::trace::Span;
 use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
-use varve_wire::v1::{AppendRequest, AppendResponse, AppendResult};
+use varve_wire::v1::{AppendRequest, AppendResponse, AppendResult, HandOverFrame};
 
 use crate::shared_call::SharedAppend;
 
@@ -33,8 +33,10 @@ const MAX_SHARED_BYTES: usize = 1 << 20;
 pub type AppendFuture<'a> = BoxFuture<'a, Result<AppendResponse, Status>>;
 
 /// An ingester in the same process.
-pub type LocalIngester =
-    dyn Ingest<AppendManyStream = BoxStream<'static, Result<AppendResult, Status>>>;
+pub type LocalIngester = dyn Ingest<AppendManyStream = Responses<AppendResult>, HandOverStream = Responses<HandOverFrame>>;
+
+/// The responses of a streaming call.
+type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// The partitions of the cluster.
 #[async_trait]
