@@ -14,7 +14,7 @@ use crate::tenants::{TIMEOUT, assert_sample_count, count, try_write, write};
 
 const CONFIG: &str = "cluster: {partitions: 12}\ningester: {shipped_retention: 0}\n";
 /// A time that is longer than a node needs to detect its isolation.
-const DETECTION_TIME: Duration = Duration::from_secs(25);
+const DETECTION_TIME: Duration = Duration::from_secs(30);
 
 fn temp_dir() -> TempDir {
     tempfile::tempdir().expect("create a temporary directory")

@@ -43,6 +43,7 @@ mod ownership;
 mod peers;
 mod placement;
 mod pool;
+mod probe;
 mod problem_groups;
 mod problems;
 mod ranges;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use http::{Request, Response};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -17,8 +18,9 @@ use crate::route::Route;
 
 /// Time without a response to a probe after which a link may be broken.
 pub(crate) const SUSPECT_AFTER: Duration = Duration::from_millis(500);
-/// Time without a response to any probe after which a node is unreachable.
-pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
+/// Time without a response to any probe after which a node is unreachable. It equals the default
+/// time for which requests wait, so that a short restart or pause fails no request early.
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// The transport of a [`Channel`](crate::Channel). Each call takes the route that is current when
 /// the call starts. Clones share the same state.
@@ -28,6 +30,8 @@ pub struct Link(Arc<Mutex<LinkState>>);
 #[derive(Debug)]
 struct LinkState {
     route: Arc<Route>,
+    /// Notified when a call starts. Each call holds a reference until its response starts.
+    calls: Arc<Notify>,
     /// The start of the first probe since the last response.
     silent_since: Option<Instant>,
     problem: Option<ClusterProblem>,
@@ -35,7 +39,12 @@ struct LinkState {
 
 impl Link {
     pub(crate) fn new(route: Arc<Route>) -> Self {
-        Self(Arc::new(Mutex::new(LinkState { route, silent_since: None, problem: None })))
+        Self(Arc::new(Mutex::new(LinkState {
+            route,
+            calls: Arc::default(),
+            silent_since: None,
+            problem: None,
+        })))
     }
 
     pub(crate) fn route(&self) -> Arc<Route> {
@@ -46,6 +55,16 @@ impl Link {
     pub(crate) fn switch_to(&self, route: Arc<Route>) {
         let former = std::mem::replace(&mut self.0.lock().route, route);
         former.close();
+    }
+
+    /// Returns once a call is pending, or has started since the last return.
+    pub(crate) async fn wait_until_used(&self) {
+        let calls = Arc::clone(&self.0.lock().calls);
+        // The state and this function hold the other two references.
+        let pending = Arc::strong_count(&calls) - 2;
+        if pending == 0 {
+            calls.notified().await;
+        }
     }
 
     /// Records that a probe starts.
@@ -89,6 +108,8 @@ impl Service<Request<Body>> for Link {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.route().send(request)
+        let calls = Arc::clone(&self.0.lock().calls);
+        calls.notify_one();
+        self.route().send(request).inspect(move |_| drop(calls)).boxed()
     }
 }

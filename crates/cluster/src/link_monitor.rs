@@ -8,26 +8,25 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use varve_runtime::random_bytes;
-use varve_wire::v1::cluster_client::ClusterClient;
-use varve_wire::v1::{ClusterProblem, HelloRequest};
+use varve_wire::v1::ClusterProblem;
 
-use crate::link::{SUSPECT_AFTER, UNREACHABLE_AFTER};
+use crate::link::SUSPECT_AFTER;
 use crate::member::Member;
+use crate::probe::RELAY_CANDIDATES;
 use crate::problems::problem;
 use crate::route::Route;
-use crate::{Address, Channel, Link};
+use crate::{Address, Link};
 
-/// Interval between the probes of one link.
+/// Interval between the probes of a link that is in use, relayed or silent.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Additional time between the probes of any other link.
+const IDLE_PROBE_DELAY: Duration = Duration::from_secs(5);
+/// Timeout for the probe of the current route.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the probe of a route that may replace the current route.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of relays that are probed at once.
-const MAX_RELAY_CANDIDATES: usize = 3;
 /// Minimum time for which a working relay is used. It limits the pauses that a flapping link causes.
 const MIN_RELAY_TIME: Duration = Duration::from_secs(10);
 /// Time after which a link without any route is reported, unless its target is down. The controller
@@ -58,14 +57,6 @@ impl Member {
         let peers = self.peer_addresses();
         peers.iter().filter_map(|peer| self.pool.existing_link(peer)?.problem()).collect()
     }
-
-    /// Returns the addresses of the other nodes in the table.
-    fn peer_addresses(&self) -> Vec<Address> {
-        let Some(table) = self.table() else { return Vec::new() };
-        let others = table.nodes.iter().filter(|n| n.info.data_dir_id != self.info.data_dir_id);
-        let addresses = others.map(|node| node.info.address.clone());
-        addresses.filter(|address| !self.pool.is_own(address)).collect()
-    }
 }
 
 /// The task that maintains the route of one link.
@@ -77,15 +68,19 @@ struct LinkMonitor {
 
 impl LinkMonitor {
     async fn run(self) {
-        // The last time at which the target responded or was known to be down.
-        let mut explained_at = Instant::now();
+        // The last time at which the target was known to be down.
+        let mut down_at = Instant::now();
         loop {
             self.check_route().await;
-            if self.link.silence().is_zero() || self.is_target_down() {
-                explained_at = Instant::now();
+            let silence = self.link.silence();
+            if !silence.is_zero() && self.is_target_down() {
+                down_at = Instant::now();
             }
-            self.link.set_problem(self.problem(explained_at.elapsed() >= REPORT_AFTER));
+            self.link.set_problem(self.problem(silence.min(down_at.elapsed()) >= REPORT_AFTER));
             sleep(PROBE_INTERVAL).await;
+            if silence.is_zero() && self.link.route().relay().is_none() {
+                let _ = timeout(IDLE_PROBE_DELAY, self.link.wait_until_used()).await;
+            }
         }
     }
 
@@ -95,7 +90,7 @@ impl LinkMonitor {
         self.link.record_probe();
         let has_responded = tokio::select! {
             biased;
-            has_responded = self.probe(&route, UNREACHABLE_AFTER) => has_responded,
+            has_responded = self.probe(&route, PROBE_TIMEOUT) => has_responded,
             detour = self.wait_for_detour(&route) => return self.switch_to(detour),
         };
         if !has_responded {
@@ -117,7 +112,7 @@ impl LinkMonitor {
             return self.switch_to(detour);
         }
         let Some(direct) = self.connect(&self.target) else { return };
-        if self.probe(&direct, UNREACHABLE_AFTER).await {
+        if self.probe(&direct, PROBE_TIMEOUT).await {
             self.link.record_response();
             // After an outage, TCP can take long to resume an old connection.
             if !self.probe(route, SUSPECT_AFTER).await {
@@ -142,12 +137,10 @@ impl LinkMonitor {
     /// Returns a route through another relay than that of `route`, if the target responds on it but
     /// not on a new direct connection.
     async fn find_detour(&self, route: &Route) -> Option<Arc<Route>> {
-        let mut probes = self.probe_relays(route.relay());
-        let relay = loop {
-            if let Some(relay) = probes.next().await? {
-                break relay;
-            }
-        };
+        // A target that stays silent is probably down, and all nodes probe it.
+        let count = if self.link.silence() < PROBE_TIMEOUT { RELAY_CANDIDATES } else { 1 };
+        let found = self.member.find_relay(&self.target, route.relay(), count, CANDIDATE_TIMEOUT);
+        let (relay, _) = found.await?;
         let direct = self.connect(&self.target)?;
         if self.probe(&direct, SUSPECT_AFTER).await {
             return None;
@@ -157,35 +150,9 @@ impl LinkMonitor {
         Some(Arc::new(self.connect(&relay)?.extended(&relay, &self.target)))
     }
 
-    /// Probes the target through random nodes to which this node has a working direct link. Each
-    /// probe returns its relay if the target responds.
-    fn probe_relays(
-        &self,
-        excluded: Option<&Address>,
-    ) -> FuturesUnordered<BoxFuture<'static, Option<Address>>> {
-        let mut relays = self.member.peer_addresses();
-        relays.retain(|relay| *relay != self.target && Some(relay) != excluded);
-        relays.sort_by_cached_key(|_| random_bytes::<4>());
-        let probes = relays.into_iter().filter_map(|relay| {
-            let link = self.member.pool.existing_link(&relay)?;
-            let route = link.route();
-            if route.relay().is_some() || link.silence() >= SUSPECT_AFTER {
-                return None;
-            }
-            let route = Arc::new(route.extended(&relay, &self.target));
-            let probe = self.probe(&route, CANDIDATE_TIMEOUT);
-            Some(probe.map(move |has_responded| has_responded.then_some(relay)).boxed())
-        });
-        probes.take(MAX_RELAY_CANDIDATES).collect()
-    }
-
     /// Returns whether a node responds on `route` within `limit`.
-    fn probe(&self, route: &Arc<Route>, limit: Duration) -> BoxFuture<'static, bool> {
-        let credentials = self.member.pool.credentials().clone();
-        let mut client =
-            ClusterClient::new(Channel::new(Link::new(Arc::clone(route)), credentials));
-        async move { matches!(timeout(limit, client.hello(HelloRequest {})).await, Ok(Ok(_))) }
-            .boxed()
+    async fn probe(&self, route: &Arc<Route>, limit: Duration) -> bool {
+        self.member.probe(route, limit).await.is_ok()
     }
 
     /// Returns a direct route with a new connection.
@@ -198,7 +165,7 @@ impl LinkMonitor {
         let node = &self.target;
         match route.relay() {
             Some(relay) => {
-                tracing::warn!(%node, %relay, "failed to connect to a node, relaying calls")
+                tracing::warn!(%node, %relay, "failed to connect to a node, relaying calls");
             }
             None => tracing::info!(%node, "restored the direct connection to a node"),
         }

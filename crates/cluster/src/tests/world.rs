@@ -134,7 +134,7 @@ impl TableStore for MemoryStore {
 }
 
 /// A clock based on Tokio's paused time, which advances when all tasks are idle.
-struct PausedClock(Instant);
+pub(super) struct PausedClock(Instant);
 
 impl Clock for PausedClock {
     fn now_ms(&self) -> i64 {
@@ -255,7 +255,7 @@ pub(super) struct World {
     pub(super) random: StdRng,
     pub(super) partitions: u32,
     pub(super) replication_factor: u32,
-    clock: Arc<PausedClock>,
+    pub(super) clock: Arc<PausedClock>,
 }
 
 /// Runs a simulation in which all randomness derives from `seed`.
