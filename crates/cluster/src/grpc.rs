@@ -1,8 +1,10 @@
 //! The server side of the `Cluster` gRPC service (`proto/varve/v1/cluster.proto`).
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::{Either, select};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use varve_model::{Error, ErrorKind, format};
@@ -14,8 +16,10 @@ use crate::Table;
 use crate::admission::{self, Admission};
 use crate::checkpoint::{merge_checkpoints, peer_checkpoints};
 use crate::clocks::median_offset_ms;
+use crate::link::SUSPECT_AFTER;
 use crate::member::{Member, Phase};
 use crate::peers::with_timeout;
+use crate::probe::RELAY_CANDIDATES;
 use crate::problems::problem;
 use crate::reports::Report;
 
@@ -204,7 +208,8 @@ impl Member {
             })
     }
 
-    /// Verifies that the caller is reachable at its advertised address.
+    /// Verifies that the caller is reachable at its advertised address, either directly or through
+    /// another node.
     async fn verify_address(&self, report: &Report) -> Result<(), Status> {
         let address = &report.info.address;
         let refused = |cause: String| {
@@ -214,10 +219,24 @@ impl Member {
             );
             status(ErrorKind::Execution, text)
         };
-        match with_timeout(self.peers.hello(address)).await {
-            Ok(other) if other.process == report.process => Ok(()),
-            Ok(_) => Err(refused("a different process is listening at that address".to_owned())),
-            Err(error) => Err(refused(error.message().to_owned())),
+        let direct = pin!(async {
+            match with_timeout(self.peers.hello(address)).await {
+                Ok(other) if other.process == report.process => Ok(()),
+                Ok(_) => Err("a different process is listening at that address".to_owned()),
+                Err(error) => Err(error.message().to_owned()),
+            }
+        });
+        // The caller's report would time out before a second attempt.
+        let relayed = pin!(async {
+            let found = self.find_relay(address, None, RELAY_CANDIDATES, SUSPECT_AFTER).await;
+            found.is_some_and(|(_, other)| other.process == report.process)
+        });
+        match select(direct, relayed).await {
+            Either::Left((Ok(()), _)) | Either::Right((true, _)) => Ok(()),
+            Either::Left((Err(cause), relayed)) => {
+                relayed.await.then_some(()).ok_or_else(|| refused(cause))
+            }
+            Either::Right((false, direct)) => direct.await.map_err(refused),
         }
     }
 }

@@ -19,6 +19,10 @@ use varve_wire::status::status;
 use crate::route::{RELAY_SERVICE, RELAY_TARGET_KEY, Route};
 use crate::{Address, Pool};
 
+/// The path of the only call that is relayed to a process outside the cluster. The controller uses
+/// it to verify the address of a process that is joining.
+const HELLO_PATH: &str = "/varve.v1.Cluster/Hello";
+
 /// The gRPC service that relays calls.
 #[derive(Clone)]
 pub(crate) struct Relay(pub(crate) Arc<Pool>);
@@ -31,7 +35,11 @@ impl Relay {
         let path = request.uri().path().strip_prefix('/')?.strip_prefix(RELAY_SERVICE)?;
         let uri = path.parse().ok()?;
         *request.uri_mut() = uri;
-        let route = self.0.existing_link(&target)?.route();
+        let route = match self.0.existing_link(&target) {
+            Some(link) => link.route(),
+            None if request.uri().path() == HELLO_PATH => self.0.connect(&target).ok()?,
+            None => return None,
+        };
         route.relay().is_none().then_some(route)
     }
 }

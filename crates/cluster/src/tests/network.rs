@@ -176,3 +176,17 @@ fn requests_fail_early_only_after_an_outage_of_ten_seconds() {
         assert!(request(2).await.is_ok());
     });
 }
+
+#[test]
+fn process_joins_while_its_link_with_the_controller_is_broken() {
+    for fault in [Fault::Drop, Fault::Refuse] {
+        for (source, target) in [(0, 3), (3, 0)] {
+            simulate(1, |world| async move {
+                let mut fixture = Fixture::start(world).await;
+                fixture.break_links(&[source], &[target], fault);
+                fixture.add_node().await;
+                assert_eq!(fixture.nodes[3].node(), Some(4));
+            });
+        }
+    }
+}
