@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A Varve process is cut off from its cluster."
-          description: "{{ $labels.instance }} cannot reach the other processes, which are running."
+          description: "{{ $labels.instance }} cannot reach the other processes."
           runbook_url: docs/operations/runbooks.md#varvenodeisolated
       - alert: VarveClockSkew
         expr: abs(varve_cluster_clock_offset_seconds) >= 10

@@ -69,6 +69,7 @@ impl Member {
     ) -> Result<v1::ReportResponse, Status> {
         let v1::ReportRequest { to, wants_checkpoints, accepts_deltas, clock_ms, .. } = request;
         let (failure, has_stopped) = (request.failure.clone(), request.has_stopped);
+        let can_serve = request.can_serve && !has_stopped && failure.is_empty();
         let report = Report::try_from(request);
         let mut report = report.map_err(|e| status(ErrorKind::Invalid, e.to_string()))?;
         report.clock_offset_ms = clock_ms.saturating_sub(self.clock.now_ms());
@@ -82,6 +83,10 @@ impl Member {
         };
         let table = table.ok_or_else(other)?;
         self.check_format(&table, &report)?;
+        self.record_serving(&table, &report, can_serve);
+        if self.is_isolated() {
+            return Err(status(ErrorKind::Unavailable, "the node is isolated"));
+        }
         if self.is_bucket_isolated() {
             return Err(status(ErrorKind::Unavailable, "the node cannot reach the bucket"));
         }

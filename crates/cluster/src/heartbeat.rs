@@ -249,8 +249,15 @@ impl Member {
         let failure = self.failure.get().cloned().unwrap_or_default();
         // Only a member is guaranteed to support the format of later table versions.
         let accepts_deltas = self.number(table).is_some();
-        let clock_ms = self.clock.now_ms();
-        v1::ReportRequest { to, failure, accepts_deltas, clock_ms, ..self.report(table).into() }
+        let (clock_ms, can_serve) = (self.clock.now_ms(), self.can_serve());
+        v1::ReportRequest {
+            to,
+            failure,
+            accepts_deltas,
+            clock_ms,
+            can_serve,
+            ..self.report(table).into()
+        }
     }
 
     /// Checks at startup whether another process runs on a copy of this data directory, at the

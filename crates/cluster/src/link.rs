@@ -34,6 +34,8 @@ struct LinkState {
     calls: Arc<Notify>,
     /// The start of the first probe since the last response.
     silent_since: Option<Instant>,
+    /// Whether the target's machine has refused the last new connection.
+    is_refused: bool,
     problem: Option<ClusterProblem>,
 }
 
@@ -43,6 +45,7 @@ impl Link {
             route,
             calls: Arc::default(),
             silent_since: None,
+            is_refused: false,
             problem: None,
         })))
     }
@@ -75,6 +78,18 @@ impl Link {
     /// Records that the target has responded to a probe.
     pub(crate) fn record_response(&self) {
         self.0.lock().silent_since = None;
+    }
+
+    /// Records whether the target's machine has refused a new connection.
+    pub(crate) fn set_refused(&self, is_refused: bool) {
+        self.0.lock().is_refused = is_refused;
+    }
+
+    /// Returns whether the target is unreachable although it may be running. A refused connection
+    /// shows that the network works and that the target has stopped.
+    pub(crate) fn has_vanished(&self) -> bool {
+        let is_refused = self.0.lock().is_refused;
+        !is_refused && self.silence() >= UNREACHABLE_AFTER
     }
 
     /// Returns for how long probes have had no response. It is zero for a link without probes.

@@ -14,7 +14,7 @@ use varve_wire::v1::ClusterProblem;
 
 use crate::link::SUSPECT_AFTER;
 use crate::member::Member;
-use crate::probe::RELAY_CANDIDATES;
+use crate::probe::{RELAY_CANDIDATES, is_refused};
 use crate::problems::problem;
 use crate::route::Route;
 use crate::{Address, Link};
@@ -112,7 +112,9 @@ impl LinkMonitor {
             return self.switch_to(detour);
         }
         let Some(direct) = self.connect(&self.target) else { return };
-        if self.probe(&direct, PROBE_TIMEOUT).await {
+        let response = self.member.probe(&direct, PROBE_TIMEOUT).await;
+        self.link.set_refused(response.as_ref().is_err_and(is_refused));
+        if response.is_ok() {
             self.link.record_response();
             // After an outage, TCP can take long to resume an old connection.
             if !self.probe(route, SUSPECT_AFTER).await {

@@ -103,7 +103,10 @@ pub(crate) struct State {
     pub(crate) stopped_workers: BTreeSet<u64>,
     /// Whether no other node responded in the last heartbeat round.
     pub(crate) alone: bool,
-    /// The last time at which the bucket proved that other nodes do this node's work.
+    /// The time of each node's last report, by node ID, if that report stated that the node can
+    /// serve requests.
+    pub(crate) serving_reports: BTreeMap<u64, Instant>,
+    /// The last time at which this node was cut off and found that other nodes replace it.
     pub(crate) replaced_at: Option<Instant>,
     /// Whether the bucket may have a newer table.
     pub(crate) behind: bool,
@@ -146,6 +149,7 @@ impl State {
             failures: BTreeMap::new(),
             stopped_workers: BTreeSet::new(),
             alone: false,
+            serving_reports: BTreeMap::new(),
             replaced_at: None,
             behind: false,
             bucket_checked: false,

@@ -227,16 +227,15 @@ impl Pool {
     pub async fn wait_until_unreachable(&self, groups: impl Fn() -> Vec<Arc<Group>>) {
         loop {
             sleep(REACHABILITY_CHECK_INTERVAL).await;
-            if groups().iter().any(|group| !self.reaches_majority(group)) {
+            if groups().iter().any(|group| !self.reaches_majority(group, UNREACHABLE_AFTER)) {
                 return;
             }
         }
     }
 
-    /// Returns whether a majority of a group has responded to recent probes, on any route.
-    pub(crate) fn reaches_majority(&self, group: &Group) -> bool {
-        let reachable =
-            group.members.iter().filter(|m| self.silence(&m.address) < UNREACHABLE_AFTER);
+    /// Returns whether a majority of a group has been silent on all routes for less than `limit`.
+    pub(crate) fn reaches_majority(&self, group: &Group, limit: Duration) -> bool {
+        let reachable = group.members.iter().filter(|m| self.silence(&m.address) < limit);
         reachable.count() * 2 > group.members.len()
     }
 

@@ -1,5 +1,7 @@
 //! Checks whether a process responds, either on a given route or through other nodes.
 
+use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,4 +71,11 @@ impl Member {
         let addresses = others.map(|node| node.info.address.clone());
         addresses.filter(|address| !self.pool.is_own(address)).collect()
     }
+}
+
+/// Returns whether a probe has failed because its connection was refused.
+pub(crate) fn is_refused(status: &Status) -> bool {
+    std::iter::successors(status.source(), |&cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -132,6 +133,23 @@ impl Fixture {
             }
         });
     }
+
+    /// Returns the indexes of the nodes that are ready.
+    fn ready(&self) -> Vec<usize> {
+        let is_ready = |index: &usize| self.nodes[*index].not_ready_reason().is_none();
+        (0..self.nodes.len()).filter(is_ready).collect()
+    }
+
+    /// Asserts that the `expected` nodes stay ready for a minute, and that all other nodes are not
+    /// ready during the last 20 seconds.
+    async fn assert_ready(&self, expected: &[usize]) {
+        for second in 0..60 {
+            let ready = self.ready();
+            assert!(expected.iter().all(|node| ready.contains(node)), "{ready:?} at {second} s");
+            assert!(second < 40 || ready == expected, "{ready:?} at {second} s");
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
 }
 
 /// Waits up to 40 seconds until `condition` returns true.
@@ -189,4 +207,54 @@ fn process_joins_while_its_link_with_the_controller_is_broken() {
             });
         }
     }
+}
+
+#[test]
+fn node_without_outgoing_connections_is_not_ready_and_not_the_controller() {
+    for (isolated, others) in [(0, [1, 2]), (2, [0, 1])] {
+        simulate(1, |world| async move {
+            let fixture = Fixture::start(world).await;
+            fixture.break_links(&[isolated], &others, Fault::Drop);
+            fixture.assert_ready(&others).await;
+            let controller = fixture.nodes[others[1]].status().await.controller;
+            assert_eq!(Some(controller), fixture.nodes[others[0]].node());
+
+            fixture.network.faults.send_modify(BTreeMap::clear);
+            wait_until("all nodes are ready", || fixture.ready().len() == 3).await;
+        });
+    }
+}
+
+#[test]
+fn isolated_node_without_the_bucket_is_not_ready() {
+    for (isolated, others) in [(1, [0, 2]), (2, [0, 1])] {
+        simulate(1, |world| async move {
+            let fixture = Fixture::start(world).await;
+            fixture.world.store.unavailable.store(true, Ordering::Relaxed);
+            fixture.break_links(&[isolated], &others, Fault::Drop);
+            fixture.break_links(&others, &[isolated], Fault::Drop);
+            fixture.assert_ready(&others).await;
+        });
+    }
+}
+
+#[test]
+fn total_partition_leaves_nodes_ready() {
+    simulate(1, |world| async move {
+        let fixture = Fixture::start(world).await;
+        fixture.break_links(&[0, 1, 2], &[0, 1, 2], Fault::Drop);
+        fixture.assert_ready(&[0, 1, 2]).await;
+        fixture.world.store.unavailable.store(true, Ordering::Relaxed);
+        fixture.assert_ready(&[0]).await;
+    });
+}
+
+#[test]
+fn last_running_node_stays_ready_without_the_bucket() {
+    simulate(1, |world| async move {
+        let fixture = Fixture::start(world).await;
+        fixture.world.store.unavailable.store(true, Ordering::Relaxed);
+        fixture.break_links(&[0, 1, 2], &[0, 1, 2], Fault::Refuse);
+        fixture.assert_ready(&[0, 1, 2]).await;
+    });
 }
