@@ -123,6 +123,7 @@ pub(crate) async fn run(
     let routes = cluster.routes();
     tokio::spawn(serve_local(local, routes.clone(), shutdown.register(0, "grpc")));
     tokio::spawn(serve(TcpListener::bind(("0.0.0.0", PORT)).await?, routes.clone()));
+    tokio::spawn(cluster.clone().monitor_network());
 
     let (member, token) = (cluster.clone(), shutdown.register(2, "cluster"));
     let this_machine = Rc::clone(&machine);
