@@ -60,13 +60,7 @@ impl Member {
             self.adopt(newer).await?;
             return Ok(true);
         }
-        let Some(number) = number else {
-            // A process that was removed from its saved table has not written a request yet.
-            if self.state.lock().join_requested_at.is_none() {
-                self.write_join_request().await?;
-            }
-            return self.enter(&table).await;
-        };
+        let Some(number) = number else { return self.enter(&table).await };
         if self.guard_table(&table).await? {
             return Ok(true);
         }
@@ -118,6 +112,9 @@ impl Member {
 
     /// Writes a join request after the controller has found none. Returns `false` if this process
     /// has just written one, which shows that the controller uses another bucket.
+    ///
+    /// That conclusion requires the request to be older than the report. A process that has a table
+    /// must therefore write requests only here, between two reports.
     pub(crate) async fn renew_join_request(&self) -> bool {
         let requested_at = self.state.lock().join_requested_at;
         if requested_at.is_some_and(|at| at.elapsed() < JOIN_REQUEST_VALIDITY) {
