@@ -423,7 +423,8 @@ impl Cluster {
     /// `cancel`, cancels the drain. Returns once the request is recorded in the table.
     ///
     /// # Errors
-    /// `NotFound` if there is no such node, and `Unavailable` if the bucket is unavailable.
+    /// `NotFound` if there is no such node, `Execution` if the node is not an ingester, and
+    /// `Unavailable` if the bucket is unavailable.
     pub async fn drain(&self, node: u64, cancel: bool) -> Result<(), Error> {
         self.0.drain(node, cancel).await
     }
@@ -432,7 +433,8 @@ impl Cluster {
     /// its partitions.
     ///
     /// # Errors
-    /// Returns the same errors as [`Cluster::drain`], and `Execution` if the node is still running.
+    /// `NotFound` if there is no such node, `Execution` if the node is still running, and
+    /// `Unavailable` if the bucket is unavailable.
     pub async fn forget(&self, node: u64) -> Result<(), Error> {
         self.0.forget(node).await
     }

@@ -6,17 +6,26 @@ use varve_model::{Error, ErrorKind};
 use crate::member::{Member, REPORT_INTERVAL};
 use crate::peers::with_timeout;
 use crate::replication::MAX_FACTOR;
+use crate::table::INGESTER;
 use crate::{Loss, Table};
 
 /// Rollbacks that are noticed within this time of each other count as one, in milliseconds.
 const SAME_ROLLBACK_MS: i64 = 600_000;
 
 impl Member {
-    /// Marks a node as leaving, or clears the mark if `cancel` is set.
+    /// Marks an ingester as leaving, or clears the mark if `cancel` is set.
     pub(crate) async fn drain(&self, number: u64, cancel: bool) -> Result<(), Error> {
         let mark = |table: &mut Table| {
             let node = table.nodes.iter_mut().find(|node| node.number == number);
             let node = node.ok_or_else(|| node_not_found(number))?;
+            if !cancel && !node.info.roles.contains(INGESTER) {
+                let text = format!(
+                    "{} is not an ingester and has no partitions to drain: stop its process to \
+                     remove it",
+                    node.label()
+                );
+                return Err(Error::new(ErrorKind::Execution, text));
+            }
             let changes = node.leaving == cancel;
             node.leaving = !cancel;
             Ok(changes)

@@ -55,6 +55,19 @@ fn removed_worker_joins_again_with_its_data_dir() {
 }
 
 #[test]
+fn drain_of_a_worker_is_refused() {
+    simulate(1, |mut world| async move {
+        start_three_nodes(&mut world).await;
+        let machine = world.add(&["querier"]);
+        let worker = world.start(machine).await;
+        world.settle(60).await;
+        let error = worker.drain(worker.node().unwrap(), false).await.unwrap_err();
+        assert!(error.message.contains("stop its process"), "{error}");
+        assert!(world.newest().nodes.iter().all(|node| !node.leaving));
+    });
+}
+
+#[test]
 fn node_restarts_without_peers_or_bucket() {
     simulate(1, |mut world| async move {
         start_three_nodes(&mut world).await;
