@@ -32,6 +32,8 @@ pub(crate) struct Hosts<'a> {
     pub(crate) with_data: BTreeSet<u64>,
     /// The replicas that can never catch up with their group.
     pub(crate) lost: BTreeSet<u64>,
+    /// Whether an ingester has just joined, and is about to become eligible.
+    pub(crate) is_ingester_starting: bool,
     /// The target number of replicas per partition.
     pub(crate) replication_factor: usize,
 }
@@ -152,12 +154,14 @@ impl<'a> Plan<'a> {
         let before: Vec<u64> = replicas.iter().map(|replica| replica.node).collect();
         let nodes = self.best_group(&before);
         let keeps_all = before.iter().all(|node| *node == 0 || nodes.contains(node));
+        // A missing replica may go to any zone, unless its own zone is about to get a node.
+        let may_be_crowded = keeps_all && !self.hosts.is_ingester_starting;
         let is_whole = !is_outdated && !replicas.iter().any(|replica| lost.contains(&replica.id));
         let is_needed = !is_whole || BTreeSet::from_iter(&nodes) != BTreeSet::from_iter(&before);
         if is_needed
             && nodes.len() >= before.len().min(*replication_factor)
             && self.hosts.has_live_majority(nodes.iter().copied())
-            && (keeps_all || staying.is_spread(&nodes))
+            && (may_be_crowded || staying.is_spread(&nodes))
         {
             self.plan_move(partition, nodes, replicas);
         }

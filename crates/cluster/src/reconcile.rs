@@ -23,6 +23,9 @@ use crate::upgrade::next_format;
 /// time, a node that is not an ingester and hosts no partitions is removed from the table. It is
 /// admitted again when it returns.
 const REASSIGN_AFTER: Duration = Duration::from_secs(300);
+/// How long a missing replica waits for a new ingester to start before it goes to another zone, in
+/// milliseconds.
+const INGESTER_START_TIMEOUT_MS: u64 = 30_000;
 
 /// Returns the controller candidates in order of precedence: the ingesters, or all nodes if there
 /// is no ingester.
@@ -83,7 +86,7 @@ pub(crate) fn next_table(
     next.format = next.format.max(format::OLDEST);
     let all_know = reports.live(table, now).all(|(_, report)| report.version >= table.version);
     if next == *table && all_know {
-        let hosts = hosts_of(table, reports, now);
+        let hosts = hosts_of(table, reports, (now, now_ms));
         update_former_groups(&mut next, table, reports, now);
         next.dissolve(&hosts.lost);
         remove_drained_nodes(&mut next, reports, now);
@@ -176,7 +179,7 @@ fn remove_drained_nodes(next: &mut Table, reports: &Reports, now: Instant) {
 }
 
 /// Collects the state of the ingesters that partition placement needs.
-fn hosts_of<'a>(table: &'a Table, reports: &Reports, now: Instant) -> Hosts<'a> {
+fn hosts_of<'a>(table: &'a Table, reports: &Reports, (now, now_ms): (Instant, i64)) -> Hosts<'a> {
     let stays = |node: &&Node| node.info.roles.contains(INGESTER) && !node.leaving;
     let staying: Vec<&Node> = table.nodes.iter().filter(stays).collect();
     let live: Vec<_> = reports.live(table, now).collect();
@@ -191,6 +194,11 @@ fn hosts_of<'a>(table: &'a Table, reports: &Reports, now: Instant) -> Hosts<'a> 
     let is_recent =
         |node: &&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
     let recent = staying.iter().copied().filter(is_recent);
+    let is_ingester_starting = staying.iter().any(|node| {
+        let report = reports.of(&node.info.data_dir_id, now);
+        report.is_some_and(|report| report.replica_report.is_none())
+            && now_ms.abs_diff(node.since_ms) < INGESTER_START_TIMEOUT_MS
+    });
     Hosts {
         eligible: eligible.map(|node| node.number).collect(),
         staying: recent.map(|node| (node.number, node.info.zone.as_str())).collect(),
@@ -199,6 +207,7 @@ fn hosts_of<'a>(table: &'a Table, reports: &Reports, now: Instant) -> Hosts<'a> 
             .copied()
             .collect(),
         lost: replica_reports().flat_map(|replica_report| &replica_report.lost).copied().collect(),
+        is_ingester_starting,
         replication_factor: table.target_replicas(),
         live,
     }

@@ -462,6 +462,7 @@ proptest! {
                 live: eligible.iter().copied().collect(),
                 with_data: held.collect(),
                 lost: BTreeSet::new(),
+                is_ingester_starting: false,
                 replication_factor: replication as usize,
             };
             let moves = moves(&table, &hosts);

@@ -84,6 +84,26 @@ fn forgotten_replica_is_replaced_at_once_and_returns_to_its_zone() {
 }
 
 #[test]
+fn missing_replicas_wait_briefly_for_the_replacement_in_their_zone() {
+    let (mut table, now) = (placed("aabbc", 3), Instant::now());
+    let mut replacement = info("new", &["ingester"]);
+    replacement.zone = zone_name('c');
+    table.forget_node(5, None, 0);
+    let node = table.admit(replacement.clone(), 0);
+    let mut reports = report(&table, &[], now);
+    let mut starting = build_report(replacement, node, table.version, &[]);
+    starting.replica_report = None;
+    reports.record(starting, now);
+    let has_moves = |now_ms| {
+        let next = next_table(&table, &reports, now, now_ms);
+        next.is_some_and(|next| next.next_replica > table.next_replica)
+    };
+    assert!(!has_moves(1_000));
+    assert!(has_moves(60_000), "an ingester that never starts must not block healing");
+    assert_eq!(group_zones(&converge(table, &[], now)), "abc");
+}
+
+#[test]
 fn groups_stay_spread_when_the_replication_factor_changes() {
     let mut table = placed("aaaabbc", 3);
     for (factor, zones) in [(5, "aabbc"), (3, "abc")] {
