@@ -142,7 +142,8 @@ impl Metrics {
             ),
             collected: c(
                 "varve_catalog_gc_deleted_objects_total",
-                "Number of objects deleted by garbage collection, by kind: manifest, leaf or block.",
+                "Number of objects deleted by garbage collection, by kind: manifest, leaf, block \
+                 or floor.",
                 &["kind"],
             ),
             quarantined: s(

@@ -270,7 +270,12 @@ pub fn hint(tenant: &TenantId) -> ObjectPath {
 /// Returns the path of a floor object, which records the highest garbage collected catalog version.
 /// Each update creates a new object with the next `sequence` number, starting at 1.
 pub fn floor(tenant: &TenantId, sequence: u64) -> ObjectPath {
-    catalog(tenant).join("floor").join(&format!("{sequence:020}"))
+    floors(tenant).join(&format!("{sequence:020}"))
+}
+
+/// Returns the directory of a tenant's floor objects.
+pub fn floors(tenant: &TenantId) -> ObjectPath {
+    catalog(tenant).join("floor")
 }
 
 /// Returns the directory of a tenant's leaves, the catalog objects that each list the blocks of one

@@ -34,7 +34,7 @@ impl Cluster for Service {
         _: Request<v1::HelloRequest>,
     ) -> Result<Response<v1::HelloResponse>, Status> {
         let (data_dir_id, process) = (self.0.info.data_dir_id.clone(), self.0.process.clone());
-        Ok(Response::new(v1::HelloResponse { data_dir_id, process }))
+        Ok(Response::new(v1::HelloResponse { data_dir_id, process, tolerates_floor_gaps: true }))
     }
 
     async fn report(

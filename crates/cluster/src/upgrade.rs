@@ -8,8 +8,9 @@ use varve_model::{Error, ErrorKind, format};
 
 use crate::control::RoundError;
 use crate::member::{Member, REPORT_INTERVAL};
+use crate::peers::with_timeout;
 use crate::reports::Reports;
-use crate::{ClusterError, Table, TableError, TableStore};
+use crate::{Cluster, ClusterError, Table, TableError, TableStore};
 
 /// The kind of error for a table whose format this process must not use. A retry cannot succeed.
 pub(crate) const UNSUPPORTED_FORMAT: ErrorKind = ErrorKind::Execution;
@@ -81,5 +82,26 @@ impl Member {
             }
             sleep(REPORT_INTERVAL).await;
         }
+    }
+}
+
+impl Cluster {
+    /// Returns whether every other node responds and tolerates the deletion of old floor objects
+    /// from catalogs. Release 0.1.0 does not, although it has the same cluster format.
+    pub async fn tolerates_floor_gaps(&self) -> bool {
+        let Some(table) = self.0.table() else { return false };
+        for node in &table.nodes {
+            if node.info.data_dir_id == self.0.info.data_dir_id {
+                continue;
+            }
+            let hello = with_timeout(self.0.peers.hello(&node.info.address)).await;
+            let is_tolerant = hello.is_ok_and(|hello| {
+                hello.data_dir_id == node.info.data_dir_id && hello.tolerates_floor_gaps
+            });
+            if !is_tolerant {
+                return false;
+            }
+        }
+        true
     }
 }

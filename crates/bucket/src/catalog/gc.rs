@@ -9,7 +9,7 @@
 //! 3. Raise the floor to the last version that was superseded at least `catalog.deletion_delay`
 //!    ago.
 //! 4. Delete the manifests up to the floor, then the leaves and blocks that no version above the
-//!    floor references.
+//!    floor references, and then old floor objects (`floor_gc.rs`).
 //!
 //! An unreferenced leaf or block is deleted immediately if it belonged to a version that this run
 //! collected. Otherwise it is an *orphan* and is deleted when it reaches `catalog.orphan_min_age`.
@@ -35,7 +35,8 @@ use varve_block::{BLOCK_JSON, BlockEntry};
 use varve_model::TenantId;
 
 use super::error::Result;
-use super::floor::{self, Floor};
+use super::floor::Floor;
+use super::floor_gc::FLOORS_PER_COLLECTION;
 use super::format::Manifest;
 use super::scan::References;
 use super::tenant::{Inner, Tenant};
@@ -109,7 +110,7 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
                 }
                 Err(_) => return Ok(report),
             }
-            if !inner.raise(tenant, &state, before, scan.target, newest.version()).await? {
+            if !inner.raise_floor(tenant, &state, before, scan.target, newest.version()).await? {
                 // A concurrent run raised the floor and will do the deletions.
                 return Ok(report);
             }
@@ -118,7 +119,7 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
             // Some versions are superseded, but their grace period has not ended. Write a floor
             // object with the current time and the same floor. A later run can use it to prove the
             // age of these versions, even if there are no further commits.
-            if !inner.raise(tenant, &state, before, before.version, newest.version()).await? {
+            if !inner.raise_floor(tenant, &state, before, before.version, newest.version()).await? {
                 return Ok(report);
             }
         }
@@ -150,6 +151,7 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
         run.delete_leaves(leaves, &mut report).await?;
         run.delete_blocks(blocks, &mut report).await?;
         inner.update_receipts(&newest, report.floor, &run.live.blocks, &report.stranded).await?;
+        run.delete_floors(before).await?;
         Ok(report)
     })
 }
@@ -192,27 +194,6 @@ impl Inner {
         }
         self.write_hint(tenant, version, floor).await;
         Ok(Some(self.snapshot(tenant, manifest)))
-    }
-
-    async fn raise(
-        &self,
-        tenant: &TenantId,
-        state: &Tenant,
-        before: Floor,
-        version: u64,
-        observed_version: u64,
-    ) -> Result<bool> {
-        let raised = Floor {
-            sequence: before.sequence + 1,
-            version,
-            observed_version,
-            created_ms: self.clock.now_ms(),
-        };
-        let won = floor::raise(&self.bucket, tenant, raised, self.token()).await?;
-        if won {
-            state.cache.lock().floor = raised;
-        }
-        Ok(won)
     }
 }
 
@@ -319,6 +300,19 @@ impl Run<'_> {
         let old = |id| age_ms(id, self.now_ms) >= 2 * self.inner.config.orphan_min_age.as_ms();
         self.delete_all(self.inner.expired_deleted_cuts(tenant, old).await?).await?;
         self.count("block", (report.replaced.len() + report.orphans.len()) as u64);
+        Ok(())
+    }
+
+    /// Deletes old floor objects if a collection has become due since the floor was `before`.
+    async fn delete_floors(&self, before: Floor) -> Result<()> {
+        let sequence = self.state.cache.lock().floor.sequence;
+        if sequence / FLOORS_PER_COLLECTION == before.sequence / FLOORS_PER_COLLECTION {
+            return Ok(());
+        }
+        let dead = self.inner.dead_floors(self.tenant).await?;
+        let count = dead.len() as u64;
+        self.delete_all(dead).await?;
+        self.count("floor", count);
         Ok(())
     }
 

@@ -30,6 +30,7 @@ mod deletions;
 mod disk_limit;
 mod error;
 mod floor;
+mod floor_gc;
 mod format;
 mod last_known;
 mod leaf_files;

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use varve_model::TenantId;
 
 use super::error::{CatalogError, Result};
-use super::floor::{self, Floor};
+use super::floor::Floor;
 use super::format::{self, Hint, MAX_BYTES, Manifest, corrupt};
 use super::snapshot::Snapshot;
 use super::tenant::{Inner, Tenant};
@@ -144,23 +144,21 @@ impl Inner {
         self.list_newest(tenant, floor).await
     }
 
-    /// Returns the version number stored in the hint, and the floor. A missing or corrupt hint
-    /// counts as version 0.
+    /// Returns the version number stored in the hint, and the floor.
     pub(crate) async fn hint(&self, tenant: &TenantId, state: &Tenant) -> Result<(u64, Floor)> {
+        let Hint { version, floor_sequence, .. } = self.read_hint(tenant).await?;
+        Ok((version, self.read_floor_from(tenant, state, floor_sequence).await?))
+    }
+
+    /// Reads the hint. A missing or corrupt hint counts as version 0.
+    pub(crate) async fn read_hint(&self, tenant: &TenantId) -> Result<Hint> {
         let path = paths::hint(tenant);
         let hint = match self.bucket.get(&path, MAX_HINT_BYTES).await {
             Ok(bytes) => format::decode::<Hint>(&path, &bytes).ok(),
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error.into()),
         };
-        let Hint { version, floor_sequence, .. } =
-            hint.unwrap_or(Hint { format: format::write_version(), version: 0, floor_sequence: 0 });
-        if state.cache.lock().floor.sequence < floor_sequence {
-            let floor = floor::read_from(&self.bucket, tenant, floor_sequence).await?;
-            state.cache.lock().floor = floor;
-            return Ok((version, floor));
-        }
-        Ok((version, self.read_floor(tenant, state).await?))
+        Ok(hint.unwrap_or(Hint { format: format::write_version(), version: 0, floor_sequence: 0 }))
     }
 
     /// Finds the newest version with one LIST request. Used if the hint is unusable.

@@ -16,7 +16,7 @@ use varve_model::{TenantId, window_end};
 
 use super::block_marks::Mark;
 use super::error::{CatalogError, Result};
-use super::floor::{self, Floor};
+use super::floor::Floor;
 use super::format::{self, Hint, Leaf, MAX_BYTES, Manifest};
 use super::recover::{self, Candidate, OmitReason, RecoveredEntries};
 use super::tenant::{Inner, Tenant};
@@ -164,12 +164,9 @@ impl Inner {
         floor: Floor,
         version: u64,
     ) -> Result<()> {
-        let (sequence, created_ms) = (floor.sequence + 1, self.clock.now_ms());
-        let raised = Floor { sequence, version, observed_version: version, created_ms };
-        if !floor::raise(&self.bucket, tenant, raised, self.token()).await? {
+        if !self.raise_floor(tenant, state, floor, version, version).await? {
             return Err(CatalogError::Contended { tenant: tenant.clone(), lost: 1, ms: 0 });
         }
-        state.cache.lock().floor = raised;
         Ok(())
     }
 

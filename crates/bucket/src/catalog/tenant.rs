@@ -11,7 +11,8 @@ use varve_model::TenantId;
 use varve_runtime::{Clock, random_bytes};
 
 use super::error::{CatalogError, Result};
-use super::floor::{self, Floor};
+use super::floor::Floor;
+use super::floor_gc::FloorGcCheck;
 use super::leaves::Leaves;
 use super::queue::Queue;
 use super::snapshot::{Pin, Snapshot};
@@ -35,6 +36,7 @@ pub(crate) struct Inner {
     pub(crate) leaves: Arc<Leaves>,
     tenants: Mutex<HashMap<TenantId, Arc<Tenant>>>,
     tenant_filter: OnceLock<TenantFilter>,
+    pub(super) floor_gc_check: OnceLock<FloorGcCheck>,
 }
 
 /// The cached state of one tenant. Correctness does not depend on the cache: a commit that is based
@@ -54,6 +56,8 @@ pub(crate) struct VersionCache {
     /// The newest version seen, and the last time at which it was known to be the newest.
     pub(crate) newest: Option<(Arc<Snapshot>, i64)>,
     pub(crate) floor: Floor,
+    /// A time at which no floor object after `floor` existed.
+    pub(crate) floor_confirmed_ms: i64,
     /// The last time at which `newest` was compared with the bucket (`rollback.rs`).
     pub(crate) verified_ms: i64,
     recent: VecDeque<Arc<Snapshot>>,
@@ -99,8 +103,9 @@ impl Catalog {
     pub fn open(bucket: Bucket, clock: Arc<dyn Clock>, config: CatalogConfig) -> Result<Self> {
         config.validate().map_err(CatalogError::Invalid)?;
         let leaves = Arc::new(Leaves::new(bucket.clone(), config.leaf_cache_size.as_usize()));
-        let (tenants, tenant_filter) = Default::default();
-        Ok(Self(Arc::new(Inner { bucket, clock, config, leaves, tenants, tenant_filter })))
+        let (tenants, tenant_filter, floor_gc_check) = Default::default();
+        let inner = Inner { bucket, clock, config, leaves, tenants, tenant_filter, floor_gc_check };
+        Ok(Self(Arc::new(inner)))
     }
 
     /// Makes reads leave no state in memory or on disk for a tenant that has no catalog, unless
@@ -254,23 +259,6 @@ impl Inner {
                 self.tenants.lock().entry(tenant.clone()).or_insert(state);
             }
             Ok(snapshot)
-        })
-    }
-
-    /// Reads the floor (the highest garbage collected version) from the bucket and caches it.
-    pub(crate) fn read_floor<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        state: &'a Tenant,
-    ) -> BoxFuture<'a, Result<Floor>> {
-        Box::pin(async move {
-            let cached = state.cache.lock().floor;
-            let floor = floor::read(&self.bucket, tenant, cached).await?;
-            let mut cached = state.cache.lock();
-            if floor.sequence >= cached.floor.sequence {
-                cached.floor = floor;
-            }
-            Ok(cached.floor)
         })
     }
 

@@ -6,6 +6,7 @@ mod catalog;
 mod common;
 mod contention;
 mod deletions;
+mod floors;
 mod fresh;
 mod gc;
 mod merged;

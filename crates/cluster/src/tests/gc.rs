@@ -72,3 +72,13 @@ fn worker_rejoins_after_its_join_request_was_collected() {
         assert_eq!((worker.node(), worker.not_joined_reason()), (Some(3), None));
     });
 }
+
+#[test]
+fn floor_gaps_are_tolerated_only_while_all_nodes_confirm_it() {
+    simulate(3, |mut world| async move {
+        let first = start(&mut world, &[ALL, &ALL[1..]]).await;
+        assert!(first.tolerates_floor_gaps().await);
+        world.kill(1).await;
+        assert!(!first.tolerates_floor_gaps().await);
+    });
+}

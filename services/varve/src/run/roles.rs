@@ -223,6 +223,11 @@ fn start_querier(
 
 fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
     let cluster = shared.cluster.clone();
+    shared.catalog.collect_floors_if(move || {
+        let cluster = cluster.clone();
+        async move { cluster.tolerates_floor_gaps().await }
+    });
+    let cluster = shared.cluster.clone();
     let membership = move || {
         let nodes = cluster.live_nodes(Role::Compactor.name());
         let index = cluster.node().and_then(|own| nodes.keys().position(|node| *node == own));
