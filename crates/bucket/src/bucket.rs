@@ -90,6 +90,13 @@ pub(crate) struct Remote {
     intents: Mutex<u64>,
 }
 
+impl Remote {
+    pub(crate) fn new(config: &BucketConfig) -> Self {
+        let hedger = Hedger::new(config.max_hedged_percent);
+        Self { hedger, suitability: Suitability::default(), intents: Mutex::default() }
+    }
+}
+
 impl Bucket {
     /// Opens the bucket at `url`, which has one of these forms:
     ///
@@ -108,10 +115,8 @@ impl Bucket {
     pub fn open_with(url: &str, config: &BucketConfig, metrics: Metrics) -> Result<Self> {
         let StorePair { plain, retrying } = open(url, config)?;
         let (config, url) = (config.clone(), url.to_owned());
-        let hedger = Hedger::new(config.max_hedged_percent);
-        let remote =
-            Remote { hedger, suitability: Suitability::default(), intents: Mutex::default() };
-        let (health, remote) = (Arc::default(), is_remote(&url).then(|| Arc::new(remote)));
+        let remote = is_remote(&url).then(|| Arc::new(Remote::new(&config)));
+        let health = Arc::default();
         let has_clock = !url.starts_with("memory://");
         Ok(Self(Arc::new(Inner {
             plain,

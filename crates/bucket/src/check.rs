@@ -2,7 +2,7 @@
 //!
 //! Several S3-compatible servers accept a conditional create and overwrite the object anyway, and
 //! some do so only under concurrency. Processes would then overwrite each other's catalog versions.
-//! `suitability.rs` decides when the checks run, and acts on their results.
+//! The module `suitability` decides when the checks run, and acts on their results.
 
 use std::fmt;
 

@@ -11,7 +11,7 @@ use futures::stream::{BoxStream, StreamExt};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use tokio::sync::{Semaphore, oneshot};
 
@@ -31,6 +31,7 @@ struct FaultState {
     lose_every: u64,
     delay: Duration,
     outage: bool,
+    ignores_conditions: bool,
     gates: VecDeque<PendingGate>,
     log: Vec<String>,
     counts: BTreeMap<String, u64>,
@@ -126,6 +127,11 @@ impl FaultyStore {
     /// Starts or ends an outage, during which every call fails.
     pub fn outage(&self, on: bool) {
         self.faults().outage = on;
+    }
+
+    /// Sets whether a conditional write replaces an existing object.
+    pub fn ignore_conditions(&self, on: bool) {
+        self.faults().ignores_conditions = on;
     }
 
     /// Pauses the next write to a path that contains `part`.
@@ -224,9 +230,12 @@ impl ObjectStore for FaultyStore {
         &self,
         location: &Path,
         payload: PutPayload,
-        opts: PutOptions,
+        mut opts: PutOptions,
     ) -> Result<PutResult> {
         let injection = self.inject("put", location.as_ref(), true).await?;
+        if self.faults().ignores_conditions {
+            opts.mode = PutMode::Overwrite;
+        }
         finish_write(
             &injection,
             self.inner.put_opts(location, payload, opts).await,

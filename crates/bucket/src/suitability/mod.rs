@@ -85,26 +85,32 @@ impl Bucket {
         let Some(state) = self.suitability() else { return };
         let (mut checked_at, mut is_suspected) = (Instant::now(), false);
         loop {
-            if is_suspected || self.suspension().is_some() {
-                sleep(RETRY_INTERVAL).await;
-            } else {
-                let lost_write = state.lost_write.notified();
-                is_suspected = timeout(MARKER_POLL_INTERVAL, lost_write).await.is_ok();
+            if !is_suspected {
+                let is_suspended = self.suspension().is_some();
+                let interval = if is_suspended { RETRY_INTERVAL } else { MARKER_POLL_INTERVAL };
+                is_suspected = timeout(interval, state.lost_write.notified()).await.is_ok();
             }
-            let result = if is_suspected || (self.suspension().is_some() && is_checker()) {
+            let is_suspended = self.suspension().is_some();
+            let is_due = checked_at.elapsed() >= PERIODIC_CHECK_INTERVAL;
+            // The end of a suspension must not depend on the checker, which may run release 0.1.0.
+            let result = if is_suspected || (is_suspended && (is_due || is_checker())) {
+                checked_at = Instant::now();
                 self.check_and_record(THOROUGH_CHECKS).await
-            } else if checked_at.elapsed() >= PERIODIC_CHECK_INTERVAL && is_checker() {
+            } else if is_due && is_checker() {
                 checked_at = Instant::now();
                 self.probe(true).await
             } else {
-                self.read_marker().await.map(|defects| self.set_defects(defects))
+                self.follow_marker().await
             };
-            match result {
-                // A restore loses the writes of all tenants, and one check covers them all.
-                Ok(()) if std::mem::take(&mut is_suspected) => sleep(RETRY_INTERVAL).await,
-                Ok(()) => {}
+            if let Err(error) = &result {
                 // The health probe reports an unavailable bucket.
-                Err(error) => tracing::debug!(%error, "failed to check the bucket"),
+                tracing::debug!(%error, "failed to check the bucket");
+            }
+            if is_suspected {
+                // A process with read-only credentials can never complete a check.
+                is_suspected = result.is_err_and(|error| !error.is_denied());
+                // A restore loses the writes of all tenants, and one check covers them all.
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -123,14 +129,14 @@ impl Bucket {
         check.await.map_err(|error| BucketError::task_failed(&paths::checks(), error))?
     }
 
-    /// Probes a remote store unless the last probe is younger than `max_age`.
+    /// Probes a remote store unless it is suspended or the last probe is younger than `max_age`.
     ///
     /// # Errors
     /// Returns `Unsuitable` if the store has a defect. Any other error is temporary.
     pub(crate) async fn require_recent_probe(&self, max_age: Duration) -> Result<()> {
         let Some(state) = self.suitability() else { return Ok(()) };
         let is_due = || state.probed_at.lock().is_none_or(|at| at.elapsed() >= max_age);
-        if is_due() && !self.is_single_writer() {
+        if is_due() && self.suspension().is_none() {
             // One hanging request must not block all callers.
             let _shared = timeout(SHARED_PROBE_TIMEOUT, state.probing.lock()).await;
             if is_due() {
@@ -171,18 +177,17 @@ impl Bucket {
     }
 
     /// Reads the marker and tries to create an existing object. Also runs one race if `races` is set.
+    /// A probe never ends a suspension, because it cannot detect every defect.
     fn probe(&self, races: bool) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             if self.is_single_writer() {
                 return Ok(());
             }
-            let (recorded, found) = try_join(self.read_marker(), self.check_briefly(races)).await?;
+            let (recorded, found) =
+                try_join(self.adopt_marker(), self.check_briefly(races)).await?;
             match found {
                 Some(defect) if recorded.is_empty() => self.record(vec![defect]).await,
-                _ => {
-                    self.set_defects(recorded);
-                    Ok(())
-                }
+                _ => Ok(()),
             }
         })
     }
@@ -191,7 +196,7 @@ impl Bucket {
     /// marker. A store that has a marker is always checked thoroughly.
     fn check_and_record(&self, checks: usize) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let recorded = self.read_marker().await?;
+            let recorded = self.adopt_marker().await?;
             let checks = if recorded.is_empty() { checks } else { THOROUGH_CHECKS };
             let mut defects = Vec::new();
             for _ in 0..checks {
@@ -208,14 +213,29 @@ impl Bucket {
         })
     }
 
-    /// Returns the recorded defects. Names that only a newer version knows are ignored.
-    async fn read_marker(&self) -> Result<Vec<Defect>> {
+    /// Starts or ends the suspension according to the marker.
+    async fn follow_marker(&self) -> Result<()> {
+        // A suspension that starts during the read is newer than the response.
+        let was_suspended = self.suspension().is_some();
+        if self.adopt_marker().await?.is_empty() && was_suspended {
+            self.set_defects(Vec::new());
+        }
+        Ok(())
+    }
+
+    /// Returns the recorded defects, and suspends this process if there are any. Names that only a
+    /// newer version knows are ignored.
+    async fn adopt_marker(&self) -> Result<Vec<Defect>> {
         let content = match self.get(&paths::unsuitable(), MAX_MARKER_BYTES).await {
             Err(error) if error.is_not_found() => return Ok(Vec::new()),
             content => content?,
         };
         let defects = String::from_utf8_lossy(&content).lines().filter_map(Defect::parse).collect();
-        Ok(self.without_waived(defects))
+        let defects = self.without_waived(defects);
+        if !defects.is_empty() {
+            self.set_defects(defects.clone());
+        }
+        Ok(defects)
     }
 
     /// Replaces the marker, or removes it if `defects` is empty.
@@ -229,7 +249,8 @@ impl Bucket {
         let names: Vec<&str> = defects.iter().map(|defect| defect.name()).collect();
         let written = self.put(&path, names.join("\n").into()).await;
         self.set_defects(defects);
-        written
+        // The missing marker would end the suspension, so a check must come first.
+        written.inspect_err(|_| self.suspect_lost_write())
     }
 
     fn set_defects(&self, defects: Vec<Defect>) {
@@ -248,3 +269,6 @@ impl Bucket {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
