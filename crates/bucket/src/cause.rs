@@ -11,6 +11,9 @@ use varve_model::with_causes;
 /// Maximum length of the message of a server, in characters.
 const MAX_MESSAGE_LEN: usize = 400;
 
+/// The text that precedes the status code of a failed response.
+const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+
 const PLAIN_HTTP_HINT: &str = " (the server seems to use plain HTTP; use an http:// endpoint, or \
                                set `insecure: true` in an objstore file)";
 
@@ -33,13 +36,20 @@ pub(crate) fn describe(error: &object_store::Error, attempts: u32) -> String {
     }
 }
 
+/// Returns whether the server responded with a status that indicates throttling or an outage.
+pub(crate) fn is_temporary_status(error: &object_store::Error) -> bool {
+    let text = with_causes(error);
+    let status = text.split_once(STATUS_PREFIX).and_then(|(_, rest)| rest.get(..3));
+    matches!(status, Some("429" | "500" | "502" | "503" | "504"))
+}
+
 fn describe_request(request: &str, outcome: &str) -> String {
     let url = request.split(' ').find(|word| word.contains("://")).and_then(|u| Url::parse(u).ok());
     let server = url.map_or("the server".to_owned(), |url| url.origin().ascii_serialization());
     let is_for_credentials =
         ["token request", "://169.254.", "://sts."].iter().any(|part| request.contains(part));
     let purpose = if is_for_credentials { "failed to obtain credentials: " } else { "" };
-    let response = match outcome.strip_prefix("Server returned non-2xx status code: ") {
+    let response = match outcome.strip_prefix(STATUS_PREFIX) {
         Some(response) => response.split_once(": "),
         None => outcome.strip_prefix("Server returned error response: ").map(|b| ("an error", b)),
     };

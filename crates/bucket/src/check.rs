@@ -11,6 +11,7 @@ use futures::future::{join_all, try_join_all};
 use ulid::Ulid;
 
 use crate::bucket::PutOutcome;
+use crate::cause::is_temporary_status;
 use crate::paths::{self, ObjectPath};
 use crate::{Bucket, BucketError, Result};
 
@@ -155,11 +156,17 @@ impl Bucket {
     }
 
     async fn check_ranges(&self, path: &ObjectPath) -> Result<Option<Defect>> {
-        // The client reports a missing 206 like an outage. Conclude that it is a defect only if
-        // ranged reads fail twice, while reads of the whole object succeed after each failure.
+        // The client reports a missing 206 like a broken connection. Conclude that it is a defect only
+        // if ranged reads fail twice, while reads of the whole object succeed after each failure.
+        let is_temporary = |error: &BucketError| match error {
+            BucketError::Store { cause, .. } => is_temporary_status(cause),
+            other => matches!(other, BucketError::Timeout { .. }),
+        };
         for _ in 0..2 {
-            if self.get_range(path, 3..7).await.is_ok_and(|bytes| bytes == CONTENT[3..7]) {
-                return Ok(None);
+            match self.get_range(path, 3..7).await {
+                Ok(bytes) if bytes == CONTENT[3..7] => return Ok(None),
+                Err(error) if is_temporary(&error) => return Err(error),
+                _ => {}
             }
             self.get(path, CONTENT.len() as u64).await?;
         }

@@ -83,3 +83,12 @@ fn overwritten_object_starts_a_check_that_suspends_other_processes() {
     assert_defect(loser.suspension(), Defect::RacyCreate);
     assert_defect(rig.runtime.block_on(compactor.delete(&path())).err(), Defect::RacyCreate);
 }
+
+#[test]
+fn throttled_ranged_reads_are_not_a_defect() {
+    let rig = Rig::start();
+    let bucket = rig.process();
+    rig.proxy.set_rule(|request| if request.is_ranged { Fault::Status(503) } else { Fault::None });
+    let error = rig.runtime.block_on(bucket.check()).unwrap_err();
+    assert!(error.to_string().contains("503 Service Unavailable"), "{error}");
+}
