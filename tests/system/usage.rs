@@ -12,6 +12,7 @@ use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 
 use crate::BINARY;
+use crate::bucket_faults::FaultyBucket;
 use crate::cluster::Cluster;
 
 const MINUTE: i64 = 60_000;
@@ -243,4 +244,14 @@ fn last_queried_covers_other_nodes_all_selector_kinds_and_restarts() {
     cluster.all[0].start();
     cluster.settle();
     assert_eq!(queried(&cluster.all[0]), ["steady", "new", "lone"]);
+}
+
+/// On a remote store, the heads return recently shipped samples to all other requests.
+#[test]
+fn samples_that_were_just_shipped_to_a_remote_store_are_counted_once() {
+    let (dir, bucket) = (tempfile::tempdir().expect("create a directory"), FaultyBucket::start());
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&bucket.config("")).started();
+    write(&varve);
+    varve.ship();
+    check_usage("shipped", &varve);
 }

@@ -14,6 +14,8 @@ use varve_model::Matcher;
 pub(crate) enum Purpose<'a> {
     /// Samples, rollups or their sizes.
     Samples,
+    /// The numbers of series, samples and bytes, which are summed over all sources.
+    Usage,
     /// The values of the given label. Without a label: label sets or label names.
     Labels(Option<&'a str>),
     /// The exemplars of the series that match any of the selectors.
@@ -58,7 +60,7 @@ impl<'a> BlockRequest<'a> {
             (_, digests) => *digests = None,
         }
         match self.purpose {
-            Purpose::Samples | Purpose::Labels(_) => result != FilterMatch::No,
+            Purpose::Samples | Purpose::Usage | Purpose::Labels(_) => result != FilterMatch::No,
             Purpose::Exemplars(_) => result != FilterMatch::No && block.has_exemplars(),
             Purpose::Metadata => {
                 is_planned && block.metadata_fingerprint().is_some_and(|f| self.metadata.insert(f))

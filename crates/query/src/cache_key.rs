@@ -53,10 +53,11 @@ impl Session {
     ) -> Result<Option<ShippedDataKey>, Error> {
         let snapshot = self.pin().await?;
         let (version, mut names) = (snapshot.version(), Vec::new());
+        let settled_version = self.reader.catalog.settled_version(&snapshot);
         for Selection { matchers, range, .. } in selections {
             let range = crate::select::with_start(*range);
             let call = estimate::estimate_call(matchers);
-            for head in self.query_heads(self.settled_version(&snapshot), range, &call).await? {
+            for head in self.query_heads(settled_version, range, &call).await? {
                 if head.value.series > 0
                     || seam::check(version, head.released_at) != SeamAction::Closed
                 {

@@ -97,7 +97,12 @@ impl Session {
         let planned = planned.map(|plan| plan.for_request(purpose, matchers));
         // Set the coverage now, because a streamed response may start before the read ends.
         self.note_losses(range);
-        let heads = self.query_heads(self.settled_version(&snapshot), range, &call);
+        let skipped_version = match purpose {
+            // Counts cannot be deduplicated, so the heads must skip all samples that are in blocks.
+            Purpose::Usage => snapshot.version(),
+            _ => self.reader.catalog.settled_version(&snapshot),
+        };
+        let heads = self.query_heads(skipped_version, range, &call);
         let blocks = async { self.query_planned(planned?, &call).await }.map(Ok);
         // Poll the block reads first, so that their requests are sent before an in-process head
         // read occupies this thread.

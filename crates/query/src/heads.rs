@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use futures::future;
-use varve_bucket::Snapshot;
 use varve_model::{Error, ErrorKind, TimeRange};
 use varve_wire::v1;
 
@@ -55,12 +54,6 @@ impl Session {
                 responses => return responses,
             }
         }
-    }
-
-    /// Returns the version whose samples the heads may skip, or 0 if they must return all samples.
-    /// A head's commit may have the same version number as `snapshot` and still be missing from it.
-    pub(crate) fn settled_version(&self, snapshot: &Snapshot) -> u64 {
-        if self.reader.catalog.is_settled(snapshot) { snapshot.version() } else { 0 }
     }
 
     /// Records the data losses in the newest topology that overlap `range`.

@@ -107,7 +107,7 @@ impl Session {
         let call = |count_only| usage_call((matchers, by, count_only), &budget, &seen);
         let parts = match self.count_in_heads(matchers, range, call(true)).await? {
             Some(parts) => parts,
-            None => self.gather(range, matchers, Purpose::Samples, call(false)).await?,
+            None => self.gather(range, matchers, Purpose::Usage, call(false)).await?,
         };
         let mut all = std::mem::replace(&mut seen.lock().counts, Usage::new(&budget)?);
         for (value, estimate) in parts.into_iter().flat_map(|part| part.usage.by_value) {
@@ -137,7 +137,7 @@ impl Session {
             };
             count(peer, scope).map_ok(wrap).boxed()
         });
-        let parts = self.gather(range, matchers, Purpose::Samples, call).await?;
+        let parts = self.gather(range, matchers, Purpose::Usage, call).await?;
         let parts: Vec<SourceUsage> = parts.into_iter().flatten().collect();
         let is_exact = !has_blocks.load(Ordering::Relaxed)
             && are_disjoint(parts.iter().flat_map(|part| &part.hash_ranges));

@@ -141,7 +141,7 @@ impl Ingester {
     }
 
     /// Schedules a check of the commits that a partition has just made. Readers rely on the heads to
-    /// notice a lost commit soon (`Catalog::is_settled`).
+    /// notice a lost commit soon (`Catalog::settled_version`).
     pub(crate) fn check_catalogs_soon(&self, hosted: &HostedReplica) {
         if self.catalog.bucket().has_concurrent_remote_writers() {
             let mut next = hosted.next_catalog_check.lock();

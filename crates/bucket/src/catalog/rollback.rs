@@ -61,12 +61,16 @@ impl Inner {
 }
 
 impl Catalog {
-    /// Returns whether all processes agree on the content of `snapshot`, even if the store has let
-    /// concurrent commits overwrite each other. Makes no request.
-    pub fn is_settled(&self, snapshot: &Snapshot) -> bool {
+    /// Returns the version whose samples the heads may skip for a reader of `snapshot`, or 0 if they
+    /// must return all samples. Makes no request.
+    ///
+    /// If the store lets concurrent commits overwrite each other, a head's commit can have the version
+    /// number of `snapshot` and still be missing from it. The head needs some time to notice this.
+    pub fn settled_version(&self, snapshot: &Snapshot) -> u64 {
         let age_ms = self.0.clock.now_ms().saturating_sub(snapshot.created_ms());
-        !self.bucket().has_concurrent_remote_writers()
-            || (age_ms >= SETTLE_TIME_MS && self.bucket().suspension().is_none())
+        let is_settled = !self.bucket().has_concurrent_remote_writers()
+            || (age_ms >= SETTLE_TIME_MS && self.bucket().suspension().is_none());
+        if is_settled { snapshot.version() } else { 0 }
     }
 
     /// Returns the newest version like [`Catalog::refresh`], but also detects a rollback that has

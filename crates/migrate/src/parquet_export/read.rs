@@ -36,7 +36,8 @@ impl ParquetExport {
         sorter: &mut Sorter,
     ) -> Result<u64> {
         let (tenant, mut samples) = (&self.options.tenant, 0);
-        let catalog_version = self.catalog.refresh(tenant).await?.version();
+        let snapshot = self.catalog.refresh(tenant).await?;
+        let catalog_version = self.catalog.settled_version(&snapshot);
         for (ingester, replicas) in self.leaders().await? {
             let scope = v1::Scope { catalog_version, replicas, ..convert::scope(tenant, range) };
             let mut add = |series: EncodedSeries| {
