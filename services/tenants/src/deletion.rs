@@ -137,6 +137,20 @@ impl TenantManager {
         }
     }
 
+    /// Creates the record that follows `previous`. Returns `None` if another change came first.
+    pub(crate) async fn append_record(
+        &self,
+        tenant: &TenantId,
+        previous: Record,
+        deletion: Option<TenantDeletion>,
+    ) -> Result<Option<Record>, Error> {
+        let result = records::append(self.bucket(), tenant, previous, deletion).await;
+        // Even after a conflict or an error, the bucket may have a record that no node knows. The
+        // other nodes read the records once they differ from the records of this node.
+        self.records_may_differ.notify_one();
+        result
+    }
+
     /// Stores the state that follows `current`, and notifies all nodes.
     async fn change(
         &self,
@@ -144,7 +158,7 @@ impl TenantManager {
         current: Record,
         deletion: Option<TenantDeletion>,
     ) -> Result<(), Error> {
-        if records::append(self.bucket(), tenant, current, deletion).await?.is_none() {
+        if self.append_record(tenant, current, deletion).await?.is_none() {
             let message = format!(
                 "the deletion of tenant {tenant} was changed concurrently; check its state with \
                  `varve tenants show`"

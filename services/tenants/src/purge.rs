@@ -113,7 +113,7 @@ impl TenantManager {
     ) -> Result<Option<Record>, Error> {
         let changed_ms = self.bucket_time_ms().await?;
         let deletion = record.deletion.map(|old| TenantDeletion { state, changed_ms, ..old });
-        records::append(self.bucket(), tenant, record, deletion).await
+        self.append_record(tenant, record, deletion).await
     }
 
     async fn is_unchanged(&self, tenant: &TenantId, record: Record) -> Result<bool, Error> {
