@@ -14,7 +14,7 @@ use varve_testkit::servers;
 use varve_tests::files::files;
 use varve_tests::http::post;
 use varve_tests::process::{Process, wait_for};
-use varve_tests::remote_write::send;
+use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 use varve_wire::prompb;
 
@@ -75,7 +75,10 @@ impl Fixture {
             all[3].histograms.push(time, Arc::new(histogram(i as u64)), 0);
         }
         let body = prompb::compress(&prompb::request_v1(&all));
-        let response = send(&self.varve.write_url(), "anonymous", body);
+        let response = wait_for("the partitions are available", TIMEOUT, || {
+            Some(send(&self.varve.write_url(), "anonymous", body.clone()))
+                .filter(|response| response.status != 503)
+        });
         assert_eq!(response.status, 204, "{}", response.body);
     }
 
@@ -216,6 +219,65 @@ fn repeated_export_adds_late_samples_and_keeps_removed_samples() {
     archived.retain(|path| path.ends_with("data.parquet"));
     archived.iter().for_each(|path| std::fs::write(path, "damaged").expect("damage the file"));
     f.assert_fails("out", "data.parquet: failed to read the archived file");
+}
+
+#[test]
+fn archive_keeps_samples_that_a_retention_rule_or_the_raw_retention_has_removed() {
+    let f = Fixture::start_with(None);
+    let total = |rows: usize| format!("rows in the export: {rows}\n");
+    let compact_until_new_export_prints = |text: &str| {
+        wait_for(text, TIMEOUT, || {
+            f.varve.compact(&[]);
+            let _ = std::fs::remove_dir_all(f.dir.path().join("new"));
+            f.export("new").unwrap_or_else(|error| error).contains(text).then_some(())
+        });
+    };
+    f.varve.ship();
+    f.export("archive").expect("export");
+    // Late samples make the next run export their day again.
+    f.write(f.midnight + 6 * HOUR_MS);
+    f.varve.ship();
+
+    write_limits(&f.dir, r#"retention_rules: [{series: '{id="gauge"}', keep: 7d}]"#);
+    let rows_without_gauge = ROWS_PER_WRITE - 359;
+    compact_until_new_export_prints(&total(3 * rows_without_gauge));
+    let expected = total(2 * ROWS_PER_WRITE + rows_without_gauge);
+    let output = f.export("archive").expect("export after the retention rule");
+    assert!(output.contains(&expected), "{output}");
+
+    write_limits(&f.dir, "raw_retention: 15d");
+    compact_until_new_export_prints("only rollups remain");
+    let output = f.export("archive").expect("export after the raw retention");
+    assert!(output.contains(&expected), "{output}");
+}
+
+#[test]
+fn export_reads_the_partitions_of_a_split_that_happens_while_it_runs() {
+    let f = Fixture::start_with(None);
+    let failpoints = f.dir.path().join("export.failpoints");
+    let set_failpoint = |action: &str| {
+        let text = format!("export.before-publish={action}");
+        std::fs::write(&failpoints, text).expect("write the failpoints");
+    };
+    set_failpoint("pause");
+    let mut command = f.command("out");
+    command.env("VARVE_FAILPOINTS", &failpoints);
+    let mut export = Process::start("export", f.dir.path(), &mut command);
+    wait_for("the first day is staged", TIMEOUT, || {
+        export.assert_running();
+        files(&f.dir.path().join("out")).iter().any(|path| path.ends_with("data.tmp")).then_some(())
+    });
+
+    write_limits(&f.dir, "partitions: 8, max_label_value_length: 20");
+    wait_for("the limits are reloaded", TIMEOUT, || {
+        let probe = series(&[("__name__", "name_that_exceeds_the_limit")], &[(f.midnight, 1.0)]);
+        (send(&f.varve.write_url(), "probe", body(vec![probe])).status == 400).then_some(())
+    });
+    f.write(f.midnight + DAY_MS + 6 * HOUR_MS);
+    set_failpoint("off");
+    let status = wait_for("the export exits", TIMEOUT, || export.status());
+    let (output, rows) = (export.output(), 3 * ROWS_PER_WRITE);
+    assert!(status.success() && output.contains(&format!("in the export: {rows}\n")), "{output}");
 }
 
 #[test]
