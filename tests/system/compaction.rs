@@ -164,7 +164,7 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     // The quarantined block has no rollup to replace it, so it is kept when the other raw samples
     // expire.
     varve.kill();
-    let limits = "limits: {inline: {defaults: {raw_retention: 30d}}}\n";
+    let limits = "limits: {inline: {defaults: {raw_retention: 30d, rollups_5m_min_samples: 0}}}\n";
     let varve = varve.config(&format!("{NO_RETENTION_DELAY}{limits}")).started();
     assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
     check(&varve);

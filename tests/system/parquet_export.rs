@@ -178,7 +178,7 @@ fn export_reads_rollups_or_reports_expired_days() {
     f.export("early").expect("export raw samples");
     // Raw samples are removed one day after their retention. Only the first day expires.
     let hours = (SystemClock.now_ms() - f.midnight) / HOUR_MS - 36;
-    write_limits(&f.dir, &format!("raw_retention: {hours}h"));
+    write_limits(&f.dir, &format!("raw_retention: {hours}h, rollups_5m_min_samples: 0"));
     let error = wait_for("raw samples expire", TIMEOUT, || {
         f.varve.compact(&[]);
         let _ = std::fs::remove_dir_all(f.dir.path().join("raw"));

@@ -64,7 +64,7 @@ impl Server {
     /// Lowers the raw retention and compacts until a query over the four weeks before `time` reads
     /// no raw samples.
     fn expire_raw(&self, time: i64) {
-        self.set_limits("raw_retention: 30d");
+        self.set_limits("raw_retention: 30d, rollups_5m_min_samples: 0");
         wait_for("raw samples expire", Duration::from_secs(60), || {
             self.varve.compact(&[]);
             let read = self.instant_query("quantile_over_time(0.5, load_total[4w])", time).2;

@@ -168,7 +168,8 @@ fn reported_usage_matches_written_data() {
     assert_eq!(rows(&usage(&varve, (4, 8), &[])), remaining);
 
     // Rollups keep all series but fewer samples.
-    std::fs::write(&limits, "defaults: {raw_retention: 30d}\n").expect("write limits");
+    std::fs::write(&limits, "defaults: {raw_retention: 30d, rollups_5m_min_samples: 0}\n")
+        .expect("write limits");
     wait_for("only rollups remain", Duration::from_secs(60), || {
         varve.compact(&[]);
         let all = usage(&varve, (4, 8), &[]);

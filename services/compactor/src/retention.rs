@@ -25,7 +25,8 @@ pub struct Retention {
     pub hour_rollups_after: i64,
     /// The minimum average number of samples per series in five minutes that a day needs to get
     /// 5-minute rollups at the age of `rollups_after`. Sparser days get them only when their raw
-    /// samples are about to expire. With 0, sparse days get both resolutions early.
+    /// samples are about to expire. With 0, rollups are built and replace raw samples at any
+    /// density.
     pub min_density: u64,
 }
 

@@ -152,7 +152,8 @@ limits! {
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     retention: HumanDuration = HumanDuration::from_secs(0);
     /// How long raw samples are kept. Queries for older data use only rollups, and writes of older
-    /// samples are refused. 0 means the same as `retention`.
+    /// samples are refused. Raw samples that are smaller than their rollups would be are kept instead
+    /// of these rollups. 0 means the same as `retention`.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     raw_retention: HumanDuration = HumanDuration::from_secs(0);
     /// How long 5-minute rollups are kept. Queries for older data use 1-hour rollups. 0 means the
@@ -170,7 +171,8 @@ limits! {
     rollups_after: HumanDuration = HumanDuration::from_secs(0);
     /// Minimum sample density for creating 5-minute rollups at `rollups_after`, as the average
     /// number of samples per series in five minutes. A day of data with a lower density gets them
-    /// only when its raw samples expire. 0 disables the density check for both resolutions.
+    /// only when its raw samples expire. 0 disables all density checks, so that rollups are built
+    /// and replace raw samples even if they are larger.
     rollups_5m_min_samples: u64 = 15;
     /// Retention periods for specific series, which override `retention`. The first matching rule
     /// applies.

@@ -175,7 +175,8 @@ impl Layout {
 /// Returns the limit with which the raw blocks before `first_raw_day` are removed.
 fn raw_retention(first_raw_day: i64) -> String {
     // Raw blocks are removed one day after the retention period.
-    format!("raw_retention: {}d", SystemClock.now_ms() / DAY_MS - first_raw_day - 1)
+    let days = SystemClock.now_ms() / DAY_MS - first_raw_day - 1;
+    format!("raw_retention: {days}d, rollups_5m_min_samples: 0")
 }
 
 /// Runs the compactor until it has no more work.

@@ -1,5 +1,4 @@
-//! Skips the rollups that would be about as large as their raw samples, while these samples are
-//! kept.
+//! Skips the rollups that would be about as large as their raw samples, and keeps these samples.
 //!
 //! A rollup stores at least three samples and several aggregates per window. The number of samples
 //! per window, the *density*, therefore determines whether the rollup is smaller. The density of a
@@ -9,19 +8,27 @@ use std::collections::{HashMap, HashSet};
 
 use parking_lot::Mutex;
 use ulid::Ulid;
-use varve_block::Density;
+use varve_block::{BlockEntry, Density};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, TenantId};
 
-use super::RollupPass;
-use super::plan::Day;
+use super::plan::{Day, Days};
+use super::{ROLLUPS, RollupPass};
 use crate::compaction::is_permanent;
+use crate::{Compactor, Retention};
 
 /// Minimum number of samples per hour for one-hour rollups. A rollup of noisy values is as large as
 /// its raw samples at about 15, and a rollup of values that compress well at a higher density.
 const MIN_HOUR_DENSITY: f64 = 24.0;
-/// A block below both limits consists mostly of file headers. Its day always gets a one-hour rollup,
-/// which costs a few kilobytes. A gap would keep the rollups of other days from being joined.
+/// The number of typical raw samples that are as large as one window of a rollup. See
+/// `benches/results/rollup.md`.
+const FIVE_MINUTE_WINDOW_SAMPLES: f64 = 7.5;
+const HOUR_WINDOW_SAMPLES: f64 = 20.0;
+/// Maximum size of a rollup per raw byte. Windows with very few samples are smaller than the others.
+const MAX_RELATIVE_SIZE: f64 = 2.0;
+/// A block below both limits consists mostly of file headers. Its day gets a one-hour rollup and
+/// expires at any density, which costs a few kilobytes. A gap would keep the rollups of other days
+/// from being joined.
 const TINY_BLOCK_SERIES: u64 = 16;
 const TINY_BLOCK_BYTES: u64 = 16 << 10;
 
@@ -55,27 +62,94 @@ impl RollupPass<'_> {
     /// # Errors
     /// Fails if the bucket is unavailable.
     pub(super) async fn is_sparse(&self, day: &Day, resolution: Resolution) -> Result<bool, Error> {
-        let (compactor, tenant) = (self.compactor, self.tenant);
-        let Some(block) = day.readable().max_by_key(|block| (block.size(), block.id)) else {
-            return Ok(false);
-        };
-        let is_tiny = block.series < TINY_BLOCK_SERIES && block.size() < TINY_BLOCK_BYTES;
-        if self.retention.min_density == 0 || (resolution == Resolution::Hour && is_tiny) {
-            return Ok(false);
-        }
-        let density = match compactor.densities.get(tenant, block.id) {
-            Some(density) => density,
-            None => match compactor.reader(tenant, block).density().await {
-                Ok(density) => density,
-                // The rollup job quarantines the block.
-                Err(error) if is_permanent(error.kind()) => return Ok(false),
-                Err(error) => return Err(error.into()),
-            },
-        };
-        compactor.densities.insert(tenant, block.id, density);
-        Ok(match resolution {
+        let min_density = self.retention.min_density;
+        let block = day
+            .largest_block()
+            .filter(|block| min_density > 0 && !(resolution == Resolution::Hour && is_tiny(block)));
+        let Some(block) = block else { return Ok(false) };
+        let density = self.compactor.density(self.tenant, block).await?;
+        Ok(density.is_some_and(|density| match resolution {
             Resolution::Hour => density.hour < MIN_HOUR_DENSITY,
-            _ => density.five_minutes < self.retention.min_density as f64,
-        })
+            _ => density.five_minutes < min_density as f64,
+        }))
     }
+}
+
+impl Compactor {
+    /// Postpones the expiry of the raw samples that are smaller than the rollups that would replace
+    /// them.
+    ///
+    /// Days expire in order, so the oldest days that together save the most space expire. A sparse
+    /// day is therefore rolled up if later days compensate for it.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub(super) async fn postpone_sparse_days(
+        &self,
+        tenant: &TenantId,
+        retention: &Retention,
+        days: &mut Days,
+    ) -> Result<(), Error> {
+        if retention.min_density == 0 {
+            return Ok(());
+        }
+        let (mut postponed_from, mut saved_bytes) = (None, 0.0);
+        for day in days.expiring() {
+            let ratio = self.missing_rollup_ratio(tenant, retention, day).await?;
+            saved_bytes += day.raw_size() as f64 * (1.0 - ratio);
+            if saved_bytes < 0.0 {
+                postponed_from = postponed_from.or(Some(day.range.start));
+            } else {
+                (postponed_from, saved_bytes) = (None, 0.0);
+            }
+        }
+        if let Some(start) = postponed_from {
+            days.postpone_expiry(start);
+        }
+        Ok(())
+    }
+
+    /// Estimates the size of the rollups that `day` needs before it can expire, per raw byte.
+    async fn missing_rollup_ratio(
+        &self,
+        tenant: &TenantId,
+        retention: &Retention,
+        day: &Day,
+    ) -> Result<f64, Error> {
+        let age = self.clock.now_ms().saturating_sub(day.range.end);
+        let mut missing = ROLLUPS.to_vec();
+        missing.retain(|r| retention.keeps_rollups(*r, age) && day.rollups_of(*r).next().is_none());
+        let block = day.largest_block().filter(|block| !missing.is_empty() && !is_tiny(block));
+        let Some(block) = block else { return Ok(0.0) };
+        let Some(density) = self.density(tenant, block).await? else { return Ok(0.0) };
+        let ratios = missing.into_iter().map(|resolution| match resolution {
+            Resolution::Hour => HOUR_WINDOW_SAMPLES / density.hour,
+            _ => FIVE_MINUTE_WINDOW_SAMPLES / density.five_minutes,
+        });
+        Ok(ratios.map(|ratio| ratio.min(MAX_RELATIVE_SIZE)).sum())
+    }
+
+    /// Returns the density of a raw block, or `None` if the block is damaged. The rollup job then
+    /// quarantines the block.
+    async fn density(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+    ) -> Result<Option<Density>, Error> {
+        if let Some(density) = self.densities.get(tenant, block.id) {
+            return Ok(Some(density));
+        }
+        match self.reader(tenant, block).density().await {
+            Ok(density) => {
+                self.densities.insert(tenant, block.id, density);
+                Ok(Some(density))
+            }
+            Err(error) if is_permanent(error.kind()) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn is_tiny(block: &BlockEntry) -> bool {
+    block.series < TINY_BLOCK_SERIES && block.size() < TINY_BLOCK_BYTES
 }

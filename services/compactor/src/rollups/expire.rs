@@ -44,9 +44,10 @@ impl Compactor {
         let closed = now_ms.saturating_sub(keep).saturating_sub(SHIPPING_GRACE_MS);
         let newest = self.catalog.refresh(tenant).await?;
         let deadlines = Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN };
-        let days = days(&newest, deadlines).await?;
+        let mut days = days(&newest, deadlines).await?;
+        self.postpone_sparse_days(tenant, retention, &mut days).await?;
         let (mut horizon, mut expired, mut rollups) = (i64::MIN, Vec::new(), Vec::new());
-        for (end, day) in days.open(TimeRange::ALL) {
+        for (end, day) in days.open(TimeRange::ALL).take_while(|(_, day)| day.is_expiring) {
             let mut missing = ROLLUPS.to_vec();
             missing.retain(|r| {
                 retention.keeps_rollups(*r, now_ms - end) && !day.is_covered(*r, u64::MAX)

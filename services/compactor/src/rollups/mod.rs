@@ -246,6 +246,7 @@ impl RollupPass<'_> {
         };
         let newest = self.compactor.catalog.refresh(self.tenant).await?;
         let mut days = days(&newest, deadlines).await?;
+        self.compactor.postpone_sparse_days(self.tenant, &self.retention, &mut days).await?;
         days.avoid_cutoffs(self.retention.cutoffs(self.compactor.clock.now_ms()));
         if self.compactor.max_bucket_size() > 0 {
             days.avoid_oldest_day();

@@ -1,4 +1,4 @@
-//! Tests that rollups are built early only if they are smaller than their raw samples.
+//! Tests that rollups are built only if they are smaller than their raw samples.
 
 use super::*;
 
@@ -20,13 +20,17 @@ impl Fixture {
         let fixture = Self::new();
         fixture.clock.advance(Duration::from_secs(100 * 86_400));
         for day in 0..days {
-            for window_end in (1..=windows).map(|window| day * DAY_MS + window * WINDOW_MS) {
-                let cut = CutKey { partition: 0, window_end, cut: 0 };
-                let fill = |writer: &mut BlockWriter| scrape(writer, day, window_end, groups);
-                fixture.ship_with(cut, HashRange::ALL, fill).await;
-            }
+            fixture.ship_scrapes(day, windows, groups).await;
         }
         fixture
+    }
+
+    async fn ship_scrapes(&self, day: i64, windows: i64, groups: &[Group]) {
+        for window_end in (1..=windows).map(|window| day * DAY_MS + window * WINDOW_MS) {
+            let cut = CutKey { partition: 0, window_end, cut: 0 };
+            let fill = |writer: &mut BlockWriter| scrape(writer, day, window_end, groups);
+            self.ship_with(cut, HashRange::ALL, fill).await;
+        }
     }
 
     /// Returns the total size of the blocks of a resolution.
@@ -76,14 +80,49 @@ async fn early_rollups_are_smaller_than_raw_samples_or_not_built() {
 }
 
 #[tokio::test]
-async fn sparse_day_is_rolled_up_before_its_raw_samples_expire() {
-    let fixture = Fixture::with_scrapes(1, 12, &[(200, 15 * MINUTE, true)]).await;
+async fn raw_retention_replaces_samples_only_with_smaller_rollups() {
+    // Each case has the scrape interval, `rollup_5m_retention` and the remaining resolutions.
+    let cases: [(i64, i64, &[i64]); 6] = [
+        (15 * SECOND, 0, &[5 * MINUTE, HOUR]),
+        (MINUTE, 0, &[0, HOUR]),
+        (MINUTE, 2 * DAY_MS, &[HOUR]),
+        (5 * MINUTE, 0, &[0]),
+        (5 * MINUTE, 2 * DAY_MS, &[0]),
+        (2 * HOUR, 0, &[0]),
+    ];
+    for (interval, five_minutes, expected) in cases {
+        let fixture = Fixture::with_scrapes(1, 12, &[(100, interval, true)]).await;
+        let merging = fixture.compactor_with("merging", Retention::default(), without_weeks());
+        merging.compact(None, false).await.unwrap();
+        let raw = fixture.size_of_resolution(0).await;
+
+        let retention = Retention { raw: DAY_MS, five_minutes, ..defaults() };
+        let compactor = fixture.compactor_with("one", retention, without_weeks());
+        compactor.compact(None, false).await.unwrap();
+        assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
+        assert_eq!(compactor.problems(), []);
+        let blocks = fixture.blocks().await;
+        let mut resolutions: Vec<i64> = blocks.iter().map(|block| block.resolution).collect();
+        resolutions.sort_unstable();
+        assert_eq!(resolutions, expected, "{interval}");
+        let rollups: u64 = blocks.iter().filter(|b| b.resolution != 0).map(BlockEntry::size).sum();
+        assert!(rollups < raw, "{interval}: {rollups} bytes for {raw} raw bytes");
+    }
+}
+
+#[tokio::test]
+async fn sparse_day_does_not_stop_the_expiry_of_later_days() {
+    let sparse = [(20, 15 * MINUTE, true)];
+    let fixture = Fixture::with_scrapes(1, 12, &sparse).await;
+    fixture.ship_scrapes(1, 12, &[(50, 15 * SECOND, true)]).await;
+    fixture.ship_scrapes(2, 12, &sparse).await;
     let retention = Retention { raw: DAY_MS, ..defaults() };
-    let compactor = fixture.compactor_with("one", retention, Config::default());
+    let compactor = fixture.compactor_with("one", retention, without_weeks());
     compactor.compact(None, false).await.unwrap();
-    let blocks = fixture.blocks().await;
-    let samples: BTreeMap<i64, u64> = blocks.iter().map(|b| (b.resolution, b.samples)).collect();
-    assert_eq!(samples, BTreeMap::from([(5 * MINUTE, 200 * 96), (HOUR, 200 * 96)]));
+    let raw = fixture.blocks().await.into_iter().filter(|block| block.resolution == 0);
+    assert_eq!(raw.map(|block| block.samples).sum::<u64>(), 20 * 96);
+    let newest = fixture.catalog().refresh(&TenantId::anonymous()).await.unwrap();
+    assert_eq!(newest.raw_horizon(), 2 * DAY_MS);
 }
 
 #[tokio::test]

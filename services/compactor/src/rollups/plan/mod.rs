@@ -168,6 +168,20 @@ impl Days {
         self.avoid_cutoffs([range.end]);
     }
 
+    /// Returns the days after the raw horizon whose raw samples are about to be removed, in order.
+    pub(super) fn expiring(&self) -> Vec<&Day> {
+        let days = self.days.values();
+        days.filter(|day| day.is_expiring && day.range.end > self.raw_horizon).collect()
+    }
+
+    /// Records that the raw samples after the time `start` are kept, although their retention has
+    /// ended.
+    pub(super) fn postpone_expiry(&mut self, start: i64) {
+        self.deadlines.closed = start;
+        let kept = self.days.values_mut().filter(|day| day.range.end > start);
+        kept.for_each(|day| day.is_expiring = false);
+    }
+
     /// Returns the day that ends at `end`, unless one of its raw blocks belongs to several days.
     pub(super) fn get(&self, end: i64) -> Option<&Day> {
         self.days.get(&end).filter(|day| !day.has_spanning_block)
@@ -377,7 +391,13 @@ impl Day {
         plan::depth(self.rollups.iter().map(Arc::as_ref))
     }
 
-    fn raw_size(&self) -> u64 {
+    /// Returns the largest of the readable raw blocks.
+    pub(super) fn largest_block(&self) -> Option<&BlockEntry> {
+        self.readable().max_by_key(|block| (block.size(), block.id))
+    }
+
+    /// Returns the total size of the readable raw blocks, in bytes.
+    pub(super) fn raw_size(&self) -> u64 {
         self.readable().map(BlockEntry::size).sum()
     }
 
