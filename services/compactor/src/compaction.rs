@@ -147,6 +147,7 @@ impl Compactor {
         let data_version = newest_affecting.unwrap_or_default();
         let (mut uploaded, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
         while let Some(pass) = passes.pop_front() {
+            self.renew_uploaded(tenant, &mut uploaded).await?;
             let part = self.write_part(tenant, job, pass, &mut passes, &output, deletions).await?;
             let (blocks, _dir) = match part {
                 Ok(written) => written,
@@ -170,6 +171,7 @@ impl Compactor {
             }
             uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
+        self.renew_uploaded(tenant, &mut uploaded).await?;
         close_gaps(&mut uploaded, job);
         let inherited = job.blocks.iter().map(|b| b.data_version).fold(data_version, u64::max);
         let raw = uploaded.iter_mut().filter(|block| block.resolution == 0);
@@ -187,18 +189,33 @@ impl Compactor {
     }
 
     /// Uploads all files of new blocks except `block.json`, and returns the blocks' metadata.
+    /// Each block gets a new ID, so that the time spent writing it does not count toward its age.
     pub(crate) async fn upload_data(
         &self,
         tenant: &TenantId,
-        blocks: Vec<FinishedBlock>,
+        mut blocks: Vec<FinishedBlock>,
     ) -> Result<Vec<BlockMeta>, Error> {
-        for block in &blocks {
+        for block in &mut blocks {
+            block.meta.id = self.catalog.new_block_id();
             for (name, file) in block.files.iter().filter(|(name, _)| name != BLOCK_JSON) {
                 let path = paths::block_file(tenant, block.meta.id, name);
                 self.catalog.bucket().put_file(&path, file).await?;
             }
         }
         Ok(blocks.into_iter().map(|block| block.meta).collect())
+    }
+
+    /// Renews the blocks of earlier passes, before garbage collection takes them for orphans.
+    pub(crate) async fn renew_uploaded(
+        &self,
+        tenant: &TenantId,
+        blocks: &mut [BlockMeta],
+    ) -> Result<(), Error> {
+        for block in blocks {
+            let entry = BlockEntry::new(block);
+            block.id = self.catalog.renew_block(tenant, &entry, &self.scratch).await?;
+        }
+        Ok(())
     }
 
     /// Completes uploaded blocks with their `block.json`, and returns their catalog entries.
@@ -218,17 +235,15 @@ impl Compactor {
     pub(crate) async fn commit_replacement(
         &self,
         tenant: &TenantId,
-        change: Change,
+        mut change: Change,
     ) -> Result<Outcome, Error> {
+        self.catalog.renew_blocks(tenant, &mut change.add, &self.scratch).await?;
         failpoint!("compactor.before-commit");
         let ids = change.add.iter().map(|entry| entry.id).collect();
         match self.catalog.commit(tenant, change).await {
             Ok(_) => Ok(Outcome::Committed(ids)),
             Err(error) if error.kind() == ErrorKind::Conflict => Ok(Outcome::Conflict),
-            Err(error) => {
-                self.id_leads.note_commit_error(tenant, &error);
-                Err(error.into())
-            }
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -290,8 +305,8 @@ impl Compactor {
             buffer_bytes: buffers.bytes(),
             label_limits: self.label_limits(),
         };
-        let id_time_ms = self.id_leads.id_time_ms(tenant, now_ms);
-        let new_id = move || Ulid::from_parts(id_time_ms, u128::from_le_bytes(random_bytes()));
+        // These IDs only name the local directories. A block gets its final ID when it is uploaded.
+        let new_id = || Ulid::from_bytes(random_bytes());
         let (scratch, runtime) = (self.scratch.clone(), Handle::current());
         let (_cancel_on_drop, canceled) = oneshot::channel::<()>();
         let work = varve_runtime::spawn_blocking(move || {

@@ -20,7 +20,6 @@ use varve_runtime::{Clock, ShutdownToken, Watchdog};
 use crate::agreement::Publication;
 use crate::damage::Recheck;
 use crate::health::Findings;
-use crate::long_jobs::IdLeads;
 use crate::metrics::Metrics;
 use crate::ownership::Ownership;
 use crate::rollups::Densities;
@@ -45,7 +44,6 @@ pub struct Compactor {
     pub(crate) large_scan: tokio::sync::Mutex<()>,
     /// The sources of each merge whose labels do not fit in memory.
     pub(crate) oversized_merges: Mutex<HashSet<Vec<Ulid>>>,
-    pub(crate) id_leads: IdLeads,
     pub(crate) densities: Densities,
     pub(crate) node: String,
     pub(crate) ownership: Ownership,
@@ -125,7 +123,6 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     metrics.last_success.set(clock.now_ms() as f64 / 1000.0);
     Ok(Compactor {
         node,
-        id_leads: IdLeads::default(),
         ownership: Ownership::new(membership),
         publications: Mutex::default(),
         scrub_due_ms: AtomicI64::new(0),

@@ -28,7 +28,6 @@ mod erase;
 mod expire;
 mod health;
 mod label_memory;
-mod long_jobs;
 mod metrics;
 mod ownership;
 mod plan;

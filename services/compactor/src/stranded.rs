@@ -61,14 +61,15 @@ impl Compactor {
         let output = OutputSpec::new(vec![target_like(block)], &filter);
         let mut passes = VecDeque::from(self.passes(&job, &output)?);
         while let Some(pass) = passes.pop_front() {
+            self.renew_uploaded(tenant, &mut uploaded).await?;
             let (blocks, _dir) = self
                 .write_part(tenant, &job, pass, &mut passes, &output, (version, &deletions))
                 .await??;
             uploaded.extend(self.upload_data(tenant, blocks).await?);
         }
+        self.renew_uploaded(tenant, &mut uploaded).await?;
         let entries = self.upload_metadata(tenant, &uploaded).await?;
-        let replaced = self.catalog.replace_stranded(tenant, block, entries).await;
-        replaced.inspect_err(|error| self.id_leads.note_commit_error(tenant, error))?;
+        self.catalog.replace_stranded(tenant, block, entries).await?;
         Ok(false)
     }
 }

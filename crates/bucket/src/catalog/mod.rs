@@ -45,6 +45,7 @@ mod raw_horizon;
 mod receipts;
 mod recover;
 mod refresh_ahead;
+mod renewal;
 mod restore;
 mod rollback;
 mod scan;

@@ -49,6 +49,8 @@ impl Import {
                 let upload = self.catalog.upload_block(&job.tenant, writer.finish()?);
                 blocks.push(runtime.block_on(upload)?);
             }
+            let scratch = block_dir.path();
+            runtime.block_on(self.catalog.renew_blocks(&job.tenant, &mut blocks, scratch))?;
         }
         if !blocks.is_empty() {
             runtime

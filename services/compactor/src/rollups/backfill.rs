@@ -61,6 +61,7 @@ impl RollupPass<'_> {
             };
             let jobs = backfill_jobs(old().cloned().collect(), raw);
             for job in jobs {
+                compactor.catalog.renew_blocks(tenant, &mut new_blocks, &compactor.scratch).await?;
                 let filter = compactor.filter(tenant, job.day());
                 let target =
                     CompactTarget { resolution, source_version, ..CompactTarget::default() };

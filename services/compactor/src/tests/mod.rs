@@ -463,30 +463,32 @@ async fn block_shipped_during_a_run_waits_for_the_next_run() {
     }
 }
 
-/// The first attempt shows how long the job takes. The second attempt commits, although garbage
-/// collection finds its files after more than `catalog.orphan_min_age`.
+/// A job stalls while it reads its sources, or after it has uploaded a part of its block.
 #[tokio::test]
-async fn job_that_outlasts_the_orphan_age_commits_when_it_is_retried() {
-    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
-    for window in [1, 2] {
-        fixture.ship(window * WINDOW_MS).await;
-    }
-    let compactor = Arc::new(fixture.compactor("one"));
-    for expected in [vec![3, 3], vec![6]] {
-        let mut gate = fixture.store.hold_call("/block.json");
-        let run = tokio::spawn({
-            let compactor = Arc::clone(&compactor);
-            async move { compactor.compact(None, false).await }
-        });
+async fn long_job_commits_at_its_first_attempt() {
+    for (call, hours) in
+        [("anonymous/blocks/", 100), ("put anonymous/blocks/", 20), ("/block.json", 20)]
+    {
+        let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+        for window in [1, 2] {
+            fixture.ship(window * WINDOW_MS).await;
+        }
+        let (compactor, catalog) = (fixture.compactor("one"), fixture.catalog());
+        let mut gate = fixture.store.hold_call(call);
+        let run = tokio::spawn(async move { compactor.compact(None, false).await });
         gate.arrived().await;
-        fixture.clock.advance(Duration::from_secs(30 * 3600));
-        varve_bucket::catalog::gc::collect(&fixture.catalog(), &tenant).await.unwrap();
+        fixture.clock.advance(Duration::from_secs(hours * 3600));
+        varve_bucket::catalog::gc::collect(&catalog, &tenant).await.unwrap();
         gate.open();
-        assert_eq!(run.await.unwrap().is_ok(), expected.len() == 1);
-        assert_eq!(fixture.samples().await, expected);
+        run.await.unwrap().unwrap();
+        assert_eq!(fixture.samples().await, [6], "{call}");
+
+        fixture.clock.advance(Duration::from_secs(48 * 3600));
+        varve_bucket::catalog::gc::collect(&catalog, &tenant).await.unwrap();
+        let block = fixture.blocks().await.remove(0);
+        assert_eq!(catalog.find_damage(&tenant, &block).await, Ok(None));
+        assert_eq!(catalog.rebuild_obstacle(&tenant, block.id).await.unwrap(), None);
     }
-    let block = fixture.blocks().await.remove(0);
-    assert_eq!(fixture.catalog().find_damage(&tenant, &block).await, Ok(None));
 }
 
 /// A deletion during a compaction also applies to the new block.
