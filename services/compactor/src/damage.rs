@@ -76,7 +76,8 @@ impl Compactor {
         Ok(())
     }
 
-    fn is_recheck_due(&self, block: Ulid) -> bool {
+    /// Returns whether a block may be verified again, and then doubles its interval.
+    pub(crate) fn is_recheck_due(&self, block: Ulid) -> bool {
         let (now, mut rechecks) = (self.clock.monotonic(), self.rechecks.lock());
         let (due, interval) = rechecks.entry(block).or_insert((now, self.config.interval.0 / 4));
         let is_due = *due <= now;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ulid::Ulid;
 use varve_bucket::Catalog;
 use varve_bucket::catalog::Damage;
 use varve_model::date::CivilTime;
@@ -9,6 +10,7 @@ use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
 use crate::agreement::PendingChange;
+use crate::scrub::UnverifiedBlock;
 
 /// How far this node's clock may be ahead of the bucket's clock, in milliseconds. Retention and
 /// garbage collection would otherwise delete data early.
@@ -59,6 +61,15 @@ pub(crate) struct Findings {
     stored: BTreeMap<TenantId, (u64, u64)>,
     /// The jobs that failed in the last run of each tenant that had any.
     failed_jobs: BTreeMap<TenantId, FailedJobs>,
+    /// The blocks that the scrub could not verify.
+    pub(crate) unverified: BTreeMap<Ulid, UnverifiedBlock>,
+}
+
+impl Findings {
+    fn failed_job_count(&self) -> i64 {
+        let of_runs: i64 = self.failed_jobs.values().map(|failed| i64::from(failed.count)).sum();
+        of_runs.saturating_add(i64::try_from(self.unverified.len()).unwrap_or(i64::MAX))
+    }
 }
 
 /// The jobs of one tenant that failed in one run.
@@ -116,12 +127,23 @@ impl Compactor {
 
     /// Replaces the tenant's failed jobs in the status and the metrics.
     pub(crate) fn report_failed_jobs(&self, tenant: &TenantId, failed: Option<FailedJobs>) {
-        let all = &mut self.findings.lock().failed_jobs;
+        let mut findings = self.findings.lock();
         match failed {
-            Some(failed) => all.insert(tenant.clone(), failed),
-            None => all.remove(tenant),
+            Some(failed) => findings.failed_jobs.insert(tenant.clone(), failed),
+            None => findings.failed_jobs.remove(tenant),
         };
-        self.metrics.failed_jobs.set(all.values().map(|failed| i64::from(failed.count)).sum());
+        self.metrics.failed_jobs.set(findings.failed_job_count());
+    }
+
+    /// Replaces the scrub's failure for a block in the status and the metrics.
+    pub(crate) fn report_unverified(&self, id: Ulid, failure: Option<UnverifiedBlock>) {
+        let mut findings = self.findings.lock();
+        if let Some(failure) = failure {
+            findings.unverified.insert(id, failure);
+        } else if findings.unverified.remove(&id).is_some() {
+            self.rechecks.lock().remove(&id);
+        }
+        self.metrics.failed_jobs.set(findings.failed_job_count());
     }
 
     /// Returns the work that this compactor has done and is doing.
@@ -180,8 +202,21 @@ impl Compactor {
                      run retries the jobs"
                 .to_owned(),
         });
+        let unverified = findings.unverified.first_key_value().map(|(id, block)| Problem {
+            group: "compactors cannot verify some blocks",
+            summary: format!(
+                "{node} failed to verify {} block(s), such as block {id} of tenant {}: {}",
+                findings.unverified.len(),
+                block.tenant,
+                block.error
+            ),
+            impact: "queries of these blocks may fail",
+            remedy: "make the files readable, for example by correcting their permissions or \
+                     storage class; the compactor retries at growing intervals"
+                .to_owned(),
+        });
         let of_tenants = stranded.chain(failed);
-        [clock, pending, disagreement].into_iter().flatten().chain(of_tenants).collect()
+        [clock, pending, disagreement, unverified].into_iter().flatten().chain(of_tenants).collect()
     }
 }
 

@@ -84,7 +84,8 @@ impl Metrics {
             failed_jobs: gauge(
                 registry,
                 "varve_compactor_failed_jobs",
-                "Number of compaction jobs that this compactor could not complete in its last run.",
+                "Number of compaction jobs that this compactor could not complete in its last run, \
+                 including the blocks that its scrub could not verify.",
             )?,
             quarantined: gauge(
                 registry,

@@ -3,14 +3,19 @@
 //! A pass visits the blocks in the order of their tenants and IDs. Its position and the time of its
 //! next step are stored in one object, so a pass continues after a restart and all compactors share
 //! one budget. The compactors take turns by day. Two concurrent steps only repeat some work.
+//!
+//! A block that cannot be verified is reported as a failed job, and retried at growing intervals.
 
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 use varve_block::BlockEntry;
 use varve_bucket::paths;
-use varve_model::{DAY_MS, Error, ErrorKind, TenantId};
+use varve_model::{DAY_MS, Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 
+use crate::compaction::{OutputSpec, target_like};
+use crate::plan::Job;
+use crate::tenant_run::{TenantRun, Trigger};
 use crate::{Compactor, Membership};
 
 /// Bytes that each block counts in addition to its size. They limit the requests for small blocks.
@@ -31,6 +36,14 @@ struct ScrubProgress {
     position: Option<(String, String)>,
 }
 
+/// A block whose last verification has failed.
+#[derive(Clone)]
+pub(crate) struct UnverifiedBlock {
+    pub(crate) tenant: TenantId,
+    pub(crate) range: TimeRange,
+    pub(crate) error: String,
+}
+
 impl Compactor {
     /// Performs a step of the scrub every `compactor.interval`.
     pub(crate) async fn scrub_periodically(&self) {
@@ -46,9 +59,9 @@ impl Compactor {
     /// request while the last known progress shows that no work is due.
     ///
     /// # Errors
-    /// Fails if the bucket is unavailable. A block or catalog that cannot be read is skipped until
-    /// the next pass, so that it does not stop the scrub.
+    /// Fails if the bucket is unavailable. The pass skips a block or catalog that cannot be read.
     pub(crate) async fn scrub(&self) -> Result<(), Error> {
+        self.retry_unverified().await;
         let (now_ms, Membership { index, count }) =
             (self.clock.now_ms(), self.ownership.membership());
         let has_turn = (now_ms / DAY_MS).unsigned_abs() % count.max(1) as u64 == index as u64;
@@ -131,28 +144,64 @@ impl Compactor {
         blocks
     }
 
+    /// Verifies the blocks again whose verification has failed, unless they are no longer listed.
+    async fn retry_unverified(&self) {
+        let unverified = self.findings.lock().unverified.clone();
+        for (id, UnverifiedBlock { tenant, range, .. }) in unverified {
+            let retry = async {
+                let listed = self.catalog.newest(&tenant).await?.blocks(range).await?;
+                match listed.iter().find(|b| b.id == id && b.quarantine_reason.is_none()) {
+                    Some(block) => self.scrub_block(&tenant, block).await?,
+                    None => self.report_unverified(id, None),
+                }
+                Ok::<_, Error>(())
+            };
+            if self.is_recheck_due(id)
+                && let Err(error) = retry.await
+            {
+                tracing::warn!(%tenant, %error, "failed to scrub a block again");
+            }
+        }
+    }
+
     async fn scrub_block(&self, tenant: &TenantId, block: &BlockEntry) -> Result<(), Error> {
-        let outcome = self.verify_or_quarantine(tenant, block).await;
+        let outcome = self.verify(tenant, block).await;
         let label = match outcome {
             Ok(true) => "ok",
             Ok(false) => "damaged",
             Err(_) => "failed",
         };
         self.metrics.scrubbed.with_label_values(&[label]).inc();
+        let failure = outcome.as_ref().err().map(|error| UnverifiedBlock {
+            tenant: tenant.clone(),
+            range: block.range,
+            error: error.to_string(),
+        });
+        self.report_unverified(block.id, failure);
         outcome.map(drop).map_err(|error| {
             Error::new(error.kind, format!("block {} of tenant {tenant}: {error}", block.id))
         })
     }
 
-    /// Returns `false` if the block is damaged and has been quarantined.
-    async fn verify_or_quarantine(
-        &self,
-        tenant: &TenantId,
-        block: &BlockEntry,
-    ) -> Result<bool, Error> {
-        if self.catalog.find_damage(tenant, block).await?.is_none() {
-            return Ok(true);
+    /// Returns `false` if the block was damaged. The block is then quarantined, or rewritten if only
+    /// its `block.json` is damaged.
+    async fn verify(&self, tenant: &TenantId, block: &BlockEntry) -> Result<bool, Error> {
+        if self.catalog.find_damage(tenant, block).await?.is_some() {
+            return Ok(self.catalog.quarantine_if_damaged(tenant, block.into()).await?.is_none());
         }
-        Ok(self.catalog.quarantine_if_damaged(tenant, block.into()).await?.is_none())
+        let Some(reason) = self.catalog.rebuild_obstacle(tenant, block.id).await? else {
+            return Ok(true);
+        };
+        tracing::warn!(%tenant, block = %block.id, reason, "rewriting a block that a catalog rebuild would skip");
+        let (job, all) = (Job::rewrite(block.clone()), SeriesFilter::default());
+        let output = OutputSpec::new(vec![target_like(block)], &all);
+        let mut run = TenantRun::new(Trigger::Interval);
+        if self.compact_blocks(tenant, &job, output, &mut run).await? {
+            return Ok(false);
+        }
+        Err(Error::new(
+            ErrorKind::Unavailable,
+            format!("a catalog rebuild would skip it: {reason}"),
+        ))
     }
 }

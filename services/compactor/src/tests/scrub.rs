@@ -65,12 +65,32 @@ async fn restarted_compactors_share_one_pass_and_one_budget() {
 }
 
 #[tokio::test]
-async fn unreachable_block_is_skipped_but_not_quarantined() {
+async fn unreachable_block_is_reported_until_a_retry_verifies_it() {
     let fixture = Fixture::with_blocks_to_scrub().await;
     let compactor = fixture.compactor("one");
     let _gate = fixture.store.hold_call("anonymous/blocks/");
     compactor.scrub().await.unwrap_err();
+    let summary = &compactor.problems()[0].summary;
+    assert!(summary.contains("failed to verify 1 block(s)"), "{summary}");
+    assert_eq!(compactor.metrics.failed_jobs.get(), 1);
+
     compactor.scrub().await.unwrap();
-    assert_eq!((count(&compactor, "failed"), count(&compactor, "ok")), (1, 2));
+    assert_eq!((count(&compactor, "failed"), count(&compactor, "ok")), (1, 3));
+    assert_eq!((compactor.problems(), compactor.metrics.failed_jobs.get()), (Vec::new(), 0));
     assert!(fixture.blocks().await.iter().all(|block| block.quarantine_reason.is_none()));
+}
+
+#[tokio::test]
+async fn missing_data_is_quarantined_and_missing_metadata_is_rewritten() {
+    let (fixture, tenant) = (Fixture::with_blocks_to_scrub().await, TenantId::anonymous());
+    let (compactor, catalog) = (fixture.compactor("one"), fixture.catalog());
+    for (block, name) in fixture.blocks().await.iter().zip(["samples.parquet", "block.json"]) {
+        catalog.bucket().delete(&paths::block_file(&tenant, block.id, name)).await.unwrap();
+    }
+    compactor.scrub().await.unwrap();
+    assert_eq!((count(&compactor, "ok"), count(&compactor, "damaged")), (1, 2));
+    assert_eq!(fixture.samples().await, [3, 3, 3]);
+    let blocks = fixture.blocks().await;
+    assert!(blocks[0].quarantine_reason.is_some() && blocks[1].quarantine_reason.is_none());
+    assert_eq!(catalog.rebuild_obstacle(&tenant, blocks[1].id).await.unwrap(), None);
 }
