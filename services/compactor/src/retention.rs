@@ -46,6 +46,12 @@ impl Retention {
         if all().any(|keep| keep <= 0) { None } else { all().max() }
     }
 
+    /// Returns the shortest period after which any data is removed, or `None` if all data is kept.
+    pub(crate) fn shortest(&self) -> Option<i64> {
+        let periods = [self.others, self.raw, self.five_minutes, self.hour];
+        self.rules.iter().map(|(_, keep)| *keep).chain(periods).filter(|keep| *keep > 0).min()
+    }
+
     /// Returns the retention period of raw samples, if it is shorter than the overall retention.
     pub(crate) fn raw(&self) -> Option<i64> {
         (self.raw > 0 && self.longest().is_none_or(|keep| self.raw < keep)).then_some(self.raw)

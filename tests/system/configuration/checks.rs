@@ -95,6 +95,7 @@ fn limits_that_probably_have_no_effect_cause_warnings() {
     for (limits, expected) in [
         ("", "is empty, so only the built-in defaults apply"),
         ("defaults: {max_series_per_metric_overrides: {http.requests: 1}}", "its translated name"),
+        ("tenants: {a: {retention: 180m}}", "tenant a: retention is 3h, which is less than a day"),
     ] {
         std::fs::write(&file, limits).expect("write the limits");
         let yaml = format!("limits: {{file: '{}'}}", file.display());

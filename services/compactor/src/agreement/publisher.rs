@@ -14,6 +14,7 @@ use varve_model::{DAY_MS, Error, ErrorKind};
 use super::published::{Publication, read_all};
 use super::settings::Settings;
 use crate::Compactor;
+use crate::plan::size;
 
 /// How long published settings stay in effect after their compactor has stopped, in milliseconds.
 const VALID_MS: i64 = DAY_MS;
@@ -79,22 +80,22 @@ impl Compactor {
     ) -> Result<(), Error> {
         let mut earlier: Vec<Settings> = all.iter().map(|p| p.settings.clone()).collect();
         earlier.retain(|settings| settings.held_until_ms.is_none());
-        let unlimited = Settings::default();
-        // Blocks that precede the first compactor have been kept without limits.
+        let (unlimited, delay) = (Settings::default(), self.config.retention_delay);
+        let until_ms = now_ms.saturating_add(delay.as_ms());
+        // Blocks that precede the first compactor have been kept without limits. A catalog that
+        // cannot be read counts as affected.
         if earlier.is_empty()
             && !own.shortenings(&unlimited).is_empty()
-            && !self.catalog.tenants().await?.is_empty()
+            && self.affects_stored_data(until_ms).await.unwrap_or(true)
         {
             earlier.push(unlimited);
         }
-        let delay = self.config.retention_delay;
         for old in earlier {
             let shortened = own.shortenings(&old);
             if shortened.is_empty() {
                 continue;
             }
             // The end is part of the path, so that deleting an ended hold never deletes a new hold.
-            let until_ms = now_ms.saturating_add(delay.as_ms());
             let node = format!("the previous settings of {}", old.node);
             let path = paths::retention_of(&format!("{node} until {until_ms}"));
             let hold = Settings { node, held_until_ms: Some(until_ms), ..old };
@@ -102,6 +103,22 @@ impl Compactor {
             tracing::warn!(?shortened, %delay, "retention was shortened, older data is removed after compactor.retention_delay");
         }
         Ok(())
+    }
+
+    /// Returns whether this compactor's own settings may remove stored data by the time `until_ms`.
+    async fn affects_stored_data(&self, until_ms: i64) -> Result<bool, Error> {
+        let mut bytes = 0;
+        for tenant in self.catalog.tenants().await? {
+            let blocks = self.catalog.refresh(&tenant).await?.all_blocks().await?;
+            let shortest = self.retentions.retention(&tenant).shortest();
+            let cutoff = shortest.map_or(i64::MIN, |keep| until_ms.saturating_sub(keep));
+            if blocks.iter().any(|block| block.min_time <= cutoff) {
+                return Ok(true);
+            }
+            bytes += size(&blocks);
+        }
+        let limit = self.config.max_bucket_size.0;
+        Ok(limit > 0 && bytes > limit)
     }
 }
 

@@ -48,7 +48,6 @@ async fn every_setting_that_removes_data_is_delayed_across_restarts() {
             let fixture = Fixture::with_old_block().await;
             if has_earlier_settings {
                 fixture.run_delayed("one", days(30), 0).await;
-                skip_retention_delay(fixture.catalog().bucket(), &[]).await.unwrap();
             }
             for _ in 0..2 {
                 let compactor = fixture.run_delayed("one", retention.clone(), max_size).await;
@@ -62,6 +61,28 @@ async fn every_setting_that_removes_data_is_delayed_across_restarts() {
             assert_eq!(compactor.problems(), []);
         }
     }
+}
+
+#[tokio::test]
+async fn first_settings_that_remove_nothing_are_not_delayed() {
+    for fixture in [Fixture::new(), Fixture::with_old_block().await] {
+        assert_eq!(fixture.run_delayed("one", days(30), 1 << 30).await.problems(), []);
+    }
+}
+
+#[tokio::test]
+async fn upgrade_with_unchanged_settings_is_not_delayed() {
+    let fixture = Fixture::with_old_block().await;
+    let published = serde_json::json!({
+        "node": "release 0.1.0",
+        "max_bucket_size": 0,
+        "default": {"rules": [], "others": 2 * DAY_MS, "raw": 0, "five_minutes": 0, "hour": 0},
+        "tenants": {},
+    });
+    let path = paths::retention_of("release 0.1.0");
+    fixture.catalog().bucket().put(&path, published.to_string().into()).await.unwrap();
+    assert_eq!(fixture.run_delayed("one", days(2), 0).await.problems(), []);
+    assert_eq!(fixture.raw_series().await, 0);
 }
 
 #[tokio::test]

@@ -126,7 +126,11 @@ impl Config {
             );
         }
         let overrides = Overrides::new(&config).map_err(|e| variables.redact(&e.to_string()))?;
-        retention::check_periods(&overrides).map_err(|e| variables.redact(&e))?;
+        if let Some(warning) =
+            retention::check_periods(&overrides).map_err(|e| variables.redact(&e))?
+        {
+            warn(&variables.redact(&warning));
+        }
         Ok(overrides)
     }
 
