@@ -49,10 +49,10 @@ pub struct Source {
 /// The wait for another replica, after a stale marker was dropped because that replica was alive.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkerWait {
-    /// Timestamp of the sample that the other replica sent last.
-    pub other_time: i64,
+    /// The other replica, or `None` if it has sent a stale marker too.
+    pub other: Option<u16>,
     /// The time within which a running replica sends its next sample.
-    pub timeout: u32,
+    pub period: u32,
 }
 
 /// The deduplication state of one series.
@@ -148,8 +148,8 @@ impl HaDedup {
             known => known.min(LOOKBACK),
         };
         (self.end == End::DroppedMarker).then(|| MarkerWait {
-            other_time: self.newest.saturating_sub(i64::from(self.other.age)),
-            timeout: interval + interval.max(MIN_LIVENESS_TIMEOUT),
+            other: self.other.is_scraping.then_some(self.other.number),
+            period: interval + interval.max(MIN_LIVENESS_TIMEOUT),
         })
     }
 

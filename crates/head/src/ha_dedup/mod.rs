@@ -72,6 +72,8 @@ struct HaTenant {
     in_flight: InFlight,
     /// The last dropped stale marker of each series, by label hash.
     dropped_markers: HashMap<u64, DroppedMarker>,
+    /// The arrival time of each server's last batch, by server number.
+    last_batches: HashMap<u16, i64>,
 }
 
 /// Assigns a small number to each HA server of a tenant, starting at 1.
@@ -127,6 +129,7 @@ impl HaDeduplicator {
             ha.summaries.clear();
         }
         (ha.term, ha.failures) = (state.term, ticket.failures());
+        ha.last_batches.insert(server, sender.now_ms);
         ha.prune(tenant);
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
@@ -161,8 +164,7 @@ impl HaDeduplicator {
                     && sample.time > summary.newest()
                     && let Some(wait) = summary.marker_wait()
                 {
-                    let (time, since_ms) = (sample.time, sender.now_ms);
-                    let marker = DroppedMarker { server: sender.server, time, wait, since_ms };
+                    let marker = DroppedMarker::new(sender, sample.time, wait.period);
                     ha.dropped_markers.insert(hash, marker);
                 }
                 is_accepted

@@ -49,10 +49,16 @@ impl Fixture {
         self.send_batch(server, marker).await.unwrap();
     }
 
-    /// Advances the clock, and stores the markers that are then due.
-    async fn store_markers_after(&self, seconds: u64) {
-        self.clock.advance(Duration::from_secs(seconds));
-        self.partition.store_dropped_markers().await.unwrap();
+    /// Lets `count` periods of two scrape intervals pass, and stores the markers that become due. In
+    /// each period, each of `servers` resends its first scrape.
+    async fn pass_periods(&self, count: usize, servers: &[u64]) {
+        for _ in 0..count {
+            self.clock.advance(Duration::from_secs(30));
+            for server in servers {
+                self.send(*server, if *server == A { 0 } else { 5 }).await.unwrap();
+            }
+            self.partition.store_dropped_markers().await.unwrap();
+        }
     }
 
     /// Returns the stored timestamps, in seconds after T0.
@@ -178,13 +184,15 @@ async fn with_dropped_marker() -> Fixture {
 }
 
 #[tokio::test]
-async fn dropped_marker_is_stored_once_the_other_server_is_silent() {
+async fn dropped_marker_is_stored_only_once_the_other_server_has_stopped() {
     let fixture = with_dropped_marker().await;
-    fixture.store_markers_after(20).await;
-    fixture.send(B, 35).await.unwrap();
-    fixture.store_markers_after(20).await;
-    assert_eq!(fixture.seconds(), [0, 15, 30], "server B has sent a sample during the wait");
-    fixture.store_markers_after(30).await;
+    fixture.pass_periods(4, &[A, B]).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30], "server B is only slow");
+    fixture.pass_periods(4, &[]).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30], "both servers are unreachable");
+    fixture.pass_periods(2, &[A]).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30], "server B may still reconnect");
+    fixture.pass_periods(1, &[A]).await;
     assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
     assert_eq!(fixture.partition.series_count(&tenant("t"), HashRange::ALL), 0);
 }
@@ -193,8 +201,7 @@ async fn dropped_marker_is_stored_once_the_other_server_is_silent() {
 async fn dropped_marker_is_stored_if_a_lagging_server_ends_the_series_earlier() {
     let fixture = with_dropped_marker().await;
     fixture.send_marker(B, 25).await;
-    fixture.store_markers_after(30).await;
-    fixture.store_markers_after(30).await;
+    fixture.pass_periods(1, &[]).await;
     assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
 }
 
@@ -203,8 +210,7 @@ async fn dropped_marker_is_discarded_if_the_series_continues() {
     for (server, seconds) in [(B, 50), (A, 60)] {
         let fixture = with_dropped_marker().await;
         fixture.send(server, seconds).await.unwrap();
-        fixture.store_markers_after(60).await;
-        fixture.store_markers_after(60).await;
+        fixture.pass_periods(4, &[A]).await;
         assert_eq!(fixture.seconds(), [0, 15, 30, seconds]);
     }
 }
