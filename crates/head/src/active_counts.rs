@@ -15,7 +15,7 @@ use crate::MovedSeries;
 use crate::dictionary::{Dictionary, Pair};
 use crate::footprint;
 use crate::group_counts::GroupCounts;
-use crate::ha_dedup::Writer;
+use crate::ha_dedup::{SeriesEnd, Writer};
 use crate::hash_counts::HashCounts;
 use crate::page_activity::INACTIVE;
 use crate::series::Series;
@@ -44,9 +44,7 @@ pub(crate) struct ActiveCounts {
 pub(crate) struct RemovedSeries {
     pub(crate) pairs: Vec<Pair>,
     pub(crate) age: usize,
-    /// The timestamp of the newest sample.
-    pub(crate) newest: i64,
-    pub(crate) writer: Writer,
+    pub(crate) end: SeriesEnd,
     /// The memory that the removal has freed, in bytes.
     pub(crate) footprint: u64,
 }
@@ -62,10 +60,8 @@ struct ReleasedSeries {
     is_reserved: bool,
     /// The labels, unless the series is inactive or was loaded from a manifest.
     labels: Option<SharedLabels>,
-    /// The timestamp of the newest sample, if `labels` is set.
-    newest: i64,
-    /// The sender of the newest sample, if `labels` is set.
-    writer: Writer,
+    /// The newest sample, unless the series is inactive or was loaded from a manifest.
+    end: SeriesEnd,
 }
 
 impl ActiveCounts {
@@ -122,8 +118,9 @@ impl ActiveCounts {
                 let of_pairs: u64 = distinct.map(|pair| footprint::of_pair(&pair.value)).sum();
                 let footprint =
                     footprint::of_released(footprint::of_series(pairs.len()) + of_pairs);
-                let (newest, writer) = (moved.newest, Writer::from_u32(moved.writer));
-                let series = RemovedSeries { pairs, age, newest, writer, footprint };
+                let writer = Writer::from_u32(moved.writer);
+                let end = SeriesEnd { newest: moved.newest, writer, interval: moved.interval };
+                let series = RemovedSeries { pairs, age, end, footprint };
                 self.add_with_labels(hash, series, true);
             }
             _ => {}
@@ -132,15 +129,14 @@ impl ActiveCounts {
 
     /// Records an active series, and charges `removed.footprint` for it.
     fn add_with_labels(&mut self, hash: u64, removed: RemovedSeries, is_reserved: bool) {
-        let RemovedSeries { pairs, age, newest, writer, footprint } = removed;
+        let RemovedSeries { pairs, age, end, footprint } = removed;
         let series = ReleasedSeries {
             age: age as u8,
             is_active: true,
             footprint: u32::try_from(footprint).unwrap_or(u32::MAX),
             is_reserved,
             labels: Some(self.released_pairs.add(pairs)),
-            newest,
-            writer,
+            end,
         };
         self.replace_released(hash, series);
     }
@@ -183,8 +179,8 @@ impl ActiveCounts {
         matchers: &[Matcher],
         range: TimeRange,
     ) {
-        if let Some(ReleasedSeries { labels: Some(labels), newest, .. }) = self.released.get(&hash)
-            && range.contains(*newest)
+        if let Some(ReleasedSeries { labels: Some(labels), end, .. }) = self.released.get(&hash)
+            && range.contains(end.newest)
             && matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
         {
             self.add_released_hash(hash, false);
@@ -207,10 +203,9 @@ impl ActiveCounts {
         reserved.map_or(0, |series| series.footprint.into())
     }
 
-    /// Returns the sender and the timestamp of a released series' newest sample. The writer has no
-    /// server if the sender is unknown.
-    pub(crate) fn released_writer(&self, labels: &Labels) -> Option<(Writer, i64)> {
-        self.find_released(labels).map(|series| (series.writer, series.newest))
+    /// Returns the newest sample of a released series. Its writer has no server if it is unknown.
+    pub(crate) fn released_end(&self, labels: &Labels) -> Option<SeriesEnd> {
+        self.find_released(labels).map(|series| series.end)
     }
 
     /// Returns the state to hand over for a released series, unless its labels are unknown.
@@ -219,8 +214,9 @@ impl ActiveCounts {
         Some(MovedSeries {
             labels: series.labels.as_ref()?.to_labels(),
             age: Some(series.age.into()),
-            newest: series.newest,
-            writer: series.writer.to_u32(),
+            newest: series.end.newest,
+            writer: series.end.writer.to_u32(),
+            interval: series.end.interval,
         })
     }
 

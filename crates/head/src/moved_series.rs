@@ -10,9 +10,9 @@ use varve_model::{HashRange, Labels, TenantId};
 
 use crate::Partition;
 use crate::page_activity::{INACTIVE, age_at};
+use crate::partition::Inner;
 use crate::series::Series;
 use crate::sweep::step;
-use crate::task::Shared;
 use crate::tenant::Tenant;
 
 /// Number of series that are read or added per lock acquisition. It equals the size of a page.
@@ -30,12 +30,15 @@ pub struct MovedSeries {
     pub newest: i64,
     /// The HA server that wrote the newest sample, encoded as in a seal's manifest.
     pub writer: u32,
+    /// The scrape interval in milliseconds. It is 0 unless an HA server writes the series and the
+    /// newest samples have no gaps.
+    pub interval: u32,
 }
 
 /// An iterator over the series that a head hands over. Each item holds the lock once and has up to
 /// 64 series. An item can be empty.
 pub struct MovedSeriesReader {
-    shared: Arc<Shared>,
+    inner: Arc<Inner>,
     tenant: TenantId,
     range: HashRange,
     pages: std::vec::IntoIter<u64>,
@@ -48,13 +51,18 @@ impl Iterator for MovedSeriesReader {
     type Item = Vec<MovedSeries>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (state, range) = (self.shared.state.read(), self.range);
+        let (state, range) = (self.inner.shared.state.read(), self.range);
         let tenant = state.tenants.get(&self.tenant)?;
         if let Some(page) = self.pages.next() {
             let pages = [page];
             let inside = tenant.series.in_pages(&pages).filter(|s| range.contains(s.first_hash()));
-            let moved: Vec<_> = inside.filter_map(|series| tenant.to_moved(series)).collect();
-            return Some(moved);
+            let mut moved: Vec<_> =
+                inside.filter_map(|series| Some((series.hash, tenant.to_moved(series)?))).collect();
+            let term = state.term;
+            // Deduplication takes its own lock before the lock of the state.
+            drop(state);
+            self.inner.ha_dedup.set_intervals(&self.tenant, term, &mut moved);
+            return Some(moved.into_iter().map(|(_, series)| series).collect());
         }
         let released = self.released.get_or_insert_with(|| {
             let hashes = tenant.active.released_labels().map(|(hash, _)| hash);
@@ -78,6 +86,7 @@ impl Tenant {
             age: (age < INACTIVE).then_some(age as u32),
             newest: series.newest,
             writer: series.writer.to_u32(),
+            interval: 0,
         })
     }
 }
@@ -90,7 +99,7 @@ impl Partition {
         let has_series = |one: &&Tenant| one.hash_range().is_some_and(|held| held.overlaps(range));
         let pages = state.tenants.get(tenant).filter(has_series).map(|one| one.series.pages());
         MovedSeriesReader {
-            shared: Arc::clone(&self.inner.shared),
+            inner: Arc::clone(&self.inner),
             tenant: tenant.clone(),
             range,
             pages: pages.unwrap_or_default().into_iter(),

@@ -21,7 +21,7 @@ use crate::buffer::{Buffer, Value};
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::PairId;
 use crate::footprint;
-use crate::ha_dedup::{ServerId, Writer};
+use crate::ha_dedup::{SeriesEnd, ServerId, Writer};
 use crate::hash_counts::HashCounts;
 use crate::hash_index::HashIndex;
 use crate::index::Index;
@@ -233,10 +233,9 @@ impl Tenant {
         self.index.remove(&series.pairs);
         match (hash, pairs) {
             (Some(hash), Some(pairs)) => {
-                let (newest, footprint) = (series.newest, before - self.index.footprint());
-                let removed =
-                    RemovedSeries { pairs, age, newest, writer: series.writer, footprint };
-                self.active.add_released(hash, removed);
+                let end = SeriesEnd { newest: series.newest, writer: series.writer, interval: 0 };
+                let footprint = before - self.index.footprint();
+                self.active.add_released(hash, RemovedSeries { pairs, age, end, footprint });
             }
             (Some(hash), None) => self.active.add_released_hash(hash, false),
             (None, _) => {}

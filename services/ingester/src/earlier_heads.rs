@@ -1,6 +1,6 @@
 //! Reads the samples that other heads stored before a series moved to its current head, so that HA
-//! deduplication continues across splits and partition moves. The gaps that a backlog may fill are
-//! known only from these samples.
+//! deduplication continues across splits and partition moves. Only backlogs and takeovers need
+//! these samples. The [handover](crate::series_handover) is enough for samples that arrive in order.
 //!
 //! The *earlier heads* of a replica are the former groups of its partition, and the groups of the
 //! partitions from which its hash range was split.

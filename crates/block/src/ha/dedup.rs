@@ -131,6 +131,28 @@ impl HaDedup {
         }
     }
 
+    /// Creates the state of a series without reading its samples. `source` has written the newest
+    /// sample, and `interval` is the result of [`HaDedup::steady_interval`] after that sample.
+    pub fn resume_steady(source: u16, newest: i64, interval: u32) -> Self {
+        let mut gapless = GaplessRange::default();
+        gapless.include((interval, 0), interval);
+        let interval = IntervalEstimate::new(Some(interval), true);
+        Self { newest, interval, gapless, source, ..Self::default() }
+    }
+
+    /// Returns the scrape interval, if the series ends with more than one interval without gaps.
+    pub fn steady_interval(&self) -> Option<u32> {
+        let interval = self.interval.get();
+        let is_gapless = [0, interval].iter().all(|age| self.gapless.contains(*age, interval));
+        (self.end == End::Value && is_gapless && !self.interval.is_reordered()).then_some(interval)
+    }
+
+    /// Returns whether `replica` could replace the source with a sample at `time`.
+    pub fn is_takeover(&self, replica: u16, time: i64) -> bool {
+        replica != self.source
+            && self.is_takeover_step(distance(self.newest, time), self.interval.get())
+    }
+
     /// Returns the timestamp of the newest stored sample, or `i64::MIN` if there is none.
     pub fn newest(&self) -> i64 {
         self.newest

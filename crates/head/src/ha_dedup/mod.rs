@@ -8,6 +8,7 @@
 
 mod in_flight;
 mod markers;
+mod series_end;
 mod shipped;
 mod stored;
 mod writer;
@@ -21,6 +22,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::markers::DroppedMarker;
+pub(crate) use self::series_end::SeriesEnd;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
@@ -144,11 +146,12 @@ impl HaDeduplicator {
             // The summary is new, a sender without a replica label has written to the series, or
             // later blocks have been read.
             if summary.newest() == i64::MIN || summary.newest() < stored.newest() {
-                let source = match series {
-                    Some(series) => ha.numbers.source(series, files, released_until),
-                    None => ha.numbers.released_source(tenant, &sent.id),
+                *summary = match series {
+                    Some(series) => {
+                        HaDedup::resume(&stored, ha.numbers.source(series, files, released_until))
+                    }
+                    None => ha.numbers.resume_absent(&stored, SeriesEnd::of(tenant, &sent.id)),
                 };
-                *summary = HaDedup::resume(&stored, source);
             }
             stored.may_be_ahead = series.is_none_or(|s| s.newest < summary.newest());
             let before = sample_counts(sent);
@@ -248,11 +251,14 @@ impl ServerNumbers {
         Some(Source { replica, newest: series.newest, alone_after })
     }
 
-    /// Returns the server that wrote the newest sample of a released or moved series, if it is known.
-    fn released_source(&mut self, tenant: Option<&Tenant>, id: &SeriesId) -> Option<Source> {
-        let SeriesId::New(labels) = id else { return None };
-        let (writer, newest) = tenant?.active.released_writer(labels)?;
-        Some(Source { replica: self.assign(writer.server()?)?, newest, alone_after: newest })
+    /// Returns the summary of a series that the head lacks. `end` is set if it is released or moved.
+    fn resume_absent(&mut self, stored: &StoredSeries<'_>, end: Option<SeriesEnd>) -> HaDedup {
+        let source = end.and_then(|SeriesEnd { newest, writer, .. }| {
+            Some(Source { replica: self.assign(writer.server()?)?, newest, alone_after: newest })
+        });
+        let from_samples = HaDedup::resume(stored, source);
+        let from_end = end.zip(source).and_then(|(end, source)| end.summary(source.replica));
+        from_end.filter(|summary| summary.newest() > from_samples.newest()).unwrap_or(from_samples)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the samples of a batch whose originals may be in shipped blocks or in another head.
 //!
 //! This happens if a server lags so far that the head has released the time of its samples, or if
-//! the series has moved to this head since then.
+//! the series has moved to this head since then and its [`SeriesEnd`] is not enough.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use varve_block::{EncodedChunk, EncodedSeries};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::{HaDeduplicator, HaSender, ServerId, find};
+use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, find};
 use crate::buffer::Buffer;
 use crate::kind::Kind;
 use crate::sealed::Files;
@@ -69,9 +69,8 @@ impl HaDeduplicator {
         let tenants = self.tenants.lock();
         let (state, failures) = (state.read(), self.sequencer.failures());
         let ha = tenants.get(&batch.tenant).filter(|ha| ha.is_current(state.term, failures));
-        let server = ha
-            .and_then(|ha| ha.numbers.0.get(&ServerId::of(sender.server)))
-            .map_or(u16::MAX, |n| *n);
+        let id = ServerId::of(sender.server);
+        let server = ha.and_then(|ha| ha.numbers.0.get(&id)).map_or(u16::MAX, |n| *n);
         let tenant = state.tenants.get(&batch.tenant);
         let released_until = released_until(tenant);
         let until = released_until.max(sender.shipped.earlier_heads_until());
@@ -95,9 +94,11 @@ impl HaDeduplicator {
                 Some(known) if !known.needs_history(server, time) => false,
                 Some(known) if time > known.newest() => lacks(known.newest()),
                 Some(_) => time <= released_until || lacks(time),
-                None => {
-                    time <= released_until || lacks(series.map_or(time, |s| time.min(s.newest)))
-                }
+                None if time <= released_until => true,
+                None => match series {
+                    Some(series) => lacks(time.min(series.newest)),
+                    None => !SeriesEnd::of(tenant, &sent.id).is_some_and(|e| e.decides(id, time)),
+                },
             };
             // A read can replace the summary, so it must also cover the samples that the summary
             // would have decided.

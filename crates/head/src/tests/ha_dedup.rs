@@ -242,15 +242,18 @@ async fn duplicate_is_acknowledged_only_if_the_original_is_durable() {
 
 /// A source without blocks that records whether it was read.
 #[derive(Default)]
-struct ReadDetector(AtomicBool);
+struct ReadDetector {
+    has_earlier_heads: bool,
+    was_read: AtomicBool,
+}
 
 impl ShippedSamples for ReadDetector {
     fn earlier_heads_until(&self) -> i64 {
-        i64::MIN
+        if self.has_earlier_heads { i64::MAX } else { i64::MIN }
     }
 
     fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
-        self.0.store(true, Ordering::Relaxed);
+        self.was_read.store(true, Ordering::Relaxed);
         ready(Vec::new()).boxed()
     }
 }
@@ -268,5 +271,43 @@ async fn released_window_is_read_after_a_backlog_has_released_many_older_ones() 
     let blocks = ReadDetector::default();
     let context = AppendContext { ha_server: Some(B), shipped: &blocks, memory: None };
     fixture.partition.append(scrape(605).encode(), AppendLimits::default(), context).await.unwrap();
-    assert!(blocks.0.into_inner(), "the sample was not compared with the blocks");
+    assert!(blocks.was_read.into_inner(), "the sample was not compared with the blocks");
+}
+
+/// Sends `before` from server A to one head, hands the series over, and sends `after` to the new
+/// head. Returns the timestamps in the new head, and whether it has read the earlier head.
+async fn send_across_handover(before: &[i64], after: &[(u64, i64)]) -> (Vec<i64>, bool) {
+    let (old, new) = (Fixture::new(1).await, Fixture::new(2).await);
+    for seconds in before {
+        old.send(A, *seconds).await.unwrap();
+    }
+    old.hand_over(&new, HashRange::ALL);
+    let earlier = ReadDetector { has_earlier_heads: true, ..ReadDetector::default() };
+    for (server, seconds) in after {
+        let context = AppendContext { ha_server: Some(*server), shipped: &earlier, memory: None };
+        let batch = scrape(*seconds).encode();
+        new.partition.append(batch, AppendLimits::default(), context).await.unwrap();
+    }
+    (new.seconds(), earlier.was_read.into_inner())
+}
+
+#[tokio::test]
+async fn samples_in_order_are_deduplicated_after_a_handover_without_a_read() {
+    for after in [
+        [(A, 90), (B, 95), (A, 105), (B, 110)],
+        [(B, 80), (A, 90), (B, 95), (A, 105)],
+        [(B, 65), (A, 90), (B, 80), (A, 105)],
+    ] {
+        let result = send_across_handover(&[30, 45, 60, 75], &after).await;
+        assert_eq!(result, (vec![90, 105], false), "{after:?}");
+    }
+}
+
+#[tokio::test]
+async fn backlog_takeover_and_recent_gap_read_the_earlier_head_after_a_handover() {
+    let steady = [60, 120, 180, 240];
+    for (before, seconds) in [(steady, 65), (steady, 305), ([30, 45, 60, 240], 230)] {
+        let (_, was_read) = send_across_handover(&before, &[(B, seconds)]).await;
+        assert!(was_read, "{before:?}, then {seconds}");
+    }
 }

@@ -24,7 +24,7 @@ impl Fixture {
         self.partition.append(batch.encode(), limits.clone(), context).await.unwrap().samples
     }
 
-    fn hand_over(&self, to: &Self, range: HashRange) {
+    pub(super) fn hand_over(&self, to: &Self, range: HashRange) {
         for series in self.partition.moved_series(&tenant("t"), range) {
             to.partition.add_moved_series(&tenant("t"), &series);
         }

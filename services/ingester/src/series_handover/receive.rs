@@ -144,8 +144,9 @@ impl Ingester {
 
 fn add_frame(partition: &Partition, tenant: &TenantId, frame: v1::HandOverFrame) -> Result<()> {
     let mut series = Vec::with_capacity(frame.series.len());
-    for v1::MovedSeries { labels, age, newest, writer } in frame.series {
-        series.push(MovedSeries { labels: convert::read_labels(&labels)?, age, newest, writer });
+    for v1::MovedSeries { labels, age, newest, writer, interval } in frame.series {
+        let labels = convert::read_labels(&labels)?;
+        series.push(MovedSeries { labels, age, newest, writer, interval });
     }
     partition.add_moved_series(tenant, &series);
     Ok(())

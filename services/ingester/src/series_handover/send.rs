@@ -53,9 +53,10 @@ fn next_frame(reader: &mut MovedSeriesReader) -> Option<v1::HandOverFrame> {
     let (mut frame, mut bytes) = (None::<v1::HandOverFrame>, 0);
     for item in reader.take(MAX_FRAME_ITEMS) {
         let series = &mut frame.get_or_insert_default().series;
-        for MovedSeries { labels, age, newest, writer } in item {
+        for MovedSeries { labels, age, newest, writer, interval } in item {
             bytes += labels.as_bytes().len();
-            series.push(v1::MovedSeries { labels: convert::labels(&labels), age, newest, writer });
+            let labels = convert::labels(&labels);
+            series.push(v1::MovedSeries { labels, age, newest, writer, interval });
         }
         if bytes >= FRAME_BYTES {
             break;

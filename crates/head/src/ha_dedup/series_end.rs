@@ -1,0 +1,64 @@
+//! The newest end of a series that has left its head. It lets the next head deduplicate samples that
+//! arrive in order, without reading the stored samples.
+
+use varve_block::ha::HaDedup;
+use varve_model::TenantId;
+use varve_wire::batch::SeriesId;
+
+use super::{HaDeduplicator, ServerId, Writer};
+use crate::MovedSeries;
+use crate::tenant::Tenant;
+
+/// The newest sample of a released or moved series.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SeriesEnd {
+    /// The timestamp of the sample.
+    pub(crate) newest: i64,
+    pub(crate) writer: Writer,
+    /// The [steady interval](HaDedup::steady_interval) before the sample, or 0 if it is unknown.
+    pub(crate) interval: u32,
+}
+
+impl SeriesEnd {
+    /// Returns the end of a batch's series, if the head has recently released or received it.
+    pub(super) fn of(tenant: Option<&Tenant>, id: &SeriesId) -> Option<Self> {
+        let SeriesId::New(labels) = id else { return None };
+        tenant?.active.released_end(labels)
+    }
+
+    /// Returns the summary of the series, in which its writer has the number `source`. Returns
+    /// `None` if the interval is unknown.
+    pub(super) fn summary(self, source: u16) -> Option<HaDedup> {
+        (self.interval > 0).then(|| HaDedup::resume_steady(source, self.newest, self.interval))
+    }
+
+    /// Returns whether a sample of `server` at `time` needs no comparison with stored samples.
+    pub(super) fn decides(self, server: ServerId, time: i64) -> bool {
+        const WRITER: u16 = 1;
+        let Some((writer, summary)) = self.writer.server().zip(self.summary(WRITER)) else {
+            return false;
+        };
+        let replica = WRITER + u16::from(server != writer);
+        // The writer may have sent another sample to the earlier head after the handover.
+        !summary.is_takeover(replica, time) && !summary.needs_history(replica, time)
+    }
+}
+
+impl HaDeduplicator {
+    /// Sets the known intervals of series that are handed over. Each series is given with its label
+    /// hash, and was read in the log term `term`.
+    pub(crate) fn set_intervals(
+        &self,
+        id: &TenantId,
+        term: u64,
+        series: &mut [(u64, MovedSeries)],
+    ) {
+        let tenants = self.tenants.lock();
+        let failures = self.sequencer.failures();
+        let Some(ha) = tenants.get(id).filter(|ha| ha.is_current(term, failures)) else { return };
+        for (hash, moved) in series {
+            let summary = ha.summaries.get(&*hash).filter(|known| known.newest() == moved.newest);
+            moved.interval = summary.and_then(HaDedup::steady_interval).unwrap_or(0);
+        }
+    }
+}
