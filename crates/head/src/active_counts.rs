@@ -58,7 +58,8 @@ struct ReleasedSeries {
     footprint: u32,
     /// Whether the series may use the reserve of the series memory when it returns.
     is_reserved: bool,
-    /// The labels, unless the series is inactive or was loaded from a manifest.
+    /// The labels, unless the series is inactive, was loaded from a manifest, or was handed over
+    /// while memory was scarce.
     labels: Option<SharedLabels>,
     /// The newest sample, unless the series is inactive or was loaded from a manifest.
     end: SeriesEnd,
@@ -102,15 +103,20 @@ impl ActiveCounts {
     }
 
     /// Records a series that another head has handed over, and that this head lacks. An existing
-    /// record is kept, unless a restart has dropped its labels.
-    pub(crate) fn add_moved(&mut self, moved: &MovedSeries) {
+    /// record is kept, unless it is active and lacks its labels.
+    pub(crate) fn add_moved(&mut self, moved: &MovedSeries, keeps_labels: bool) {
         let hash = moved.labels.hash64();
         let age = moved.age.map(|age| age as usize).filter(|age| *age < INACTIVE);
-        let lacks_labels =
-            self.released.get(&hash).map(|known| known.is_active && known.labels.is_none());
-        match (age, lacks_labels) {
-            (None, None) => self.add_released_hash(hash, false),
-            (Some(age), None | Some(true)) => {
+        let is_final = |known: &ReleasedSeries| !known.is_active || known.labels.is_some();
+        if self.released.get(&hash).is_some_and(|known| age.is_none() || is_final(known)) {
+            return;
+        }
+        let writer = Writer::from_u32(moved.writer);
+        let end = SeriesEnd { newest: moved.newest, writer, interval: moved.interval };
+        let empty =
+            ReleasedSeries { footprint: footprint::RECORD_BYTES, ..ReleasedSeries::default() };
+        match age {
+            Some(age) if keeps_labels => {
                 let pair =
                     |(name, value): (&str, &str)| Pair { name: name.into(), value: value.into() };
                 let pairs: Vec<Pair> = moved.labels.iter().map(pair).collect();
@@ -118,12 +124,15 @@ impl ActiveCounts {
                 let of_pairs: u64 = distinct.map(|pair| footprint::of_pair(&pair.value)).sum();
                 let footprint =
                     footprint::of_released(footprint::of_series(pairs.len()) + of_pairs);
-                let writer = Writer::from_u32(moved.writer);
-                let end = SeriesEnd { newest: moved.newest, writer, interval: moved.interval };
-                let series = RemovedSeries { pairs, age, end, footprint };
-                self.add_with_labels(hash, series, true);
+                self.add_with_labels(hash, RemovedSeries { pairs, age, end, footprint }, true);
             }
-            _ => {}
+            Some(age) => {
+                let age = age as u8;
+                let series =
+                    ReleasedSeries { age, is_active: true, is_reserved: true, end, ..empty };
+                self.replace_released(hash, series);
+            }
+            None => self.replace_released(hash, empty),
         }
     }
 

@@ -27,6 +27,8 @@ const PAIR_BYTES: u64 = 200;
 const ENTRY_BYTES: u64 = 500;
 /// Copies of each distinct text: one in the head, and the others in the block writer.
 const TEXT_COPIES: u64 = 6;
+/// Bytes for the record of a moved series without its labels.
+pub(crate) const RECORD_BYTES: u32 = 96;
 /// Approximate ratio of the footprint of a series to the memory of its labels alone.
 const FOOTPRINT_PER_LABELS: u64 = 3;
 

@@ -110,7 +110,10 @@ impl Partition {
     /// Records series that another head has handed over, except the series that this head knows.
     /// An active series counts toward the series limits of this replica, which do not refuse it. The
     /// records expire after at most 20 minutes, and the next seal stores only their hashes.
-    pub fn add_moved_series(&self, tenant: &TenantId, series: &[MovedSeries]) {
+    ///
+    /// The records are charged to [`Partition::series_memory`]. Without `keeps_labels`, each takes
+    /// less than 100 bytes, but the series does not count toward the limits per metric and group.
+    pub fn add_moved_series(&self, tenant: &TenantId, series: &[MovedSeries], keeps_labels: bool) {
         let shared = &self.inner.shared;
         for chunk in series.chunks(SERIES_PER_LOCK) {
             step(&shared.state, |state| {
@@ -119,7 +122,7 @@ impl Partition {
                 let before = receiver.head_memory();
                 for moved in chunk {
                     if receiver.find(&moved.labels).is_none() {
-                        receiver.active.add_moved(moved);
+                        receiver.active.add_moved(moved, keeps_labels);
                     }
                 }
                 state.memory.replace(before, receiver.head_memory());

@@ -26,7 +26,7 @@ impl Fixture {
 
     pub(super) fn hand_over(&self, to: &Self, range: HashRange) {
         for series in self.partition.moved_series(&tenant("t"), range) {
-            to.partition.add_moved_series(&tenant("t"), &series);
+            to.partition.add_moved_series(&tenant("t"), &series, true);
         }
     }
 
@@ -119,4 +119,15 @@ async fn handover_after_a_restart_restores_the_counts_per_metric() {
     assert_eq!(new.counted_series(), 201);
     old.hand_over(&new, HashRange::ALL);
     assert_eq!(new.write_all(&metric("m", 200..300), 1.0, &limits(210, &[])).await, 10);
+}
+
+#[tokio::test]
+async fn series_without_labels_need_little_memory_and_are_never_refused() {
+    let (old, new) = heads().await;
+    for series in old.partition.moved_series(&tenant("t"), HashRange::ALL) {
+        new.partition.add_moved_series(&tenant("t"), &series, false);
+    }
+    assert_eq!(new.counted_series(), 200);
+    assert!((1..200 * 100).contains(&new.partition.series_memory()));
+    assert_eq!(new.write_all(&metric("m", 0..200), 1.0, &limits(5, &[])).await, 200);
 }

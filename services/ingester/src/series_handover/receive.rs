@@ -90,8 +90,11 @@ impl Ingester {
                 return Ok(());
             };
             let (frame, partition, id) = (frame?, Arc::clone(&hosted.partition), tenant.clone());
-            let add = move || add_frame(&partition, &id, frame);
-            paced(CpuShare::of(tenant.as_str()), "series handover", add).await?;
+            let ingester = self.clone();
+            let add = move || ingester.add_frame(&partition, &id, frame);
+            if !paced(CpuShare::of(tenant.as_str()), "series handover", add).await? {
+                return Err("the series memory is full (ingester.max_series_memory)".into());
+            }
             progress.send_replace(Instant::now());
         }
     }
@@ -140,14 +143,23 @@ impl Ingester {
         let mut client = IngestClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         Ok(client.hand_over(request).await?.into_inner().boxed())
     }
-}
 
-fn add_frame(partition: &Partition, tenant: &TenantId, frame: v1::HandOverFrame) -> Result<()> {
-    let mut series = Vec::with_capacity(frame.series.len());
-    for v1::MovedSeries { labels, age, newest, writer, interval } in frame.series {
-        let labels = convert::read_labels(&labels)?;
-        series.push(MovedSeries { labels, age, newest, writer, interval });
+    /// Adds the series of a frame to `partition`. Returns `false` if the node has no memory for them.
+    fn add_frame(
+        &self,
+        partition: &Partition,
+        tenant: &TenantId,
+        frame: v1::HandOverFrame,
+    ) -> Result<bool> {
+        let mut series = Vec::with_capacity(frame.series.len());
+        for v1::MovedSeries { labels, age, newest, writer, interval } in frame.series {
+            let labels = convert::read_labels(&labels)?;
+            series.push(MovedSeries { labels, age, newest, writer, interval });
+        }
+        let Some(keeps_labels) = self.has_memory_for_moved_labels() else {
+            return Ok(series.is_empty());
+        };
+        partition.add_moved_series(tenant, &series, keeps_labels);
+        Ok(true)
     }
-    partition.add_moved_series(tenant, &series);
-    Ok(())
 }

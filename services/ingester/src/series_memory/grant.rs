@@ -106,6 +106,15 @@ impl Ingester {
         NodeMemory { limit: pool.limit(), current, retiring: pool.used().saturating_sub(current) }
     }
 
+    /// Returns whether the records of handed-over series may keep their labels, or `None` if this
+    /// node has no memory for records. Labels must not use up the reserve, because their series may
+    /// never arrive.
+    pub(crate) fn has_memory_for_moved_labels(&self) -> Option<bool> {
+        let topology = Arc::clone(&self.topology.borrow());
+        let node = self.own_memory(&self.current_replicas(&topology));
+        (node.free_now() > 0).then(|| node.current + node.retiring < node.threshold())
+    }
+
     /// Returns the series memory of each node in the group of `replica`. A peer that has sent no
     /// report, such as a node of release 0.1, is assumed to equal this node.
     fn group_memory(
