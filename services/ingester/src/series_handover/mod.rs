@@ -5,6 +5,7 @@
 //! survives a leader change or a restart. The handover runs in the background. This module decides
 //! how long appends wait for it.
 
+mod listing;
 mod receive;
 mod send;
 

@@ -26,10 +26,14 @@ use crate::shipped_reads::ReadError;
 
 /// Timeout for a group to start its response, and for each frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between attempts while appends may be waiting for the handover.
-const SHORT_RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Pause between later attempts.
-const LONG_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Initial pause between requests to a member of a group. It doubles with each request.
+const MIN_MEMBER_BACKOFF: Duration = Duration::from_millis(25);
+/// Maximum pause between requests to a member of a group.
+const MAX_MEMBER_BACKOFF: Duration = Duration::from_millis(400);
+/// Initial pause after a group has failed. It doubles with each failure.
+const MIN_GROUP_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum pause after a group has failed.
+const MAX_GROUP_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Ingester {
     /// Receives a tenant's series from all earlier heads of `hosted`, and retries until every head
@@ -40,7 +44,7 @@ impl Ingester {
         tenant: &TenantId,
         progress: &watch::Sender<Instant>,
     ) {
-        let (started, mut received, mut has_warned) = (Instant::now(), BTreeSet::new(), false);
+        let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
         while self.is_current(hosted) {
             let mut failure = None;
             // The first record of a series is kept, and the latest heads come first.
@@ -54,16 +58,15 @@ impl Ingester {
                 }
             }
             let Some(error) = failure else { return };
-            let is_late = started.elapsed() >= STALL_TIMEOUT;
-            if is_late && !has_warned {
-                has_warned = true;
+            if backoff == MIN_GROUP_BACKOFF {
                 tracing::warn!(
                     %tenant, partition = hosted.id, %error,
                     "failed to receive series from an earlier partition, retrying; moved series may \
                      be refused if a series limit is reached"
                 );
             }
-            sleep(if is_late { LONG_RETRY_PAUSE } else { SHORT_RETRY_PAUSE }).await;
+            sleep(backoff).await;
+            backoff = MAX_GROUP_BACKOFF.min(backoff * 2);
         }
     }
 
@@ -100,7 +103,7 @@ impl Ingester {
     }
 
     /// Returns the response of the first member that has all entries of `group`. Returns `None` if
-    /// the group has no series or cannot send them.
+    /// the group has no data.
     async fn request_from_group(
         &self,
         group: &Group,
@@ -109,28 +112,46 @@ impl Ingester {
         let mut responses = FuturesUnordered::new();
         for member in &group.members {
             if !member.is_removed() {
-                responses.push(self.request_from_member(member, scope));
+                responses.push(self.request_with_retries(group.partition, member, scope));
             }
         }
-        let (mut without_data, mut is_supported) = (0, true);
+        let mut without_data = 0;
         let mut failure = Status::unavailable("too few replicas of the group are left");
         while let Some(response) = responses.next().await {
             match response {
                 Ok(frames) => return Ok(Some(frames)),
                 Err(status) if status.code() == Code::NotFound => without_data += 1,
-                // The leader may be a node of release 0.1.0.
-                Err(status) if status.code() == Code::Unimplemented => is_supported = false,
                 Err(status) => failure = status,
             }
             if without_data > group.members.len() / 2 {
                 return Ok(None);
             }
         }
-        if is_supported { Err(failure) } else { Ok(None) }
+        Err(failure)
+    }
+
+    /// Retries a member for as long as appends wait. The retries do not depend on the other members,
+    /// so an unreachable member does not delay the response of a newly elected leader.
+    async fn request_with_retries(
+        &self,
+        partition: u32,
+        member: &GroupMember,
+        scope: &v1::Scope,
+    ) -> Result<HandoverFrames, Status> {
+        let (deadline, mut backoff) = (Instant::now() + STALL_TIMEOUT, MIN_MEMBER_BACKOFF);
+        loop {
+            match self.request_from_member(partition, member, scope).await {
+                Err(status) if status.code() != Code::NotFound && Instant::now() < deadline => {}
+                response => return response,
+            }
+            sleep(backoff).await;
+            backoff = MAX_MEMBER_BACKOFF.min(backoff * 2);
+        }
     }
 
     async fn request_from_member(
         &self,
+        partition: u32,
         member: &GroupMember,
         scope: &v1::Scope,
     ) -> Result<HandoverFrames, Status> {
@@ -141,7 +162,12 @@ impl Ingester {
         let channel = self.pool.channel(&member.address);
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut client = IngestClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        Ok(client.hand_over(request).await?.into_inner().boxed())
+        match client.hand_over(request).await {
+            Ok(response) => return Ok(response.into_inner().boxed()),
+            Err(status) if status.code() == Code::Unimplemented => {}
+            Err(status) => return Err(status),
+        }
+        self.list_series(partition, member, scope).await
     }
 
     /// Adds the series of a frame to `partition`. Returns `false` if the node has no memory for them.

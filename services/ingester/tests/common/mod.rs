@@ -39,6 +39,8 @@ pub type Content = BTreeMap<String, Vec<(i64, f64)>>;
 pub struct Node {
     pub config: Config,
     pub topology: watch::Sender<Arc<Topology>>,
+    /// The network on which the ingester reaches [`Address::Local`].
+    pub network: Arc<LocalNetwork>,
     pub disk: SimDisk,
     pub store: FaultyStore,
     pub catalog: Arc<Catalog>,
@@ -101,6 +103,7 @@ impl Node {
                 ..Config::default()
             },
             topology: watch::Sender::new(topology(partitions)),
+            network: Arc::new(LocalNetwork::new()),
             disk: SimDisk::new(1),
             store,
             catalog: Arc::new(catalog),
@@ -122,7 +125,7 @@ impl Node {
             data_dir: self.scratch.path().to_owned(),
             topology: self.topology.subscribe(),
             address: here(),
-            pool: no_network(),
+            pool: Arc::new(Pool::new(RpcConfig::default(), Arc::clone(&self.network))),
             catalog: Arc::clone(&self.catalog),
             clock: self.clock.clone(),
             disk: Arc::new(self.disk.clone()),
