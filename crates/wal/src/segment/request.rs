@@ -90,6 +90,9 @@ impl Request {
     /// Sends the result to the caller. The caller may have stopped waiting.
     pub(super) fn respond(self, result: Result<Position, LogError>, metrics: &Metrics) {
         metrics.queue_bytes.sub(i64::try_from(self.operation.bytes()).unwrap_or(i64::MAX));
+        if let (Operation::Append { .. }, Err(LogError::Full { .. })) = (&self.operation, &result) {
+            metrics.refused_full.inc();
+        }
         drop(self.permit);
         let _ = self.done.send(result);
     }

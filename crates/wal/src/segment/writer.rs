@@ -147,7 +147,6 @@ impl Writer {
             if let Some(error) = refusal
                 && let Some(request) = requests.pop_front()
             {
-                self.shared.config.metrics.refused_full.inc();
                 self.refuse(request, &mut requests, &error);
             }
         }

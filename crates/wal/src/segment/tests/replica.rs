@@ -1,11 +1,13 @@
 //! Tests for the [`Replica`] operations that Raft relies on.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use varve_disk::SimDisk;
 use varve_model::ErrorKind;
 
-use super::{append, open, read, segment_count};
-use crate::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica, Vote};
+use super::{append, dir, open, read, segment_count, small};
+use crate::{EntryKind, LogError, LogEvent, PartitionLog, Position, Replica, SegmentLog, Vote};
 
 fn at(term: u64, index: u64) -> Position {
     Position { term, index }
@@ -178,4 +180,24 @@ async fn reads_are_bounded_by_range_and_bytes() {
     }
     assert_eq!(log.read(21..30, 1).await.unwrap(), []);
     assert_eq!(log.read(5..5, 1).await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn each_entry_that_a_full_disk_refuses_is_counted() {
+    let (disk, config) = (SimDisk::new(1), small());
+    let refused = config.metrics.refused_full.clone();
+    let log = SegmentLog::open(Arc::new(disk.clone()), dir(), config).unwrap().replica(1);
+    assert!(matches!(append_at(&log, &[(1, 1)], 32 << 10).await, Err(LogError::TooLarge { .. })));
+    assert_eq!(refused.get(), 0);
+    disk.set_capacity(2 * (32 << 10) + 100);
+    let mut next = 1;
+    while append_at(&log, &[(1, next)], 5000).await.is_ok() {
+        next += 1;
+    }
+    assert_eq!(refused.get(), 1);
+    let result = append_at(&log, &[(1, next), (1, next + 1), (1, next + 2)], 5000).await;
+    assert!(matches!(result, Err(LogError::Full { .. })), "{result:?}");
+    // The call returns at its first failure, so wait for a later request.
+    log.purge(1).await.unwrap();
+    assert_eq!(refused.get(), 4);
 }
