@@ -33,7 +33,7 @@ pub struct RefusalSummary {
     /// Number of refused samples that have the timestamp of a stored sample but a different value.
     /// Included in `samples`.
     pub duplicates: u64,
-    /// Number of refused exemplars whose series was accepted.
+    /// Number of refused exemplars.
     pub exemplars: u64,
     /// Human-readable counts, reasons and the first few examples. Empty if nothing was refused.
     /// Refused metadata is reported here even though no sample is lost.

@@ -288,12 +288,11 @@ impl Forwarder<'_> {
         }
         self.reached_limits.record(self.tenant, &r.refusals);
         for refusal in &r.refusals {
-            let origin = pending.origins.get(refusal.series as usize);
-            self.refuse(refusal, origin, out);
+            self.refuse(refusal, pending, out);
         }
     }
 
-    fn refuse(&self, refusal: &Refusal, origin: Option<&Origin>, out: &mut Outcome) {
+    fn refuse(&self, refusal: &Refusal, pending: &Pending, out: &mut Outcome) {
         let reason = Reason::from_proto(refusal.reason);
         let is_whole_series = matches!(
             reason,
@@ -303,10 +302,13 @@ impl Forwarder<'_> {
                 | Reason::MemoryLimit
         );
         let time = Some(refusal.timestamp).filter(|_| !is_whole_series);
+        let (index, count) = (refusal.series as usize, u64::from(refusal.count));
+        let position = (pending.origins.get(index).map(|o| o.ordinal), time);
+        out.refusals.add(reason, count, position, || refusal.detail.clone());
         if reason == Reason::ExemplarTooOld {
-            out.refusals.exemplars += u64::from(refusal.count);
+            out.refusals.mark_exemplars(reason, count);
+        } else if is_whole_series && let Some(series) = pending.batch.series.get(index) {
+            out.refusals.mark_exemplars(reason, count.min(series.exemplars.len() as u64));
         }
-        let position = (origin.map(|o| o.ordinal), time);
-        out.refusals.add(reason, u64::from(refusal.count), position, || refusal.detail.clone());
     }
 }

@@ -178,6 +178,7 @@ impl Planner<'_> {
                         Err((reason, detail)) => {
                             let time = first_time(raw);
                             plan.refusals.add(reason, count, (Some(ordinal), time), || detail);
+                            plan.refusals.mark_exemplars(reason, count - samples);
                             return Ok(());
                         }
                     }

@@ -155,14 +155,15 @@ pub(crate) struct Refusal {
 /// All refusals of one request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Refusals {
+    /// The numbers of refused samples, exemplars and metadata entries.
     pub(crate) counts: BTreeMap<Reason, u64>,
-    /// The number of exemplars included in `counts`.
-    pub(crate) exemplars: u64,
+    /// The numbers of exemplars included in `counts`.
+    exemplars: BTreeMap<Reason, u64>,
     pub(crate) examples: Vec<Refusal>,
 }
 
 impl Refusals {
-    /// Records `count` refused samples of a series. `detail` is called only if the refusal is kept
+    /// Records `count` refused items of a series. `detail` is called only if the refusal is kept
     /// as an example for the response.
     pub(crate) fn add(
         &mut self,
@@ -177,6 +178,11 @@ impl Refusals {
         }
     }
 
+    /// Records that `count` of the items that were added with `reason` are exemplars.
+    pub(crate) fn mark_exemplars(&mut self, reason: Reason, count: u64) {
+        *self.exemplars.entry(reason).or_default() += count;
+    }
+
     /// Returns whether a refusal with this reason should be kept as an example.
     fn needs_example(&self, reason: Reason) -> bool {
         self.examples.len() < MAX_EXAMPLES && self.examples.iter().all(|r| r.reason != reason)
@@ -186,7 +192,9 @@ impl Refusals {
         for (reason, count) in other.counts {
             *self.counts.entry(reason).or_default() += count;
         }
-        self.exemplars += other.exemplars;
+        for (reason, count) in other.exemplars {
+            self.mark_exemplars(reason, count);
+        }
         for refused in other.examples {
             if self.needs_example(refused.reason) {
                 self.examples.push(refused);
@@ -194,11 +202,13 @@ impl Refusals {
         }
     }
 
-    /// Returns the counts by reason, without the reasons that apply to exemplars or metadata.
+    /// Returns the numbers of refused float and histogram samples by reason.
     pub(crate) fn of_samples(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let others = [Reason::InvalidExemplar, Reason::ExemplarTooOld, Reason::InvalidMetadata];
-        let counts = self.counts.iter().filter(move |(reason, _)| !others.contains(reason));
-        counts.map(|(reason, count)| (reason.as_str(), *count))
+        self.counts.iter().filter_map(|(reason, items)| {
+            let samples = items - self.exemplars.get(reason).copied().unwrap_or(0);
+            (samples > 0 && *reason != Reason::InvalidMetadata)
+                .then_some((reason.as_str(), samples))
+        })
     }
 
     pub(crate) fn total(&self) -> u64 {
@@ -209,10 +219,11 @@ impl Refusals {
         self.counts.is_empty()
     }
 
-    /// Returns the number of refused samples. If a whole series was refused, this includes its
-    /// exemplars.
     pub(crate) fn samples(&self) -> u64 {
-        let metadata = self.counts.get(&Reason::InvalidMetadata).copied().unwrap_or(0);
-        self.total() - metadata - self.exemplars
+        self.of_samples().map(|(_, count)| count).sum()
+    }
+
+    pub(crate) fn exemplars(&self) -> u64 {
+        self.exemplars.values().sum()
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn written(
         refused: RefusalSummary {
             samples: refusals.samples(),
             duplicates: refusals.counts.get(&Reason::Duplicate).copied().unwrap_or(0),
-            exemplars: refusals.exemplars,
+            exemplars: refusals.exemplars(),
             message: message(refusals, request, fingerprints),
         },
         failure,

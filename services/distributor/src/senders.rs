@@ -236,8 +236,8 @@ impl Senders {
             // Attribute refusals to the sender with the most samples. A request almost always has
             // only one sender.
             if Some(*number) == largest && !refusals.is_empty() {
-                for (reason, count) in &refusals.counts {
-                    *stats.refused.entry(reason.as_str()).or_default() += count;
+                for (reason, count) in refusals.of_samples() {
+                    *stats.refused.entry(reason).or_default() += count;
                 }
                 message.clone_into(&mut stats.last_refusal);
             }

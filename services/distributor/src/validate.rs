@@ -199,23 +199,23 @@ pub(crate) fn exemplars(
     ordinal: u32,
     refusals: &mut Refusals,
 ) -> Vec<Exemplar> {
-    let sent = raw.len();
-    let mut out = Vec::with_capacity(sent);
+    let mut out = Vec::with_capacity(raw.len());
     for RawExemplar { time, value, labels } in raw.drain(..) {
-        let position = (Some(ordinal), Some(time));
+        let mut refuse = |reason: Reason, detail: &dyn Fn() -> String| {
+            refusals.add(reason, 1, (Some(ordinal), Some(time)), detail);
+            refusals.mark_exemplars(reason, 1);
+        };
         if let Some(r) = times.refusal_reason(time) {
-            refusals.add(r, 1, position, || times.detail(r, time));
+            refuse(r, &|| times.detail(r, time));
             continue;
         }
         match labels {
-            Err(e) => {
-                refusals.add(Reason::InvalidExemplar, 1, position, || format!("exemplar {e}"));
-            }
+            Err(e) => refuse(Reason::InvalidExemplar, &|| format!("exemplar {e}")),
             Ok(labels) => {
                 let runes: usize =
                     labels.iter().map(|(n, v)| n.chars().count() + v.chars().count()).sum();
                 if runes > MAX_EXEMPLAR_RUNES {
-                    refusals.add(Reason::InvalidExemplar, 1, position, || {
+                    refuse(Reason::InvalidExemplar, &|| {
                         format!(
                             "exemplar labels have {runes} characters in total, the limit is \
                              {MAX_EXEMPLAR_RUNES}"
@@ -227,7 +227,6 @@ pub(crate) fn exemplars(
             }
         }
     }
-    refusals.exemplars += (sent - out.len()) as u64;
     out
 }
 

@@ -313,3 +313,26 @@ async fn request_that_times_out_in_the_queue_is_not_decoded() {
     assert!(second.message.contains("(distributor.max_concurrent)"), "{}", second.message);
     assert_eq!(harness.metric("varve_distributor_received_samples_total"), 1.0);
 }
+
+#[tokio::test]
+async fn refused_exemplars_are_not_counted_as_samples() {
+    let trace = [("trace_id", "abc")];
+    let request = Request::default()
+        .float(UP, NOW, 1.0)
+        .exemplar(&trace, NOW + 3_600_000)
+        .float(DOWN, NOW, 1.0)
+        .exemplar(&trace, NOW)
+        .exemplar(&trace, NOW + 1)
+        .float(&[("job", "unnamed")], NOW, 1.0)
+        .exemplar(&trace, NOW);
+    for protocol in PROTOCOLS {
+        let harness = harness(LimitsPatch { max_series: Some(1), ..LimitsPatch::default() });
+        let reply = harness.send(protocol, &request).await;
+        assert_eq!((written(&reply), reply.refused_exemplars), (("refused", 1, 0, 0), 4));
+        let usage = harness.distributor.tenants.usage.snapshot();
+        let rejected = usage["team-1"].rejected_samples.iter();
+        let mut rejected: Vec<_> = rejected.map(|(reason, n)| (reason.as_str(), *n)).collect();
+        rejected.sort_unstable();
+        assert_eq!(rejected, [("missing_metric_name", 1), ("series_limit", 1)]);
+    }
+}
