@@ -82,6 +82,41 @@ fn label_collision_and_sender_down_alerts_fire() {
 }
 
 #[test]
+fn alternating_process_start_times_raise_the_collision_alert() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path());
+    let varve = varve.config("ruler: {sender_down_after: 20s}\n").started();
+    // Writes ten minutes of scrapes. `offset` returns the change of the start time in seconds.
+    let write = |cluster: &str, offset: fn(i64) -> i64| {
+        let now = SystemClock.now_ms();
+        let scrape = |n: i64| (now - (40 - n) * 15_000, (1_700_000_000 + offset(n)) as f64);
+        let labels =
+            [("__name__", "process_start_time_seconds"), ("cluster", cluster), ("job", "node")];
+        let scrapes = series(&labels, &(0..=40).map(scrape).collect::<Vec<_>>());
+        assert_eq!(send(&varve.write_url(), "anonymous", body(vec![scrapes])).status, 204);
+    };
+    write("restarting", |n| n / 5 * 75);
+    write("drifting", |n| n % 2 + n / 20 * 500);
+    write("failover", |n| if (15..25).contains(&n) { -500 } else { 0 });
+    write("colliding", |n| n % 2 * 500);
+
+    let timeout = Duration::from_secs(60);
+    let rule = wait_for("SenderLabelCollision fires", timeout, || {
+        let name = [("rule_name[]", "SenderLabelCollision")];
+        let mut rules = http::get(&varve.url("/api/v1/rules"), &name).json();
+        rules.pointer_mut("/data/groups/0/rules/0").map(serde_json::Value::take)
+    });
+    assert_eq!(rule["alerts"].as_array().map(Vec::len), Some(1), "{rule}");
+    assert_eq!(rule["alerts"][0]["labels"]["cluster"], "colliding", "{rule}");
+    let query = rule["query"].as_str().expect("the query is a string");
+    let found = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
+    assert_eq!(found["data"]["result"][0]["metric"]["cluster"], "colliding", "{found}");
+    wait_for("the cluster status reports the collision", timeout, || {
+        varve.cluster(&["status"]).ok().filter(|status| status.contains("alternates"))
+    });
+}
+
+#[test]
 fn lagging_sender_and_its_refusal_reasons_are_reported() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let limits = "{inline: {defaults: {ingestion_rate: 1, ingestion_burst: 5}}}";

@@ -16,7 +16,6 @@ mod append;
 mod append_many;
 mod build;
 mod cardinality;
-mod collisions;
 mod config;
 mod confirm;
 mod consensus;

@@ -36,8 +36,6 @@ pub(crate) struct Metrics {
     pub ship_failures: IntCounter,
     /// Time to build, upload and commit one cut.
     pub ship_seconds: Histogram,
-    /// Series detected to be written by more than one cluster.
-    pub colliding_series: IntCounter,
     /// HA batches that were appended without a comparison with shipped samples.
     pub unchecked_ha_batches: IntCounter,
     /// Replicas that were replaced by new replicas.
@@ -149,11 +147,6 @@ impl Metrics {
                 "Total number of failed attempts to ship a cut.",
             )?,
             ship_seconds: add(registry, Histogram::with_opts(seconds.buckets(buckets)))?,
-            colliding_series: counter(
-                "varve_ingester_colliding_series_total",
-                "Total number of process_start_time_seconds series found to be written by \
-                 Prometheus servers of more than one cluster. Counted again after each seal.",
-            )?,
             unchecked_ha_batches: counter(
                 "varve_ingester_unchecked_ha_batches_total",
                 "Total number of batches from HA replicas that were not compared with earlier \

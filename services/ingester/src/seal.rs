@@ -65,9 +65,6 @@ impl Ingester {
             if seals_early {
                 watchdog.completed();
             }
-            if hosted.leads() {
-                self.report_collisions(hosted).await;
-            }
             // Followers count too, because they can become the leader at any time.
             hosted.count_inactive().await;
         }

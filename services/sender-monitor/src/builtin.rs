@@ -59,7 +59,7 @@ pub(crate) fn display_expr(alert: &str, options: &Options) -> String {
     let present =
         |range: &str| format!("count by (cluster, prometheus) (present_over_time(up[{range}]))");
     match alert {
-        collision::ALERT => collision::DISPLAY_EXPR.to_owned(),
+        collision::ALERT => collision::display_expr(),
         growth::ALERT => growth::display_expr(options.series_growth_threshold),
         _ => format!("{} unless {}", present("7d"), present(&options.down_after.to_string())),
     }

@@ -1,14 +1,17 @@
-//! Detects Kubernetes clusters that write with the same external labels
-//! (`SenderLabelCollision`). Their series collide, and no query can separate them.
+//! Detects clusters that write with the same external labels (`SenderLabelCollision`). Their series
+//! collide, and no query can separate them.
 //!
-//! A cluster is identified by the creation time of its `kube-system` namespace, which
-//! kube-state-metrics exports.
+//! A Kubernetes cluster is identified by the creation time of its `kube-system` namespace, which
+//! kube-state-metrics exports. Without that metric, a collision appears as a series whose process
+//! start time alternates. That evidence is weaker, because a scrape target behind a load balancer has
+//! the same effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use varve_alerting::alerts::Conditions;
+use futures::future::try_join;
+use varve_alerting::alerts::{Condition, Conditions};
 use varve_model::date::CivilTime;
-use varve_model::{Error, TenantId};
+use varve_model::{Error, Labels, TenantId};
 use varve_promql::value::{InstantSample, Value};
 use varve_service::Querier;
 
@@ -17,12 +20,23 @@ use crate::builtin;
 pub(crate) const ALERT: &str = "SenderLabelCollision";
 /// Maximum number of clusters that the summary of an alert describes.
 const MAX_DESCRIBED_CLUSTERS: usize = 10;
-/// The expression that is displayed for the alert.
-pub(crate) const DISPLAY_EXPR: &str = r#"count by (cluster, prometheus) (count_values by (cluster, prometheus) ("created", kube_namespace_created{namespace="kube-system"} or kube_namespace_created{exported_namespace="kube-system"})) > 1"#;
+/// The displayed expression for collisions of Kubernetes clusters.
+const CLUSTER_COUNT_EXPR: &str = r#"count by (cluster, prometheus) (count_values by (cluster, prometheus) ("created", kube_namespace_created{namespace="kube-system"} or kube_namespace_created{exported_namespace="kube-system"})) > 1"#;
+/// The query for the series whose start time has decreased by at least a minute, and decreases
+/// repeatedly. The start time of one process only drifts slightly, and a restart increases it. The
+/// servers of an HA pair that scrape themselves cause single decreases when they fail over.
+const ALTERNATING_EXPR: &str = "max_over_time(process_start_time_seconds[5m] offset 5m) \
+    - min_over_time(process_start_time_seconds[5m]) >= 60 \
+    and resets(process_start_time_seconds[10m]) >= 4";
 /// The query for the creation time of each `kube-system` namespace. The second selector covers
 /// Prometheus servers that scrape without `honor_labels`.
 const CREATED_EXPR: &str = r#"kube_namespace_created{namespace="kube-system"}
     or kube_namespace_created{exported_namespace="kube-system"}"#;
+
+/// Returns the expression that is displayed for the alert.
+pub(crate) fn display_expr() -> String {
+    format!("{CLUSTER_COUNT_EXPR} or count by (cluster, prometheus) ({ALTERNATING_EXPR})")
+}
 
 /// Returns an alert for each external label set that several clusters of the tenant use.
 pub(crate) async fn find(
@@ -30,7 +44,32 @@ pub(crate) async fn find(
     tenant: &TenantId,
     now: i64,
 ) -> Result<Conditions, Error> {
-    Ok(collisions(&builtin::query(querier, tenant, CREATED_EXPR, now).await?))
+    let examples = format!("topk by (cluster, prometheus) (1, {ALTERNATING_EXPR})");
+    let created = builtin::query(querier, tenant, CREATED_EXPR, now);
+    let examples = builtin::query(querier, tenant, &examples, now);
+    let (created, mut examples) = try_join(created, examples).await?;
+    let mut alerts = collisions(&created);
+    let known: BTreeSet<_> = alerts.keys().map(external_labels).collect();
+    examples.retain(|example| !known.contains(&external_labels(&example.labels)));
+    alerts.extend(examples.iter().filter_map(|example| alternating_alert(&example.labels)));
+    Ok(alerts)
+}
+
+fn external_labels(labels: &Labels) -> (&str, &str) {
+    (labels.get("cluster"), labels.get("prometheus"))
+}
+
+/// Returns the alert for a series whose process start time alternates.
+fn alternating_alert(series: &Labels) -> Option<(Labels, Condition)> {
+    let (cluster, prometheus) = external_labels(series);
+    let (job, instance) = (series.get("job"), series.get("instance"));
+    let summary = format!(
+        "Several processes write the series of job {job:?}, instance {instance:?} as cluster \
+         {cluster:?}, prometheus {prometheus:?}: process_start_time_seconds alternates. Give each \
+         cluster a unique external label. If the target is a load balancer, scrape its backends \
+         instead."
+    );
+    builtin::alert((ALERT, "warning"), (cluster, prometheus), summary, "1".to_owned())
 }
 
 fn collisions(series: &[InstantSample]) -> Conditions {
@@ -39,7 +78,7 @@ fn collisions(series: &[InstantSample]) -> Conditions {
     let mut label_sets: BTreeMap<(&str, &str), BTreeMap<i64, &str>> = BTreeMap::new();
     for InstantSample { labels, value, .. } in series {
         if let Value::Float(seconds) = value {
-            let name = (labels.get("cluster"), labels.get("prometheus"));
+            let name = external_labels(labels);
             label_sets.entry(name).or_default().insert(*seconds as i64, labels.get("instance"));
         }
     }
@@ -65,8 +104,6 @@ fn collisions(series: &[InstantSample]) -> Conditions {
 
 #[cfg(test)]
 mod tests {
-    use varve_model::Labels;
-
     use super::*;
 
     #[test]

@@ -32,7 +32,7 @@ impl Metrics {
         };
         let collisions = IntGauge::new(
             "varve_sender_label_collisions",
-            "Number of external label sets that are used by more than one Kubernetes cluster.",
+            "Number of external label sets that are used by more than one cluster.",
         )?;
         registry.register(Box::new(collisions.clone()))?;
         Ok(Self {

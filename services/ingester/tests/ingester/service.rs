@@ -8,7 +8,7 @@ use futures::StreamExt;
 use tonic::{Code, Request};
 use varve_disk::{Disk, SimDisk};
 use varve_model::{ErrorKind, Matcher, WINDOW_MS};
-use varve_runtime::config::{ByteSize, HumanDuration};
+use varve_runtime::config::ByteSize;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::v1::store_server::Store;
 use varve_wire::{convert, status, v1};
@@ -157,28 +157,6 @@ async fn memory_threshold_triggers_an_early_seal() {
     assert!(node.disk.stat(&manifest(&node, 1)).is_err(), "partition 1 is below its threshold");
     live = node.crash(live).await;
     assert_eq!(live.read().await, all);
-    live.stop().await;
-}
-
-/// Simulates two clusters that have no label to distinguish them.
-#[tokio::test]
-async fn series_collisions_between_clusters_are_reported() {
-    let mut node = Node::new(&[0]);
-    node.config.seal_interval = HumanDuration(Duration::from_millis(50));
-    let live = node.start().await;
-    let name = "process_start_time_seconds".to_owned();
-    let collisions = |live: &RunningIngester| live.counter("varve_ingester_colliding_series_total");
-    for (second, started) in [(0, 1.7e9), (15, 1.8e9), (30, 1.7e9)] {
-        assert_eq!(collisions(&live), 0.0);
-        let content = Content::from([(name.clone(), vec![(MID_WINDOW + second * 1000, started)])]);
-        live.append(0, &content).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while collisions(&live) == 0.0 {
-        assert!(Instant::now() < deadline, "no collision was reported within a minute");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
     live.stop().await;
 }
 
