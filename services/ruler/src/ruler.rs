@@ -184,7 +184,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 
 impl Ruler {
     /// Returns one problem for each failing Alertmanager, each error in loading the rules, each input
-    /// that groups have long been waiting for, and each tenant that has reached a limit on alerts.
+    /// that groups have long been waiting for, each tenant that has reached a limit on alerts, and
+    /// each failing rule.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
             summary,
@@ -242,6 +243,7 @@ impl Ruler {
             .chain(load_errors)
             .chain(waits)
             .chain(limited)
+            .chain(self.failing_rule_problems())
             .chain(self.kubernetes_problems())
             .collect()
     }

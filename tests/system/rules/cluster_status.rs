@@ -1,7 +1,8 @@
-//! Tests that `varve cluster status` reports problems that prevent alert delivery.
+//! Tests that `varve cluster status` reports problems with rules and alert delivery.
 
 use std::time::Duration;
 
+use varve_tests::client::Client;
 use varve_tests::process::{free_port, wait_for};
 use varve_tests::varve::Varve;
 
@@ -27,4 +28,31 @@ fn status_reports_unreachable_alertmanager_and_invalid_rule_file() {
         let output = varve.cluster(&["status"]).ok()?;
         (output.contains(&alertmanager) && output.contains(&broken)).then_some(())
     });
+}
+
+#[test]
+fn status_lists_the_failing_rules_of_all_tenants_until_they_recover() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let timeout = Duration::from_secs(60);
+    let upload = |tenant: &str, expr: &str| {
+        let rules = format!("[{{record: r, expr: '{expr}'}}]");
+        let group = format!("{{name: g, interval: 1s, query_offset: 0s, rules: {rules}}}");
+        let url = varve.url("/config/v1/rules/ns");
+        assert_eq!(Client::new(tenant, timeout).write(&url, "application/yaml", group).status, 202);
+    };
+    let wait_until_failing = |expected: [bool; 2]| {
+        wait_for(&format!("the tenants' rules are listed as {expected:?}"), timeout, || {
+            let output = varve.cluster(&["status"]).ok()?;
+            let text = |tenant| format!(r#"rule "r" in group "g" of tenant {tenant} is failing"#);
+            (["a", "b"].map(|tenant| output.contains(&text(tenant))) == expected).then_some(())
+        });
+    };
+    let many_to_many =
+        r#"vector(1) + on () (vector(1) or label_replace(vector(1), "x", "y", "", ""))"#;
+    upload("a", many_to_many);
+    upload("b", many_to_many);
+    wait_until_failing([true, true]);
+    upload("a", "vector(1)");
+    wait_until_failing([false, true]);
 }

@@ -199,6 +199,8 @@ impl GroupRunner {
         }
         if let Some(state) = state.lock().rules.get_mut(i) {
             let failed = outcome.err();
+            let since_ms = state.failing_since_ms.unwrap_or(state.started_ms);
+            state.failing_since_ms = failed.is_some().then_some(since_ms);
             state.failure = failed.as_ref().and_then(|failed| failed.failure);
             state.lacks_input = failed.as_ref().is_some_and(|failed| failed.lacks_input);
             state.is_limited = failed.as_ref().is_some_and(|failed| failed.is_limited);

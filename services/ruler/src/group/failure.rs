@@ -10,6 +10,10 @@ use super::{GroupRunner, GroupState, RuleState};
 use crate::checkpoint::Position;
 use crate::rules::{Group, Kind, Rule};
 
+/// Time after which a rule with retryable errors is reported. Shorter failures, such as during a
+/// restart, are caught up without an operator.
+const REPORTED_RETRY_MS: i64 = 120_000;
+
 /// The reason why the result of a rule is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
@@ -71,6 +75,20 @@ impl FailedInputs {
 }
 
 impl GroupRunner {
+    /// Returns the name and the error of each failing rule, except for the rules that have reached
+    /// a limit on alerts. A retryable failure counts only after [`REPORTED_RETRY_MS`].
+    pub(crate) fn failing_rules(&self) -> Vec<(String, String)> {
+        let state = self.state.lock();
+        let failing = state.group.rules.iter().zip(&state.rules).filter(|(_, at)| {
+            let is_transient = at.failure == Some(Failure::Unavailable)
+                && at
+                    .failing_since_ms
+                    .is_none_or(|since_ms| at.started_ms - since_ms < REPORTED_RETRY_MS);
+            !at.is_limited && !is_transient
+        });
+        failing.filter_map(|(rule, at)| Some((rule.name.clone(), at.error.clone()?))).collect()
+    }
+
     /// Records that the recording rules whose live evaluation has failed have no results for `slots`.
     ///
     /// This includes rules that lack an input, unless they are part of a cycle. A failure would

@@ -21,6 +21,8 @@ pub(crate) struct RuleState {
     pub(super) written_memory: Option<Arc<Lease>>,
     pub(crate) alerts: Alerts,
     pub(crate) error: Option<String>,
+    /// Start of the first of the consecutive failed evaluations, in milliseconds since the epoch.
+    pub(super) failing_since_ms: Option<i64>,
     /// Whether `error` reports a limit on alerts.
     pub(super) is_limited: bool,
     /// The reason why the last result is missing for the rules that read it.
