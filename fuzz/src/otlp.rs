@@ -74,7 +74,7 @@ pub(crate) fn request(bytes: &[u8]) {
     assert!(size.expect("a valid request has a size estimate") >= body.len());
 
     let (options, deltas) = settings(*selector);
-    let ConvertedRequest { series, targets, rejected, points } =
+    let ConvertedRequest { series, targets, rejected, points, .. } =
         convert(&request, &options, &deltas, &Default::default()).expect("the memory is unlimited");
     assert!(series.timeseries.len() as u64 + rejected.points >= points, "a data point was lost");
     assert_eq!(rejected.points == 0, rejected.message().is_empty());

@@ -27,6 +27,9 @@ const MAX_EXEMPLAR_LABEL_CHARS: usize = 128;
 const NULL_NUMBER: &str = "data point has null in place of a number; to send NaN or an infinity, \
      use the protobuf encoding, or the JSON strings \"NaN\", \"Infinity\" and \"-Infinity\"";
 
+const NO_START_TIME: &str = "delta has no start time before its timestamp, so rate and increase \
+    treat it as a cumulative value; set start_time_unix_nano, or query it with sum_over_time";
+
 /// The result of converting an OTLP request.
 #[derive(Debug, Default)]
 pub struct ConvertedRequest {
@@ -37,6 +40,8 @@ pub struct ConvertedRequest {
     pub targets: v2::Request,
     /// The data points that could not be converted.
     pub rejected: RejectedPoints,
+    /// A warning for the sender about the first delta that was accepted without a start time.
+    pub warning: Option<String>,
     /// Total number of data points in the request, including rejected ones.
     pub points: u64,
 }
@@ -57,6 +62,7 @@ pub fn convert(
         deltas,
         series: Output::new(memory),
         rejected: RejectedPoints::default(),
+        warning: None,
         points: 0,
         time_range: None,
     };
@@ -77,8 +83,9 @@ pub fn convert(
             target.info(resource, time_range, options, &mut targets)?;
         }
     }
-    let Writer { series, rejected, points, .. } = writer;
-    Ok(ConvertedRequest { series: series.finish(), targets: targets.finish(), rejected, points })
+    let Writer { series, rejected, warning, points, .. } = writer;
+    let (series, targets) = (series.finish(), targets.finish());
+    Ok(ConvertedRequest { series, targets, rejected, warning, points })
 }
 
 struct Writer<'a> {
@@ -86,6 +93,7 @@ struct Writer<'a> {
     deltas: &'a DeltaPolicy,
     series: Output<'a>,
     rejected: RejectedPoints,
+    warning: Option<String>,
     points: u64,
     /// Earliest and latest timestamp of the current resource's data points, in milliseconds.
     time_range: Option<(i64, i64)>,
@@ -303,6 +311,10 @@ impl Writer<'_> {
         let time = milliseconds(point.time);
         self.cover(time);
         let start = milliseconds(point.start);
+        if family.is_delta && !is_stale(point.flags) && !(1..point.time).contains(&point.start) {
+            let name = &family.metric.name;
+            self.warning.get_or_insert_with(|| format!("metric {name:?}: {NO_START_TIME}"));
+        }
         let exemplars = point.exemplars.iter().filter_map(exemplar).collect();
         Ok(Some(SampleContext { labels, time, start, is_stale: is_stale(point.flags), exemplars }))
     }

@@ -5,7 +5,7 @@ use varve_tests::http;
 use varve_tests::varve::Varve;
 
 use super::{
-    ENABLED, FEATURES, MINUTE, Reference, T0, attribute, deltas, export, point, try_export,
+    ENABLED, FEATURES, MINUTE, Reference, T0, attribute, deltas, export, point, seconds, try_export,
 };
 use crate::BINARY;
 
@@ -69,4 +69,25 @@ fn causes_of_wrong_totals_are_reported() {
     assert_rejected(&url, &sum(1, replica), 1, "ha_replica_labels");
     export(&url, &sum(1, json!({"asInt": 2})));
     assert_rejected(&url, &sum(1, json!({"asInt": 3})), 1, "timestamp");
+}
+
+#[test]
+fn delta_without_a_start_time_is_stored_with_a_warning() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(ENABLED).started();
+    let url = varve.url("");
+    let sum = |name: &str, temporality: u8, minute: i64, start_ms: i64| {
+        let mut only = point(minute, json!({"asInt": 1}));
+        only["startTimeUnixNano"] = json!((start_ms * 1_000_000).to_string());
+        json!([{"name": name, "sum": {"aggregationTemporality": temporality, "dataPoints": [only]}}])
+    };
+    export(&url, &sum("cumulative", 2, 1, 0));
+    for (minute, start_ms) in [(1, 0), (2, T0 + 2 * MINUTE)] {
+        let response = try_export(&url, &sum("jobs", 1, minute, start_ms));
+        assert_eq!(response.status, 200, "{}", response.body);
+        assert!(response.body.contains("start_time_unix_nano"), "{}", response.body);
+    }
+    let params = [("query", "sum_over_time(jobs[1h])"), ("time", &seconds(T0 + 2 * MINUTE))];
+    let response = http::get(&varve.url("/api/v1/query"), &params).json();
+    assert_eq!(response["data"]["result"][0]["value"][1], "2", "{response}");
 }

@@ -2,7 +2,7 @@
 //!
 //! Both transports carry the same message, which `varve_otlp` converts to series for
 //! [`varve_service::Writer`]. As the protocol requires, invalid data points are reported as a
-//! partial success.
+//! partial success. A warning is a partial success without rejected data points.
 
 mod body;
 mod response;
@@ -82,17 +82,17 @@ async fn export(
     let translate = |memory: &RequestMemory| {
         let before = memory.used();
         let request = body::read(&body, &format, &admission, memory)?;
-        let ConvertedRequest { series, targets, rejected, points } =
+        let ConvertedRequest { series, targets, rejected, warning, points } =
             convert(&request, &options, &deltas, memory)?;
         drop(request);
         let messages = [series, targets].map(|part| part.encode_to_vec());
         // Only the encoded messages remain.
         memory.refund(memory.used() - before);
         memory.charge(messages.iter().map(Vec::len).sum())?;
-        Ok::<_, ExportError>((messages, rejected, points))
+        Ok::<_, ExportError>((messages, rejected, warning, points))
     };
     let translated = parse_request(tenant.as_str(), &admission.memory, translate).await;
-    let ([series, targets], rejected, points) =
+    let ([series, targets], rejected, warning, points) =
         translated.map_err(|error| admission.failure(error))??;
     admission.memory.refund(body.len());
     drop(body);
@@ -107,7 +107,7 @@ async fn export(
     if let Some(failure) = failure.or(targets_result.failure) {
         return Err(failure.into());
     }
-    let reasons = [rejected.message(), refused.message];
+    let reasons = [rejected.message(), refused.message, warning.unwrap_or_default()];
     let reasons: Vec<String> = reasons.into_iter().filter(|reason| !reason.is_empty()).collect();
     let partial = messages::PartialSuccess {
         // One data point can produce several refused samples. Never report more rejected points
