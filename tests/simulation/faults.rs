@@ -420,6 +420,6 @@ async fn boot(index: usize, machine: Rc<Machine>, clients: Rc<Clients>) -> Resul
             })
         }
         INGESTERS => process::run(machine, "distributor", |p| clients.distribute(p)).await,
-        _ => process::run(machine, "store-gateway", |p| clients.query(p)).await,
+        _ => Box::pin(process::run(machine, "store-gateway", |p| clients.query(p))).await,
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn merge_filtered(
             Value::Float(value) => Point::float(time, *value),
             Value::Histogram(histogram) => Point::histogram(time, histogram),
         };
-        if !accept(source, point) || last == Some(time) {
+        if !accept(source, point.with_start(start)) || last == Some(time) {
             continue;
         }
         last = Some(time);

@@ -181,10 +181,10 @@ impl HaDedup {
         self.other.is_scraping = false;
     }
 
-    /// Returns whether the decision on a sample at `time` depends on stored samples that the
+    /// Returns whether the decision on `sample` depends on stored samples that the
     /// state does not summarize.
-    pub fn needs_history(&self, replica: u16, time: i64) -> bool {
-        let interval = self.interval.get();
+    pub fn needs_history(&self, replica: u16, sample: Point) -> bool {
+        let (time, interval) = (sample.time, self.interval.get());
         if time > self.newest {
             // Without a source, the state may have been resumed from a part of the stored samples.
             if self.source == 0 {
@@ -195,7 +195,7 @@ impl HaDedup {
             return replica != self.source && is_far_enough && is_within_skew(step, interval);
         }
         let age = distance(time, self.newest);
-        age > 0 && !self.is_only_writer(replica, age) && !self.gapless.contains(age, interval)
+        age > 0 && !self.is_only_writer(replica, age) && !self.is_known_duplicate(sample, interval)
     }
 
     /// Returns whether to store a sample from `replica`. If so, the caller must add the sample to
@@ -266,7 +266,8 @@ impl HaDedup {
     ) -> bool {
         let (previous, step) = (self.newest, distance(self.newest, sample.time));
         let takes_over = replica != self.source;
-        if takes_over && self.end != End::Marker && !self.may_take_over(sample, interval, stored) {
+        let may_be_duplicate = self.end != End::Marker && !sample.starts_after(previous);
+        if takes_over && may_be_duplicate && !self.may_take_over(sample, interval, stored) {
             return false;
         }
         let is_next = self.end != End::Marker && !is_gap(step, interval);
@@ -332,11 +333,17 @@ impl HaDedup {
         stored: &impl StoredSamples,
     ) -> bool {
         let age = distance(sample.time, self.newest);
-        if age == 0 || self.gapless.contains(age, interval) {
+        if age == 0 || self.is_known_duplicate(sample, interval) {
             return false;
         }
         let points = stored.around(sample.time, NEIGHBORS);
         let around = Neighbors::of(&points, sample.time);
+        if around.lack_period_of(sample) {
+            return true;
+        }
+        if self.gapless.contains(age, interval) {
+            return false;
+        }
         // The interval may have changed since the time of the sample.
         let interval = match around.steady_interval() {
             // Reordered samples can be evenly spaced while the samples between them are in flight.
@@ -353,6 +360,13 @@ impl HaDedup {
             self.record_gapless(&points, sample.time, interval.min(self.interval.get()));
         }
         is_accepted
+    }
+
+    /// Returns whether a late sample is in the range without gaps, and is not a delta that may fit
+    /// between two stored samples. These are less than two intervals apart in that range.
+    fn is_known_duplicate(&self, sample: Point, interval: u32) -> bool {
+        self.gapless.contains(distance(sample.time, self.newest), interval)
+            && sample.period().is_none_or(|period| reaches(period, 200, interval))
     }
 
     /// Returns whether no other replica has sent samples of this age, so that none is a duplicate.

@@ -7,6 +7,9 @@
 //! 3. It does not make a counter decrease, as it would if the replicas' clocks differ by more than
 //!    its distance to a neighbor.
 //!
+//! A sample also fills a gap if no stored sample covers the period since its start timestamp. This
+//! keeps every delta. The periods of a cumulative series overlap, except at a reset.
+//!
 //! Stale markers are not scrapes, so they do not count as neighbors.
 
 use super::{Point, distance};
@@ -51,9 +54,10 @@ pub fn fill_gaps(stored: &[Point], candidates: &[Point]) -> Vec<bool> {
             around.has_space_for_marker(candidate.time, interval)
         } else {
             // The candidates may be from the replica that wrote the neighbors.
-            around.admit(*candidate, interval)
-                && (around.shares_schedule(*candidate, interval)
-                    || !around.would_reset_counter(*candidate, interval))
+            around.lack_period_of(*candidate)
+                || (around.admit(*candidate, interval)
+                    && (around.shares_schedule(*candidate, interval)
+                        || !around.would_reset_counter(*candidate, interval)))
         };
         follows_accepted = is_accepted && !candidate.is_marker();
         is_accepted
@@ -128,6 +132,13 @@ impl Neighbors {
             && spans_gap(before, after)
             && before.is_none_or(|before| is_apart(before.time, sample.time))
             && after.is_none_or(|after| is_apart(sample.time, after.time))
+    }
+
+    /// Returns whether `sample` covers a period that overlaps the period of neither neighbor.
+    pub(super) fn lack_period_of(&self, sample: Point) -> bool {
+        sample.starts_after(self.scrape_before().map_or(i64::MIN, |before| before.time))
+            && self.scrape_after().is_none_or(|after| after.starts_after(sample.time))
+            && !self.is_taken(sample.time)
     }
 
     /// Returns the interval of most of the closest samples, unless they are few or some are much

@@ -30,17 +30,36 @@ pub struct Point {
     pub time: i64,
     /// The float value or the histogram's count. A stale marker of either type is the stale NaN.
     pub value: f64,
+    /// The start timestamp in milliseconds since the epoch, or 0 if there is none.
+    pub start: i64,
 }
 
 impl Point {
     /// Returns the point of a float sample.
     pub fn float(time: i64, value: f64) -> Self {
-        Self { time, value }
+        Self { time, value, start: 0 }
     }
 
     /// Returns the point of a histogram sample.
     pub fn histogram(time: i64, histogram: &Histogram) -> Self {
-        Self { time, value: if histogram.is_stale() { stale_nan() } else { histogram.count() } }
+        Self::float(time, if histogram.is_stale() { stale_nan() } else { histogram.count() })
+    }
+
+    /// Returns the point with the given start timestamp. 0 means none.
+    #[must_use]
+    pub fn with_start(self, start: i64) -> Self {
+        Self { start, ..self }
+    }
+
+    /// Returns the length of the period that the value covers, if the sample specifies one.
+    fn period(&self) -> Option<u32> {
+        let is_known = self.start != 0 && self.start < self.time && !self.is_marker();
+        is_known.then(|| distance(self.start, self.time))
+    }
+
+    /// Returns whether the value covers a period that begins at or after `time`.
+    fn starts_after(&self, time: i64) -> bool {
+        self.start >= time && self.period().is_some()
     }
 
     fn is_marker(&self) -> bool {

@@ -1,18 +1,20 @@
 //! Tests for the gap-filling rule. `varve-head` has the property test, which includes storage.
 //!
 //! A sample is written as its replica and its time in seconds. `x` marks a stale marker, and `=`
-//! precedes a value other than the time. `|` is a restart after which the replica of the newest
-//! sample is unknown, and `||` is a restart after which it is known.
+//! precedes a value other than the time. A final `@` precedes a start time. `|` is a restart after
+//! which the replica of the newest sample is unknown, and `||` is a restart after which it is known.
 
 use varve_model::stale_nan;
 
 use super::*;
 
 fn parse(sample: &str) -> (u16, Point) {
+    let (sample, start) = sample.split_once('@').unwrap_or((sample, "0"));
+    let start = start.parse::<i64>().unwrap() * 1000;
     let (seconds, value) = sample[1..].split_once('=').unwrap_or((&sample[1..], &sample[1..]));
     let time = seconds.trim_end_matches('x').parse::<i64>().unwrap() * 1000;
     let value = if sample.ends_with('x') { stale_nan() } else { value.parse().unwrap() };
-    (u16::from(sample.as_bytes()[0]), Point::float(time, value))
+    (u16::from(sample.as_bytes()[0]), Point::float(time, value).with_start(start))
 }
 
 /// Returns the replica that wrote the last of the stored samples.
@@ -53,6 +55,28 @@ fn check(cases: &[(&str, &str, &str)]) {
     for (name, arrivals, expected) in cases {
         assert_eq!(stored(arrivals), *expected, "{name}");
     }
+}
+
+#[test]
+fn each_delta_is_stored_once() {
+    let all = "a20@10 a30@20 a40@30 b41@40 a50@41 b52@50 a60@52";
+    check(&[
+        ("in order", all, all),
+        ("late", "a20@10 a30@20 a40@30 a50@41 a60@52 b41@40 b52@50", all),
+        ("after a restart", "a20@10 a30@20 a40@30 | b41@40 a50@41 a60@52 || b52@50", all),
+        ("duplicates", "a20@10 a30@20 b20@10 b30@20 b31@30 a31@30", "a20@10 a30@20 b31@30"),
+        ("overlapping periods", "a20@10 a30@20 b32@22 a40@30 b22@12", "a20@10 a30@20 a40@30"),
+    ]);
+    let existing = "a20@10 a30@20 a40@30 a50@41 a60@52";
+    assert_eq!(imported(existing, "b30@20 b40@30 b41@40 b50@41 b52@50"), "b41@40 b52@50");
+}
+
+#[test]
+fn cumulative_samples_with_start_timestamps_are_deduplicated() {
+    let expected = "a20@10 a35@10 a50=1@40 a65=2@40";
+    let arrivals = "a20@10 b22@10 a35@10 a50=1@40 b37@10 b52=1@40 a65=2@40 b67=2@40";
+    assert_eq!(stored(arrivals), expected);
+    assert_eq!(imported(expected, "b22@10 b37@10 b52=1@40 b67=2@40"), "");
 }
 
 #[test]
@@ -163,7 +187,7 @@ fn duplicates_in_a_range_without_gaps_need_no_stored_samples() {
         assert!(dedup.accept(1, Point::float(seconds * 1000, 0.0), &none));
     }
     let backlog = [5, 20, 65, 110, 125, 140].map(|seconds| Point::float(seconds * 1000, 0.0));
-    assert!(backlog.iter().all(|sample| !dedup.needs_history(2, sample.time)));
+    assert!(backlog.iter().all(|sample| !dedup.needs_history(2, *sample)));
     assert!(backlog.iter().all(|sample| !dedup.accept(2, *sample, &none)));
 }
 

@@ -14,11 +14,12 @@ mod stored;
 mod writer;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use varve_block::ha::{HaDedup, Point, Source};
-use varve_model::{TenantId, WINDOW_MS, is_stale};
-use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+use varve_model::{Histogram, TenantId, WINDOW_MS, is_stale};
+use varve_wire::batch::{BatchSeries, Sample, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::markers::DroppedMarker;
@@ -208,17 +209,28 @@ fn sample_counts(series: &BatchSeries) -> [usize; 3] {
     [series.floats.len(), series.histograms.len(), series.exemplars.len()]
 }
 
+fn float_point(sample: &Sample<f64>) -> Point {
+    Point::float(sample.time, sample.value).with_start(sample.start)
+}
+
+fn histogram_point(sample: &Sample<Arc<Histogram>>) -> Point {
+    Point::histogram(sample.time, &sample.value).with_start(sample.start)
+}
+
+/// Returns the float samples of a series, followed by its histograms.
+fn points(series: &BatchSeries) -> impl Iterator<Item = Point> + '_ {
+    series.floats.iter().map(float_point).chain(series.histograms.iter().map(histogram_point))
+}
+
 /// Keeps the samples for which `keep` returns `true`. If the series has both floats and histograms,
 /// they are passed in time order, because a float stale marker can end a histogram series.
 fn retain_in_time_order(series: &mut BatchSeries, mut keep: impl FnMut(Point) -> bool) {
     if series.floats.is_empty() || series.histograms.is_empty() {
-        series.floats.retain(|s| keep(Point::float(s.time, s.value)));
-        series.histograms.retain(|s| keep(Point::histogram(s.time, &s.value)));
+        series.floats.retain(|s| keep(float_point(s)));
+        series.histograms.retain(|s| keep(histogram_point(s)));
         return;
     }
-    let floats = series.floats.iter().map(|s| Point::float(s.time, s.value));
-    let histograms = series.histograms.iter().map(|s| Point::histogram(s.time, &s.value));
-    let mut samples: Vec<(usize, Point)> = floats.chain(histograms).enumerate().collect();
+    let mut samples: Vec<(usize, Point)> = points(series).enumerate().collect();
     samples.sort_by_key(|(_, sample)| sample.time);
     let mut is_kept = vec![false; samples.len()];
     for (position, sample) in samples {

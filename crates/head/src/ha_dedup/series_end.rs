@@ -1,7 +1,7 @@
 //! The newest end of a series that has left its head. It lets the next head deduplicate samples that
 //! arrive in order, without reading the stored samples.
 
-use varve_block::ha::HaDedup;
+use varve_block::ha::{HaDedup, Point};
 use varve_model::TenantId;
 use varve_wire::batch::SeriesId;
 
@@ -32,15 +32,15 @@ impl SeriesEnd {
         (self.interval > 0).then(|| HaDedup::resume_steady(source, self.newest, self.interval))
     }
 
-    /// Returns whether a sample of `server` at `time` needs no comparison with stored samples.
-    pub(super) fn decides(self, server: ServerId, time: i64) -> bool {
+    /// Returns whether a sample of `server` needs no comparison with stored samples.
+    pub(super) fn decides(self, server: ServerId, sample: Point) -> bool {
         const WRITER: u16 = 1;
         let Some((writer, summary)) = self.writer.server().zip(self.summary(WRITER)) else {
             return false;
         };
         let replica = WRITER + u16::from(server != writer);
         // The writer may have sent another sample to the earlier head after the handover.
-        !summary.is_takeover(replica, time) && !summary.needs_history(replica, time)
+        !summary.is_takeover(replica, sample.time) && !summary.needs_history(replica, sample)
     }
 }
 

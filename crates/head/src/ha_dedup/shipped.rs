@@ -7,12 +7,12 @@ use std::collections::HashMap;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use varve_block::ha::NEIGHBORS;
+use varve_block::ha::{NEIGHBORS, Point};
 use varve_block::{EncodedChunk, EncodedSeries};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, find};
+use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, find, points};
 use crate::buffer::Buffer;
 use crate::kind::Kind;
 use crate::sealed::Files;
@@ -82,8 +82,9 @@ impl HaDeduplicator {
             let Some((hash, series)) = find(tenant, &sent.id) else { continue };
             let summary = ha.and_then(|ha| ha.summaries.get(&hash));
             let lacks = |time: i64| series.is_none_or(|s| !has_neighbors(s, &state.files, time));
+            let summary = summary.filter(|s| s.newest() != i64::MIN);
             // In a released window, the head may have only the samples that filled gaps.
-            let needs_blocks = |time: i64| match summary.filter(|s| s.newest() != i64::MIN) {
+            let needs_blocks = |sample @ Point { time, .. }: Point| match summary {
                 _ if time > until => false,
                 // Blocks may continue the series after a gap that is longer than the last read.
                 Some(known)
@@ -91,13 +92,13 @@ impl HaDeduplicator {
                 {
                     true
                 }
-                Some(known) if !known.needs_history(server, time) => false,
+                Some(known) if !known.needs_history(server, sample) => false,
                 Some(known) if time > known.newest() => lacks(known.newest()),
                 Some(_) => time <= released_until || lacks(time),
                 None if time <= released_until => true,
                 None => match series {
                     Some(series) => lacks(time.min(series.newest)),
-                    None => !SeriesEnd::of(tenant, &sent.id).is_some_and(|e| e.decides(id, time)),
+                    None => !SeriesEnd::of(tenant, &sent.id).is_some_and(|e| e.decides(id, sample)),
                 },
             };
             // A read can replace the summary, so it must also cover the samples that the summary
@@ -105,7 +106,7 @@ impl HaDeduplicator {
             for time in times(sent).filter(|time| *time <= until) {
                 (first, last) = (first.min(time), last.max(time));
             }
-            if times(sent).any(needs_blocks) {
+            if points(sent).any(needs_blocks) {
                 wanted.entry(hash).or_insert_with(|| match &sent.id {
                     SeriesId::New(labels) => labels.clone(),
                     SeriesId::Known(known) => {

@@ -98,7 +98,8 @@ impl StoredChunk<'_> {
             Self::Shipped(chunk) => Some(chunk.clone()),
         };
         if let Ok((floats, histograms)) = merge_chunks(&encoded, TimeRange::ALL) {
-            out.extend(floats.times.iter().zip(floats.values).map(|(t, v)| Point::float(*t, v)));
+            let points = floats.times.iter().zip(&floats.values).map(|(t, v)| Point::float(*t, *v));
+            out.extend(points.enumerate().map(|(i, point)| point.with_start(floats.start(i))));
             add_histograms(&histograms, out);
         }
     }
@@ -106,12 +107,13 @@ impl StoredChunk<'_> {
 
 fn add_buffer(buffer: &Buffer, out: &mut Vec<Point>) {
     out.reserve(buffer.len() + 1);
-    out.extend(buffer.floats().iter().map(|(time, value, _)| Point::float(time, value)));
+    out.extend(buffer.floats().iter().map(|(t, v, start)| Point::float(t, v).with_start(start)));
     if let Some(histograms) = buffer.histograms() {
         add_histograms(histograms, out);
     }
 }
 
 fn add_histograms(samples: &HistogramSamples, out: &mut Vec<Point>) {
-    out.extend(samples.times.iter().zip(&samples.values).map(|(t, h)| Point::histogram(*t, h)));
+    let points = samples.times.iter().zip(&samples.values).map(|(t, h)| Point::histogram(*t, h));
+    out.extend(points.enumerate().map(|(i, point)| point.with_start(samples.start(i))));
 }

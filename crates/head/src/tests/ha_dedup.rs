@@ -93,6 +93,20 @@ async fn only_one_server_of_an_ha_pair_is_stored() {
     assert_eq!(fixture.seconds(), [0, 15, 30, 45, 65, 80]);
 }
 
+#[tokio::test]
+async fn deltas_that_reach_either_server_are_all_stored() {
+    let fixture = Fixture::new(1).await;
+    let in_order = [(A, 0, 10), (A, 10, 20), (B, 20, 21), (A, 21, 30), (A, 32, 40), (A, 40, 50)];
+    // The first late delta is a duplicate.
+    for (server, start, end) in in_order.into_iter().chain([(B, 21, 30), (B, 30, 32)]) {
+        let mut batch = floats("jobs", &[]);
+        batch.series[0].floats.push(T0 + end * SECOND, 1.0, T0 + start * SECOND);
+        fixture.send_batch(server, batch).await.unwrap();
+    }
+    assert_eq!(fixture.seconds(), [10, 20, 21, 30, 32, 40, 50]);
+    assert_eq!(fixture.metrics.deduplicated.get(), 1);
+}
+
 /// Prometheus sends exemplars separately from their samples.
 #[tokio::test]
 async fn exemplars_are_stored_only_from_the_elected_server() {

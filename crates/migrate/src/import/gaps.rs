@@ -67,9 +67,13 @@ fn decode(fragments: &[Fragment], range: TimeRange) -> Result<Columns> {
 
 /// Returns the samples of both columns in time order.
 fn points((floats, histograms): &Columns) -> Vec<(Point, Position)> {
-    let float = |i: usize| (Point::float(floats.times[i], floats.values[i]), Position::Float(i));
+    let float = |i: usize| {
+        let point = Point::float(floats.times[i], floats.values[i]);
+        (point.with_start(floats.start(i)), Position::Float(i))
+    };
     let histogram = |i: usize| {
-        (Point::histogram(histograms.times[i], &histograms.values[i]), Position::Histogram(i))
+        let point = Point::histogram(histograms.times[i], &histograms.values[i]);
+        (point.with_start(histograms.start(i)), Position::Histogram(i))
     };
     let all = (0..floats.len()).map(float).chain((0..histograms.len()).map(histogram));
     let mut all: Vec<_> = all.collect();
@@ -140,6 +144,20 @@ mod tests {
         let new = new_floats(&[], &[scrapes(0, 0, [8, 20]), scrapes(1, 2_000, [12, 20])]);
         assert_eq!(new.values[..20], Vec::from_iter((0..20).map(f64::from)));
         assert!(matches!(new.values[20..], [marker] if is_stale(marker)));
+    }
+
+    #[test]
+    fn deltas_that_are_not_stored_yet_are_all_kept() {
+        let deltas = |periods: &[(i64, i64)]| {
+            let mut floats = FloatSamples::default();
+            periods.iter().for_each(|(start, end)| floats.push(end * 1_000, 1.0, start * 1_000));
+            let histograms = HistogramSamples::default();
+            let series = EncodedSeries::encode(Labels::empty(), &floats, &histograms);
+            Fragment { chunks: series.chunks, ..fragment(0, [(0, 0.0)]) }
+        };
+        let stored = deltas(&[(10, 20), (20, 30), (31, 40), (40, 50)]);
+        let imported = deltas(&[(10, 20), (20, 30), (30, 31), (31, 40), (40, 50), (50, 51)]);
+        assert_eq!(new_floats(&[stored], &[imported]).times, [31_000, 51_000]);
     }
 
     #[test]

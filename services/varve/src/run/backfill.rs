@@ -12,7 +12,8 @@ use varve_ruler::{BackfillHost, Backfiller};
 use varve_service::WriteLimits;
 
 use super::SharedDeps;
-use super::delete::{Ingesters, delete_series};
+use super::delete::delete_series;
+use super::ingesters::Ingesters;
 
 struct Host {
     overrides: watch::Receiver<Arc<Overrides>>,
