@@ -125,6 +125,23 @@ async function visit(base) {
   await close();
 }
 
+/** Opens the pages for the whole cluster under the prefixes that do not serve their routes. */
+async function visitUnderTenantPrefixes(base) {
+  const { page, see, step, close } = await session(base);
+  for (const path of ["prometheus", "tenant/other", "tenant/other/prometheus"]) {
+    await step(`health and tenants under /${path}`, async () => {
+      await page.goto(`${base}${path}/health`);
+      await see("tbody .state", /^up$/);
+      await see(".problems li", "us-1");
+      await see("[aria-label=Memory] tbody tr", /head\s*\d/);
+      await page.goto(`${base}${path}/tenants`);
+      await page.getByRole("link", { name: "anonymous" }).waitFor();
+    });
+  }
+  await close();
+}
+
 await run(async () => {
   for (const base of [`${server}/`, `${server}${prefix}/`, await proxy("/varve/")]) await visit(base);
+  await visitUnderTenantPrefixes(`${server}${prefix}/`);
 });

@@ -41,21 +41,44 @@ export class ApiError extends Error {
 
 /**
  * Returns whether a request to a route for the whole cluster was denied. These routes require access to all
- * tenants, and are not served under a tenant's path prefix.
+ * tenants, and a proxy may not forward them.
  */
 export const isInaccessible = (error: unknown): boolean =>
   error instanceof ApiError && [403, 404].includes(error.status);
 
 export type Params = [string, string][] | Record<string, string>;
 
+type Call = [route: string, params?: Params, signal?: AbortSignal, method?: "GET" | "POST"];
+
+/** The base URL of the UI without a final tenant or `/prometheus` prefix. */
+const unprefixedRoot = new URL(root);
+unprefixedRoot.pathname = root.pathname.replace(/(\/tenant\/[^/]+)?(\/prometheus)?\/$/, "/");
+
 /** Calls a route under `api/v1/`. POST sends the parameters as a form, which suits long values. */
-export async function call<T>(
-  route: string,
-  params: Params = {},
-  signal?: AbortSignal,
-  method: "GET" | "POST" = "GET",
+export const call = <T>(...request: Call): Promise<ApiResponse<T>> => send(root, ...request);
+
+/**
+ * Calls a route for the whole cluster, which is not served under a tenant or `/prometheus` prefix. The base
+ * URL is tried first, because a proxy may have stripped a prefix of the same form.
+ */
+export async function callCluster<T>(...request: Call): Promise<ApiResponse<T>> {
+  try {
+    return await call<T>(...request);
+  } catch (error) {
+    const isMissing = error instanceof ApiError && error.status === 404;
+    if (!isMissing || unprefixedRoot.href === root.href) throw error;
+    return send<T>(unprefixedRoot, ...request).catch((outside: unknown) => {
+      // If the proxy forwards only the prefix, the response is not from Varve.
+      throw outside instanceof ApiError && ["", "unreachable"].includes(outside.kind) ? error : outside;
+    });
+  }
+}
+
+async function send<T>(
+  base: URL,
+  ...[route, params = {}, signal, method = "GET"]: Call
 ): Promise<ApiResponse<T>> {
-  const url = new URL(`api/v1/${route}`, root);
+  const url = new URL(`api/v1/${route}`, base);
   const form = new URLSearchParams(params);
   const headers: Record<string, string> = { Accept: "application/json" };
   // Behind a plain HTTP proxy, only this header shows that the request is not from another origin.

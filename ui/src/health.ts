@@ -1,7 +1,7 @@
 // The Health page: current problems with their impact and fix, the nodes with their resources, and this
 // process.
 
-import { call, every, isInaccessible } from "./api";
+import { call, callCluster, every, isInaccessible } from "./api";
 import { h, hasSelection, show, type Child } from "./dom";
 import { age, dateTime, long } from "./format";
 import { errorMessage, stat, state, table, type Column } from "./components";
@@ -125,7 +125,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
     tenantProblems ??= await fetchTenantProblems(signal);
     let all = combine([], tenantProblems);
     try {
-      const { data } = await call<Cluster>("admin/cluster", {}, signal);
+      const { data } = await callCluster<Cluster>("admin/cluster", {}, signal);
       all = combine(data.problems, tenantProblems);
       show(notes);
       drawNodes(data);
@@ -145,7 +145,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
     route: string,
     render: (data: T) => Child,
   ): Promise<void> {
-    const content = await call<T>(route, {}, signal).then(
+    const content = await callCluster<T>(route, {}, signal).then(
       ({ data }) => render(data),
       (error: unknown) => !isInaccessible(error) && errorMessage(error),
     );
@@ -157,7 +157,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
     const [build, run, metrics] = await Promise.all([
       call<Record<string, string>>("status/buildinfo", {}, signal).catch(none),
       call<Record<string, string>>("status/runtimeinfo", {}, signal).catch(none),
-      call<Family[]>("status/self_metrics", { metric_name_pattern: METRICS }, signal).catch(none),
+      callCluster<Family[]>("status/self_metrics", { metric_name_pattern: METRICS }, signal).catch(none),
     ]);
     const value = (name: string): number =>
       Number(metrics?.data.find((family) => family.name === name)?.metric[0]?.gauge?.value ?? 0);

@@ -32,6 +32,8 @@ interface Alerts {
 /** Minimum number of similar problems that are merged. The server uses the same number. */
 const MIN_GROUP_SIZE = 3;
 const MAX_MEMBERS = 50;
+/** The group of failing rules. The cluster reports them for all tenants, with other summaries. */
+const FAILING_RULES = "rules are failing";
 
 /** Converts a sender alert to a problem. */
 function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Problem {
@@ -86,7 +88,7 @@ export async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[
       summary: `rule ${rule.name} in group ${rule.group} is failing: ${rule.lastError ?? ""}`,
       impact: "the rule produces no alerts or series",
       remedy: "resolve the evaluation error",
-      group: "rules are failing",
+      group: FAILING_RULES,
     })),
     ...quarantined.map((block) => ({
       summary: `block ${block.ulid} is quarantined: ${block.quarantineReason}`,
@@ -124,7 +126,8 @@ function mergeSimilar(problems: Problem[]): Problem[] {
 
 /** Combines the cluster's problems with the tenant's problems, listing each problem once. */
 export function combine(ofCluster: Problem[], ofTenant: Problem[]): Problem[] {
-  const merged = new Set(ofCluster.filter(({ count }) => count).map(({ group }) => group));
+  const complete = ofCluster.filter(({ count, group }) => count || group === FAILING_RULES);
+  const covered = new Set(complete.map(({ group }) => group));
   // The tenant's version of a problem has the more specific remedy.
   const bySummary = new Map(ofTenant.map((problem) => [problem.summary, problem]));
   return [
@@ -134,7 +137,7 @@ export function combine(ofCluster: Problem[], ofTenant: Problem[]): Problem[] {
         ...problem,
         members: problem.members?.map((member) => bySummary.get(member.summary) ?? member),
       })),
-    ...mergeSimilar(ofTenant.filter(({ group }) => !merged.has(group))),
+    ...mergeSimilar(ofTenant.filter(({ group }) => !covered.has(group))),
   ];
 }
 

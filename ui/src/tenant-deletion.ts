@@ -1,6 +1,6 @@
 // The controls that delete a tenant and that cancel its deletion. See docs/operations/tenants.md.
 
-import { call } from "./api";
+import { callCluster } from "./api";
 import { dialog, errorMessage } from "./components";
 import { h, show, type Child } from "./dom";
 import { dateTime, formatDuration, parseDuration } from "./format";
@@ -67,7 +67,7 @@ function confirmDeletion(name: string, graceSeconds: number, deleted: () => void
       grace_period: formatDuration(parseDuration(grace.value)),
     });
     try {
-      await call(`${route(name, "delete")}?${params}`, {}, undefined, "POST");
+      await callCluster(`${route(name, "delete")}?${params}`, {}, undefined, "POST");
       element.close();
       deleted();
     } catch (error) {
@@ -99,7 +99,7 @@ export function deletionButton(
     return h("button", { type: "button", class: "danger", onclick }, "Delete tenant…");
   }
   const restore = (): Promise<unknown> =>
-    call(route(name, "restore"), {}, undefined, "POST").then(changed, (error: unknown) =>
+    callCluster(route(name, "restore"), {}, undefined, "POST").then(changed, (error: unknown) =>
       dialog(`Failed to restore tenant ${name}`, errorMessage(error)),
     );
   const text = deletion.state === "scheduled" ? "Cancel deletion" : "Allow this name again";

@@ -1,6 +1,6 @@
 // The Tenants page: the usage of each tenant compared with its effective limits.
 
-import { call, every, isInaccessible, type Unreachable } from "./api";
+import { call, callCluster, every, isInaccessible, type Unreachable } from "./api";
 import { errorMessage, meter, stat, state, table, unreachableNodes, type Column } from "./components";
 import { dropdown, filter, h, hasSelection, show, type Child } from "./dom";
 import { bytes, duration, long, short } from "./format";
@@ -246,7 +246,7 @@ export function tenants(container: HTMLElement, signal: AbortSignal): void {
   async function fetchTenants(): Promise<Tenants> {
     const route = shown === "" ? "admin/tenants" : `admin/tenants/${encodeURIComponent(shown)}`;
     try {
-      return (await call<Tenants>(isOwn ? "status/tenant" : route, {}, signal)).data;
+      return (await (isOwn ? call : callCluster)<Tenants>(isOwn ? "status/tenant" : route, {}, signal)).data;
     } catch (error) {
       if (!isInaccessible(error) || isOwn || shown !== "") throw error;
       [isOwn, data] = [true, null];
