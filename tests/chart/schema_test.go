@@ -31,7 +31,7 @@ func TestMisspelledSettingsAreRejected(t *testing.T) {
 
 func TestAllNotationsOfSettingsAreAccepted(t *testing.T) {
 	for _, values := range []string{
-		"config: {querier: {timeout: 1h30m, reads: {max_memory: 2Gi}}, ruler: {query_offset: 0}}",
+		"config: {querier: {timeout: 1h30m, reads: {max_memory: 1.5Gi}}, ruler: {query_offset: 0}}",
 		"config: {querier: {timeout: '${TIMEOUT}'}, ruler: {concurrency: '${CORES}'}}",
 		"config: {bucket: {client: {options: {any_option: true}}}}",
 		"config: {log: {format: '${FORMAT}'}, querier: {features: [query-cost]}}",

@@ -33,7 +33,7 @@ querier:
 | Value | Format |
 |---|---|
 | Duration | `100ms`, `90s`, `1h30m`, `15d`, `4w` or `1y`. Zero is `0`. |
-| Size | A number of bytes, optionally with a unit: `1048576`, `64MiB`, `2GB` or `2Gi`. |
+| Size | A number of bytes, optionally with a unit: `1048576`, `64MiB`, `2GB` or `1.5Gi`. |
 | Listen address | `10.0.0.7:9009`, `[::]:9009`, `localhost:9009`, or `:9009` for all IPv4 interfaces. |
 
 Defaults marked with † [scale with the memory of the process](../operations/overload.md). The \

@@ -17,7 +17,8 @@ pub struct HumanDuration(pub Duration);
 /// A size in bytes, written as a plain number or with a unit.
 ///
 /// `KB`, `MB`, `GB` and `TB` are powers of 1000. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024.
-/// As in Kubernetes quantities, the `B` may be omitted: `2Gi`, `500M`, `64k`.
+/// As in Kubernetes quantities, the `B` may be omitted: `2Gi`, `500M`, `64k`. A number with a
+/// unit may have a fraction, as in `1.5Gi`, and is rounded up to whole bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(with = "String", extend("format" = "size")))]
@@ -131,17 +132,28 @@ impl std::str::FromStr for ByteSize {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let fail = || {
-            format!(
-                "invalid size {text:?}: expected a whole number such as 1048576, 64MiB, 2Gi or 2GB"
-            )
+            format!("invalid size {text:?}: expected a value such as 1048576, 64MiB, 1.5Gi or 2GB")
         };
         let (number, scale) = SIZE_UNITS
             .iter()
             .find_map(|(unit, scale)| text.strip_suffix(unit).map(|n| (n, *scale)))
             .unwrap_or((text, 1));
-        let number: u64 = number.trim().parse().map_err(|_| fail())?;
-        number.checked_mul(scale).map(Self).ok_or_else(fail)
+        scaled(number.trim(), scale).map(Self).ok_or_else(fail)
     }
+}
+
+/// Multiplies a decimal number by `scale` and rounds up. Returns `None` if the number is malformed,
+/// if it is a fraction of single bytes, or if the product overflows.
+fn scaled(number: &str, scale: u64) -> Option<u64> {
+    let Some((whole, fraction)) = number.split_once('.') else {
+        return number.parse::<u64>().ok()?.checked_mul(scale);
+    };
+    if scale == 1 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let part = fraction.parse::<u128>().ok()?.checked_mul(u128::from(scale))?.div_ceil(divisor);
+    whole.parse::<u64>().ok()?.checked_mul(scale)?.checked_add(u64::try_from(part).ok()?)
 }
 
 impl fmt::Display for ByteSize {
@@ -217,10 +229,19 @@ mod tests {
     }
 
     #[test]
+    fn fractional_sizes_are_rounded_up_to_whole_bytes() {
+        let cases =
+            [("1.5Gi", 1536 << 20), ("2.05GB", 2_050_000_000), ("0.1Ki", 103), ("0.0001k", 1)];
+        for (yaml, bytes) in cases {
+            assert_eq!(crate::config::parse::<ByteSize>(yaml).expect(yaml), ByteSize(bytes));
+        }
+    }
+
+    #[test]
     fn invalid_yaml_values_report_the_expected_format() {
         for yaml in ["-1", "1.5", "true", "[1]"] {
             let error = crate::config::parse::<ByteSize>(yaml).expect_err(yaml).to_string();
-            assert!(error.contains("expected a whole number such as"), "{error}");
+            assert!(error.contains("expected a value such as"), "{error}");
         }
     }
 
@@ -230,7 +251,7 @@ mod tests {
             assert_eq!(text.parse::<ByteSize>().map(|s| s.0), Ok(bytes), "{text}");
         }
         assert_eq!(ByteSize(64 << 20).to_string(), "64MiB");
-        for text in ["", "x", "1.5GB", "-1", "99999999999TiB"] {
+        for text in ["", "x", "1.5B", "1.Gi", "1.+5Gi", "1.5.5Gi", "-1", "99999999999TiB"] {
             assert!(text.parse::<ByteSize>().is_err(), "{text:?} was accepted");
         }
     }
