@@ -106,6 +106,9 @@ impl AlertmanagerConfig {
         if !matches!(&*self.scheme, "http" | "https") {
             return error("scheme must be http or https");
         }
+        if self.timeout.0.is_zero() {
+            return error("timeout must be greater than 0");
+        }
         if self.api_version != "v2" {
             return error("api_version must be v2");
         }
@@ -213,7 +216,7 @@ pub struct DnsConfig {
     pub kind: String,
     /// Port of the addresses from `A` and `AAAA` records. `SRV` records include their port.
     pub port: u16,
-    /// Interval between DNS queries.
+    /// Interval between DNS queries, at least 1s.
     pub refresh_interval: HumanDuration,
 }
 

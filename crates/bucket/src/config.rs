@@ -24,7 +24,7 @@ pub struct BucketConfig {
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub options: BTreeMap<String, String>,
     /// Timeout for one attempt of a request, after which the request is retried. An upload gets one
-    /// extra second for every 256 KiB.
+    /// extra second for every 256 KiB. The timeout is at least 1s.
     pub timeout: HumanDuration,
     /// Timeout for the response to a read to begin, after which the read is retried. It doubles
     /// with each retry and grows if the bucket is slow. The last attempt uses `timeout`.
@@ -40,7 +40,7 @@ pub struct BucketConfig {
     /// Maximum delay between two attempts.
     pub max_backoff: HumanDuration,
     /// Part size of multipart uploads, which are used for files larger than this. A larger value
-    /// needs fewer requests but more memory per upload.
+    /// needs fewer requests but more memory per upload. Values below 5MiB are treated as 5MiB.
     pub part_size: ByteSize,
     /// S3 storage class of block files, such as `INTELLIGENT_TIERING` or `STANDARD_IA`. `GLACIER`
     /// and `DEEP_ARCHIVE` are rejected, because their objects cannot be read. If empty, the

@@ -16,7 +16,7 @@ pub struct Config {
     /// Interval between compactor runs. Blocks past their retention remain queryable until the next
     /// run.
     pub interval: HumanDuration,
-    /// Maximum number of tenants processed concurrently.
+    /// Maximum number of tenants processed concurrently. 0 is treated as 1.
     pub tenant_concurrency: usize,
     /// Maximum number of concurrent compactions, across all tenants. Each uses one CPU core, and an
     /// equal share of the memory and the disk space for compaction.

@@ -27,7 +27,7 @@ pub struct Config {
     /// Maximum number of write requests processed concurrently. Other requests are queued fairly
     /// per tenant and fail with 503 after half of `request_timeout`, so that admitted requests have
     /// time to finish. A request stops counting toward the limit after two seconds, for example
-    /// while it waits for an unavailable ingester.
+    /// while it waits for an unavailable ingester. 0 is treated as 1.
     pub max_concurrent: usize,
     /// Maximum memory for in-flight write requests. Each request is charged for its body, its
     /// decoded series and its outgoing batches. Requests over the limit fail with 503. Tenants share

@@ -26,11 +26,12 @@ pub struct Config {
     /// Maximum number of queries evaluated concurrently. Other queries are queued fairly per
     /// tenant, and one tenant gets at most about seven eighths. The default is lower, down to 2, in processes with less than about 1.5GiB of memory.
     /// Rules and the shards of large queries each have a separate queue with the same limit.
+    /// 0 is treated as 1.
     pub max_concurrent: usize,
     /// Maximum number of running and queued queries per tenant. Additional queries fail with 503.
     pub max_outstanding_per_tenant: usize,
     /// Maximum number of samples that one query may hold in memory at a time. A query that exceeds
-    /// it fails.
+    /// it fails. 0 means no limit.
     pub max_samples: u64,
     /// Maximum number of threads that one query may use. Each query has one dedicated thread and
     /// shares the others with all queries. 0 means the number of CPU cores.
@@ -46,7 +47,7 @@ pub struct Config {
     /// with the feature flag `metadata-default-time-range`.
     pub metadata_default_time_range: HumanDuration,
     /// Maximum number of samples returned for one remote read query. It does not apply to streamed
-    /// chunk responses.
+    /// chunk responses. 0 means no limit.
     pub remote_read_max_samples: u64,
     /// Target size of each frame in a streamed remote read response. A frame is sent once it
     /// reaches this size.

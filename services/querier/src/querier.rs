@@ -278,7 +278,10 @@ impl Querier for Service {
 
     fn read_limits(&self) -> ReadLimits {
         ReadLimits {
-            max_samples: self.config.remote_read_max_samples,
+            max_samples: match self.config.remote_read_max_samples {
+                0 => u64::MAX,
+                limit => limit,
+            },
             frame_bytes: usize::try_from(self.config.remote_read_frame_size.0)
                 .unwrap_or(usize::MAX),
         }

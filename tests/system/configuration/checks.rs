@@ -104,3 +104,43 @@ fn limits_that_probably_have_no_effect_cause_warnings() {
         assert!(output.status.success() && warnings.contains(expected), "{limits}: {warnings}");
     }
 }
+
+#[test]
+fn zero_is_rejected_for_settings_with_which_a_process_cannot_work() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let assert_rejected = |yaml: &str, setting: &str| {
+        let error = check(dir.path(), yaml, &[]).expect_err(yaml);
+        assert!(error.contains(&format!("{setting} must be greater than 0")), "{yaml}: {error}");
+    };
+    for setting in [
+        "server.max_write_body",
+        "server.max_inflight_request_bytes",
+        "bucket.client.timeout",
+        "bucket.client.first_byte_timeout",
+        "rpc.connect_timeout",
+        "rpc.keepalive",
+        "distributor.request_timeout",
+        "distributor.min_backoff",
+        "distributor.max_inflight_bytes",
+        "distributor.max_request_memory",
+        "ingester.ship_max_backoff",
+        "querier.lookback_delta",
+        "querier.default_evaluation_interval",
+        "querier.timeout",
+        "querier.max_outstanding_per_tenant",
+        "querier.reads.max_memory",
+        "querier.reads.max_memory_per_tenant",
+        "querier.reads.max_memory_per_query",
+        "querier.reads.call_timeout",
+        "querier.reads.batch_samples",
+        "compactor.interval",
+    ] {
+        let nest = |value: String, key: &str| format!("{{{key}: {value}}}");
+        assert_rejected(&setting.rsplit('.').fold("0".to_owned(), nest), setting);
+    }
+    assert_rejected("ruler: {alerting: {alertmanagers: [{timeout: 0}]}}", "alertmanagers: timeout");
+    assert_rejected(
+        "federation: {clusters: [{label_value: b, url: 'http://b', timeout: 0}]}",
+        "federation.clusters[].timeout",
+    );
+}

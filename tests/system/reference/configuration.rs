@@ -36,6 +36,9 @@ querier:
 | Size | A number of bytes, optionally with a unit: `1048576`, `64MiB`, `2GB` or `1.5Gi`. |
 | Listen address | `10.0.0.7:9009`, `[::]:9009`, `localhost:9009`, or `:9009` for all IPv4 interfaces. |
 
+0 disables a timeout or a limit only if the description of the setting or of its section states \
+this. Varve rejects 0 for settings with which it could not work.
+
 Defaults marked with † [scale with the memory of the process](../operations/overload.md). The \
 values shown are for 8GiB.
 ";

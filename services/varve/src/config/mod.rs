@@ -2,6 +2,7 @@
 
 mod memory;
 mod retention;
+mod nonzero;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -68,6 +69,7 @@ impl Config {
         if let Some((name, _)) = concurrency.iter().find(|(_, n)| *n > Semaphore::MAX_PERMITS) {
             return Err(format!("{name} must be at most {}", Semaphore::MAX_PERMITS).into());
         }
+        self.reject_zeros()?;
         self.advertise_address()?;
         self.cluster.validate()?;
         self.catalog.validate().map_err(|e| format!("catalog: {e}"))?;
