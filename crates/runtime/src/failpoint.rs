@@ -33,7 +33,10 @@ macro_rules! failpoint {
 /// Fails if the variable is malformed, or if it is set in a build without failpoints.
 #[expect(clippy::disallowed_methods, reason = "only this crate reads environment variables")]
 pub fn configure_failpoints_from_env() -> Result<(), String> {
-    let Ok(points) = std::env::var("VARVE_FAILPOINTS") else { return Ok(()) };
+    let points = std::env::var("VARVE_FAILPOINTS").unwrap_or_default();
+    if points.is_empty() {
+        return Ok(());
+    }
     if !fail::has_failpoints() {
         return Err("VARVE_FAILPOINTS is set, but this build has no failpoints".to_owned());
     }

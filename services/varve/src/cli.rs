@@ -192,8 +192,8 @@ impl RunFlags {
         };
         config.variables = variables;
         if !self.roles.is_empty() {
-            config.roles =
-                self.roles.iter().map(|r| Role::parse(r)).collect::<Result<Vec<_>, _>>()?.concat();
+            let roles: Result<Vec<_>, _> = self.roles.iter().map(|r| Role::parse(r)).collect();
+            config.roles = roles.map_err(|e| format!("--roles or VARVE_ROLES: {e}"))?.concat();
         }
         if let Some(dir) = &self.data_dir {
             config.data_dir.clone_from(dir);
@@ -221,7 +221,8 @@ impl RunFlags {
             config.cluster.zone.clone_from(zone);
         }
         for name in self.enable_feature.iter().map(|n| n.trim()).filter(|n| !n.is_empty()) {
-            config.querier.features.enable(name).map_err(|e| format!("--enable-feature: {e}"))?;
+            let enabled = config.querier.features.enable(name);
+            enabled.map_err(|e| format!("--enable-feature or VARVE_ENABLE_FEATURE: {e}"))?;
         }
         if let Some(filter) = &self.log {
             config.log.filter.clone_from(filter);

@@ -9,6 +9,7 @@ mod cli;
 mod cluster;
 mod config;
 mod demo;
+mod environment;
 mod failpoints;
 mod files;
 mod process_memory;
@@ -19,13 +20,11 @@ mod tools;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
 #[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 fn main() -> ExitCode {
     allocator::disable_huge_pages();
     files::raise_limit();
-    match cli::Cli::parse().execute() {
+    match environment::parse::<cli::Cli>().execute() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("varve: {error}");

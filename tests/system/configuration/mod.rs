@@ -1,6 +1,7 @@
 //! Tests for configuration loading, mostly through `varve config check`.
 
 mod checks;
+mod environment;
 mod variables;
 
 use std::io::Write;

@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 
 This page lists every `varve` command with its flags and environment variables. Flags take \
 precedence over environment variables, which take precedence over the \
-[configuration file](configuration.md).
+[configuration file](configuration.md). An empty variable counts as unset.
 ";
 
 /// Returns the help text of a subcommand, without trailing whitespace.
