@@ -106,6 +106,21 @@ async fn authentication_stays_enabled_once_a_user_is_added() {
 }
 
 #[test]
+fn password_that_is_not_a_bcrypt_hash_is_rejected_without_revealing_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (web, hash) = (dir.path().join("web.yml"), bcrypt::hash("sesame", 4).unwrap());
+    let unsupported_cost = hash.replacen("$04$", "$03$", 1);
+    for password in ["open-sesame", &hash[..59], unsupported_cost.as_str()] {
+        let text = format!("basic_auth_users: {{ann: '{hash}', bob: '{password}'}}");
+        std::fs::write(&web, text).unwrap();
+        let result = Authenticator::new(Some(web.clone()), Section::default());
+        let error = result.err().unwrap_or_default();
+        assert!(error.contains("\"bob\" in basic_auth_users is not a bcrypt hash"), "{error}");
+        assert!(!error.contains(password), "{error}");
+    }
+}
+
+#[test]
 fn config_errors_name_the_invalid_key() {
     let cases = [
         ("users: [{name: a}]", "tenants"),

@@ -1,12 +1,17 @@
 //! The Prometheus web configuration file, which holds TLS settings and basic auth passwords.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
+use bcrypt::HashParts;
 use serde::{Deserialize, Serialize};
 use varve_runtime::Files;
 use varve_runtime::config::parse;
 use varve_tls::{Acceptor, ListenerTls};
+
+/// The costs that bcrypt supports.
+const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
 /// The contents of a web configuration file, compatible with Prometheus' `--web.config.file`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,10 +43,19 @@ impl WebConfig {
     /// Reads and parses the file at `path`.
     ///
     /// # Errors
-    /// Fails, naming the file, if it is unreadable or invalid.
+    /// Fails, naming the file, if it is unreadable or invalid, or if a password is not a bcrypt
+    /// hash. The message does not contain the password.
     pub fn read(files: &mut Files, path: &Path) -> Result<Self, String> {
-        parse(&files.read_text(path)?)
-            .map_err(|e| format!("invalid web configuration file {}: {e}", path.display()))
+        let invalid =
+            |cause: String| format!("invalid web configuration file {}: {cause}", path.display());
+        let config: Self = parse(&files.read_text(path)?).map_err(|e| invalid(e.to_string()))?;
+        if let Some((user, _)) = config.basic_auth_users.iter().find(|(_, hash)| !is_bcrypt(hash)) {
+            return Err(invalid(format!(
+                "the password of user {user:?} in basic_auth_users is not a bcrypt hash; create \
+                 one with `htpasswd -nB`"
+            )));
+        }
+        Ok(config)
     }
 
     /// Returns a TLS acceptor for the file's settings, or `None` if they do not enable TLS.
@@ -62,4 +76,8 @@ impl WebConfig {
         let read = move |files: &mut Files| Ok(Self::read(files, &path)?.tls_server_config);
         Acceptor::new(dir, protocols, read).map(Some)
     }
+}
+
+fn is_bcrypt(hash: &str) -> bool {
+    hash.parse::<HashParts>().is_ok_and(|parts| BCRYPT_COSTS.contains(&parts.get_cost()))
 }
