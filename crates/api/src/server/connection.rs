@@ -73,16 +73,9 @@ pub(crate) struct Connection {
     /// yet.
     pending: Vec<u8>,
     at: usize,
-    idle_timer: IdleTimer,
+    pub(super) idle_timer: IdleTimer,
     head_memory: HeadMemory,
     _permit: OwnedSemaphorePermit,
-}
-
-impl Connection {
-    fn on_write(&mut self) {
-        self.rewriter.awaiting_response = false;
-        self.idle_timer.reset();
-    }
 }
 
 impl AsyncRead for Connection {
@@ -106,15 +99,11 @@ impl AsyncRead for Connection {
         if this.at == this.pending.len() {
             let mut head = [0; READ_BUFFER_SIZE];
             let mut part = ReadBuf::new(&mut head);
-            if Pin::new(&mut this.stream).poll_read(cx, &mut part)?.is_pending() {
-                return this.idle_timer.poll(cx, &this.rewriter);
-            }
-            if !this.rewriter.in_head {
-                this.idle_timer.reset();
-            }
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut part))?;
             this.pending.clear();
             this.at = 0;
             this.rewriter.feed(part.filled(), &mut this.pending);
+            this.idle_timer.set_in_head(this.rewriter.in_head);
             this.head_memory.record(this.pending.len(), this.rewriter.in_head)?;
         }
         let rest = &this.pending[this.at..];
@@ -131,9 +120,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        this.on_write();
-        Pin::new(&mut this.stream).poll_write(cx, bytes)
+        Pin::new(&mut self.get_mut().stream).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -141,9 +128,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        this.on_write();
-        Pin::new(&mut this.stream).poll_write_vectored(cx, parts)
+        Pin::new(&mut self.get_mut().stream).poll_write_vectored(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {

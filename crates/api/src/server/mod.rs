@@ -9,12 +9,14 @@ mod head_memory;
 mod idle_timeout;
 mod reject;
 pub(crate) mod request_line;
+mod response_body;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use futures::TryFutureExt;
 use futures::future::{self, BoxFuture, Either};
@@ -35,6 +37,7 @@ use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
 use self::head_memory::HeadCharge;
+use self::response_body::ResponseBody;
 use crate::middleware::deliver::CloseConnection;
 use crate::request::form::REST_OF_QUERY;
 use crate::request::peer::Peer;
@@ -90,7 +93,9 @@ async fn serve_connection(
 ) {
     let (go_away, aborted) = (closing.clone(), CancellationToken::new());
     let close = CloseConnection(aborted.clone());
+    let (idle_timer, timer) = (connection.idle_timer.clone(), connection.idle_timer.clone());
     let service = service_fn(move |mut request: Request<_>| {
+        let (pause, timer) = (timer.pause(), timer.clone());
         request.extensions_mut().insert(peer);
         // An HTTP/2 connection stays open after an aborted response, because other requests use it.
         let charge = if request.version() < Version::HTTP_2 {
@@ -114,11 +119,11 @@ async fn serve_connection(
             go_away.cancel();
         }
         Either::Right(router.clone().oneshot(request).map_ok(move |mut response: Response| {
-            drop(charge);
+            drop((charge, pause));
             if send_close_header {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            response
+            response.map(|body| Body::new(ResponseBody::new(body, timer)))
         }))
     });
     let (builder, service) =
@@ -131,5 +136,10 @@ async fn serve_connection(
             let _ = served.await;
         }
     };
-    aborted.run_until_cancelled(until_closed).await;
+    tokio::select! {
+        biased;
+        () = aborted.cancelled() => {}
+        () = until_closed => {}
+        () = idle_timer.expired() => {}
+    }
 }

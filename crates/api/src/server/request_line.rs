@@ -23,8 +23,6 @@ pub struct RequestRewriter {
     state: State,
     /// Whether a request head is partially received.
     pub(crate) in_head: bool,
-    /// Whether a request head is complete and no response bytes have been written since.
-    pub(crate) awaiting_response: bool,
     /// The `Content-Length` of the current request.
     body: u64,
     opaque: bool,
@@ -127,7 +125,10 @@ impl RequestRewriter {
                 State::Line(line) => match first {
                     b'\n' => self.state = State::Headers(Vec::new()),
                     // The HTTP/2 preface has `*` as its target.
-                    b'*' if line.spaces == 1 && line.target == 0 => self.state = State::Opaque,
+                    b'*' if line.spaces == 1 && line.target == 0 => {
+                        self.state = State::Opaque;
+                        self.in_head = false;
+                    }
                     _ => {
                         line.feed(first, out);
                         continue;
@@ -166,7 +167,7 @@ impl RequestRewriter {
         {
             self.opaque = true;
         } else if line.is_empty() {
-            (self.in_head, self.awaiting_response) = (false, true);
+            self.in_head = false;
             self.state = match (std::mem::take(&mut self.opaque), std::mem::take(&mut self.body)) {
                 (true, _) => State::Opaque,
                 (false, 0) => State::default(),

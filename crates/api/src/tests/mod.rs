@@ -9,6 +9,7 @@ mod delivery;
 pub(crate) mod fakes;
 mod federate;
 mod http2;
+mod idle_connections;
 mod openapi;
 mod ops;
 mod query;
