@@ -27,6 +27,8 @@ const MAX_STREAMS: u32 = 1 << 16;
 const MAX_EXTERNAL_STREAMS: u32 = 256;
 /// Maximum size of the headers of an external call in bytes, as recommended by gRPC.
 const MAX_EXTERNAL_HEADER_BYTES: u32 = 8 << 10;
+/// Maximum size of the unread request bodies on one connection of an external client, in bytes.
+const EXTERNAL_WINDOW_BYTES: u32 = 1 << 20;
 
 fn server() -> Server {
     Server::builder()
@@ -54,7 +56,7 @@ pub fn serve_tcp(
 }
 
 /// Like [`serve_tcp`], for clients that are not Varve processes. The request headers of one
-/// connection use at most 2 MiB.
+/// connection use at most 2 MiB, and its unread bodies at most 1 MiB.
 ///
 /// # Errors
 /// Fails if the listener fails.
@@ -66,6 +68,7 @@ pub fn serve_external(
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     let server = server()
         .max_concurrent_streams(MAX_EXTERNAL_STREAMS)
+        .initial_connection_window_size(EXTERNAL_WINDOW_BYTES)
         .http2_max_header_list_size(MAX_EXTERNAL_HEADER_BYTES);
     listen(server, listener, routes.into(), (connections, tls), token)
 }

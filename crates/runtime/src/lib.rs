@@ -29,7 +29,7 @@ pub use blocking::{
     spawn_on_own_thread,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
-pub use connections::Connections;
+pub use connections::{ConnectionLimits, Connections};
 pub use failpoint::{configure_failpoints_from_env, fail};
 pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
 pub use files::{Files, watch_files};

@@ -1,13 +1,8 @@
-//! The open file limit, and the share of it that connections may use.
+//! The open file limit.
 //!
 //! The soft limit is often 1,024 files on Linux, and 256 on macOS. Like Prometheus, Varve raises it.
-//! Connections may use only part of the limit, so that disk I/O continues when many clients
-//! connect.
-
-use std::sync::Arc;
 
 use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, rlim_t, setrlimit};
-use varve_runtime::Connections;
 
 /// The limit that is assumed if it cannot be queried.
 const DEFAULT_LIMIT: rlim_t = 1024;
@@ -26,12 +21,4 @@ pub(crate) fn raise_limit() {
 pub(crate) fn limit() -> usize {
     let soft = getrlimit(RLIMIT_NOFILE).map_or(DEFAULT_LIMIT, |(soft, _)| soft);
     usize::try_from(soft).unwrap_or(usize::MAX)
-}
-
-/// Returns the connection limits for HTTP clients and for other Varve processes. HTTP clients may
-/// use half of the open file limit `files`. Other processes need few connections and may use an
-/// eighth.
-pub(crate) fn connections(files: usize) -> (Arc<Connections>, Arc<Connections>) {
-    let http = Connections::new("server.http_listen", files / 2);
-    (http, Connections::new("server.grpc_listen", files / 8))
 }

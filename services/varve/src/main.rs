@@ -8,6 +8,7 @@ mod allocator;
 mod cli;
 mod cluster;
 mod config;
+mod connections;
 mod demo;
 mod environment;
 mod failpoints;

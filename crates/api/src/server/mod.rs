@@ -6,6 +6,7 @@
 
 mod connection;
 mod head_memory;
+mod http2_buffers;
 mod idle_timeout;
 mod reject;
 pub(crate) mod request_line;
@@ -37,6 +38,7 @@ use varve_tls::Acceptor;
 
 use self::connection::{Connection, ConnectionAcceptor};
 use self::head_memory::HeadCharge;
+use self::http2_buffers::Http2Buffers;
 use self::response_body::ResponseBody;
 use crate::middleware::deliver::CloseConnection;
 use crate::request::form::REST_OF_QUERY;
@@ -74,6 +76,7 @@ pub fn serve(
                 (connection, Peer { address: address.ip(), is_loopback_listener }),
                 router.clone(),
                 acceptor.requests.admit(&address.ip().to_string()),
+                Arc::new(Http2Buffers::new(Arc::clone(&acceptor.connections))),
                 expires_at,
                 shutdown.child_token(),
             ));
@@ -88,6 +91,7 @@ async fn serve_connection(
     (connection, peer): (Connection, Peer),
     router: Router,
     http2_heads: RequestMemory,
+    http2_buffers: Arc<Http2Buffers>,
     expires_at: Option<Instant>,
     closing: CancellationToken,
 ) {
@@ -98,12 +102,13 @@ async fn serve_connection(
         let (pause, timer) = (timer.pause(), timer.clone());
         request.extensions_mut().insert(peer);
         // An HTTP/2 connection stays open after an aborted response, because other requests use it.
-        let charge = if request.version() < Version::HTTP_2 {
+        let (charge, slot) = if request.version() < Version::HTTP_2 {
             request.extensions_mut().insert(close.clone());
-            None
+            (None, None)
         } else {
-            match HeadCharge::new(&http2_heads, &request) {
-                Ok(charge) => charge,
+            let charge = HeadCharge::new(&http2_heads, &request);
+            match charge.and_then(|charge| Ok((charge, Some(http2_buffers.admit(&request)?)))) {
+                Ok(admitted) => admitted,
                 Err(error) => {
                     go_away.cancel();
                     return Either::Left(future::ok(ApiError::from(error).into_response()));
@@ -123,7 +128,7 @@ async fn serve_connection(
             if send_close_header {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            response.map(|body| Body::new(ResponseBody::new(body, timer)))
+            response.map(|body| Body::new(ResponseBody::new(body, timer, slot)))
         }))
     });
     let (builder, service) =

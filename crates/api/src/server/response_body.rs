@@ -1,11 +1,13 @@
 //! A response body that reports its progress to its connection.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
 use http_body::{Frame, SizeHint};
 
+use super::http2_buffers::BusySlot;
 use super::idle_timeout::{IdleTimer, Pause};
 
 /// A body that pauses the idle timer while the connection waits for its next frame. Between frames,
@@ -14,11 +16,12 @@ pub(super) struct ResponseBody {
     body: Body,
     timer: IdleTimer,
     pause: Option<Pause>,
+    _slot: Option<Arc<BusySlot>>,
 }
 
 impl ResponseBody {
-    pub(super) fn new(body: Body, timer: IdleTimer) -> Self {
-        Self { body, timer, pause: None }
+    pub(super) fn new(body: Body, timer: IdleTimer, slot: Option<Arc<BusySlot>>) -> Self {
+        Self { body, timer, pause: None, _slot: slot }
     }
 }
 

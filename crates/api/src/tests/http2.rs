@@ -1,5 +1,6 @@
-//! Tests that the heads of concurrent HTTP/2 requests are charged to the request pool.
+//! Tests the limits on the memory of HTTP/2 connections.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -8,8 +9,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use varve_runtime::Connections;
 use varve_runtime::config::ByteSize;
+use varve_runtime::{ConnectionLimits, Connections};
 use varve_service::RequestPool;
 
 /// The type of a HEADERS frame.
@@ -25,14 +26,13 @@ struct Client {
 
 impl Client {
     /// Connects to a new server with a request pool of 1 MiB. `/hold` never responds.
-    async fn connect() -> Self {
+    async fn connect(connections: Arc<Connections>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let router = Router::new()
             .route("/hold", get(std::future::pending::<()>))
             .route("/done", get(|| async {}));
-        let (clients, pool) =
-            ((Connections::new("test", 1), None), RequestPool::new(ByteSize(1 << 20)));
+        let (clients, pool) = ((connections, None), RequestPool::new(ByteSize(1 << 20)));
         let stop = CancellationToken::new();
         tokio::spawn(crate::serve(listener, router, clients, pool, Duration::ZERO, stop));
         socket.set_nodelay(true).unwrap();
@@ -71,7 +71,7 @@ impl Client {
 #[tokio::test]
 async fn concurrent_requests_are_refused_only_if_their_heads_are_long() {
     for (headers, is_accepted) in [(15, true), (100, false)] {
-        let mut client = Client::connect().await;
+        let mut client = Client::connect(Connections::new("test", 1)).await;
         for _ in 0..100 {
             client.send("/hold", headers).await;
         }
@@ -82,9 +82,36 @@ async fn concurrent_requests_are_refused_only_if_their_heads_are_long() {
 
 #[tokio::test]
 async fn finished_requests_release_the_memory_of_their_heads() {
-    let mut client = Client::connect().await;
+    let mut client = Client::connect(Connections::new("test", 1)).await;
     for _ in 0..100 {
         client.send("/done", 100).await;
         assert!(client.receives_ok().await);
     }
+}
+
+#[tokio::test]
+async fn only_busy_connections_need_a_slot_for_their_buffers() {
+    let limits = ConnectionLimits { files: 10, memory: 10, busy_http2: 1 };
+    let connections = Connections::with_limits("test", limits);
+    let mut first = Client::connect(Arc::clone(&connections)).await;
+    first.send("/hold", 0).await;
+    for _ in 0..3 {
+        first.send("/done", 0).await;
+        assert!(first.receives_ok().await, "the requests of a connection share one slot");
+    }
+
+    let mut second = Client::connect(Arc::clone(&connections)).await;
+    second.send("/done", 0).await;
+    assert!(second.receives_ok().await, "a single request without a body needs no slot");
+    second.send("/hold", 0).await;
+    second.send("/done", 0).await;
+    assert!(!second.receives_ok().await);
+
+    drop(first);
+    let released = async {
+        while connections.acquire_busy_http2().is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), released).await.unwrap();
 }

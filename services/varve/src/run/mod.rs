@@ -107,7 +107,7 @@ pub(crate) async fn serve(
     on_ready: Option<oneshot::Sender<ReadyServer>>,
 ) -> Result<(), Failure> {
     let files = crate::files::limit();
-    let (http_connections, grpc_connections) = crate::files::connections(files);
+    let http_connections = crate::connections::http(files);
     // Bind first, so that a port conflict is detected immediately.
     let listeners = Listeners::bind(&config).await?;
 
@@ -244,7 +244,7 @@ pub(crate) async fn serve(
     for (name, tcp_listener) in [("grpc", Some(listeners.grpc)), ("grpc-local", None)] {
         let token = shutdown.register(STAGE_LISTENERS, name);
         let (routes, local, shutdown) = (routes.clone(), Arc::clone(&local), shutdown.clone());
-        let connections = (Arc::clone(&grpc_connections), encryption.grpc.clone());
+        let connections = (crate::connections::grpc(files), encryption.grpc.clone());
         tokio::spawn(async move {
             let result = match tcp_listener {
                 Some(listener) => serve_tcp(listener, routes, connections, token).await,
@@ -299,7 +299,8 @@ pub(crate) async fn serve(
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
-        store_api::start(listener, roles, grpc_connections, (requests, delivery), &shared)?;
+        let connections = crate::connections::store_api(files);
+        store_api::start(listener, roles, connections, (requests, delivery), &shared)?;
     }
     // The process can be stopped while it waits for the warm-up.
     let become_ready = async {
