@@ -21,7 +21,8 @@ const MAX_SCATTERED_BLOCK_BYTES: u64 = 32 << 20;
 /// The estimate for the decoded part of a metadata scan: a dictionary page and one batch of entries.
 const METADATA_SCAN_BYTES: u64 = 2 << 20;
 
-/// The share of one request in the bytes in flight.
+/// The share of one request in the bytes in flight. Clones use the same share.
+#[derive(Clone)]
 pub(crate) struct RequestShare(MemoryPool);
 
 impl RequestShare {

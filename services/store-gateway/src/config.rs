@@ -22,7 +22,8 @@ pub struct Config {
     /// reduce the number of sequential round trips to the bucket.
     pub max_inflight_bytes: ByteSize,
     /// Number of cached blocks that one request reads concurrently. Blocks that have to wait for the
-    /// bucket are limited only by `max_inflight_bytes`.
+    /// bucket are limited only by `max_inflight_bytes`. A series request with a limit, or a label
+    /// request with a selector, first reads only this number of blocks.
     pub blocks_in_flight: usize,
 }
 

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use futures::TryStreamExt;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 use varve_block::{BlockReader, Estimate};
 use varve_model::{Matcher, Page, PageBuilder};
+use varve_runtime::trace;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
@@ -13,7 +15,7 @@ use varve_wire::{convert, v1};
 use crate::Gateway;
 use crate::admission::MAX_BLOCK_BYTES;
 use crate::covered_digests::CoveredDigests;
-use crate::parallel::{StopReason, put, read_concurrently};
+use crate::parallel::{StopReason, put, read_concurrently, read_lookup};
 use crate::scope::{from_block, read_matchers};
 
 impl Gateway {
@@ -23,9 +25,10 @@ impl Gateway {
     ) -> Result<Frames<v1::SeriesFrame>, Status> {
         let matchers = read_matchers(request.scope.as_ref(), &request.matchers).await?;
         let scope = self.open(request.scope, &[&matchers]).await?;
-        let (limit, covered) = (at_most(request.limit), CoveredDigests::default());
+        let (limit, covered) = (at_most(request.limit), Arc::new(CoveredDigests::default()));
         let range = scope.range;
-        let mut batches = read_concurrently(scope.untimed(), move |reader, send| {
+        let has_limit = request.limit > 0;
+        let mut batches = read_lookup(scope.untimed(), has_limit, move |reader, send| {
             let reader = reader.during(range);
             let new = covered.insert(reader.digests().map(|d| d.series));
             let matchers = matchers.clone();
@@ -41,10 +44,10 @@ impl Gateway {
         });
         let (send, end, receive) = channel();
         let mut frames = SeriesFrames::new(send.clone(), request.limit);
-        tokio::spawn(async move {
+        tokio::spawn(trace::inherit(async move {
             loop {
                 let batch = tokio::select! {
-                    batch = batches.recv() => batch,
+                    batch = batches.next() => batch,
                     () = send.closed() => return,
                 };
                 match batch {
@@ -57,7 +60,7 @@ impl Gateway {
                 }
             }
             end.finish();
-        });
+        }));
         Ok(receive)
     }
 
@@ -117,15 +120,17 @@ impl Gateway {
         let scope = self.open(scope, &[&matchers]).await?;
         let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
         let range = scope.range;
-        let pages = read_concurrently(scope.untimed(), move |reader, send| {
+        // With matchers, the strings of earlier blocks can save the scans of later blocks. A page
+        // holds the smallest strings of all blocks, so its limit saves no block.
+        let selects = !matchers.is_empty();
+        let pages = read_lookup(scope.untimed(), selects, move |reader, send| {
             let (label, matchers) = (label.clone(), matchers.clone());
             let (page, covered) = (page.clone(), Arc::clone(&covered));
             async move {
                 let label = label.as_deref();
-                let reader = if matchers.is_empty() { reader } else { reader.during(range) };
+                let reader = if selects { reader.during(range) } else { reader };
                 let digests = reader.digests();
                 let strings = digests.and_then(|d| d.strings(label));
-                let selects = !matchers.is_empty();
                 // With matchers, the result depends on the block's series, not only on its
                 // vocabulary.
                 let result_digest = if selects { digests.map(|d| d.series) } else { strings };
@@ -195,11 +200,11 @@ async fn read(
 
 /// Merges the pages of all blocks into one.
 async fn merged(
-    mut pages: Frames<Page>,
+    mut pages: BoxStream<'static, Result<Page, Status>>,
     mut all: PageBuilder,
 ) -> Result<v1::LabelsResponse, Status> {
     let mut last = Page::default();
-    while let Some(page) = pages.recv().await {
+    while let Some(page) = pages.next().await {
         let page = page?;
         // Consecutive blocks usually return the same page.
         if page != last {

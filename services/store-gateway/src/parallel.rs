@@ -4,18 +4,27 @@
 //! for the bucket. Cached blocks are therefore read a few at a time, and uncached blocks share their
 //! round trips. No block starts while the consumer is behind, or while the request has used up its
 //! share of the process's bytes in flight (`admission.rs`).
+//!
+//! A lookup whose first blocks can make the others unnecessary reads its blocks in growing waves.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use varve_runtime::trace;
 use varve_store_rpc::stream::{Frames, channel};
 
 use crate::admission::RequestShare;
+
+/// Ratio between the sizes of consecutive waves. Each wave adds sequential round trips, so the waves
+/// grow fast.
+const WAVE_GROWTH: usize = 16;
 
 /// The channel that a block's task sends its results to.
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, Status>>;
@@ -63,6 +72,32 @@ where
         }
     }));
     receive
+}
+
+/// Like [`read_concurrently`], but with `in_waves`, only `max_starting` blocks start at first. Each
+/// further, larger wave starts when the consumer requests more than the earlier waves have returned.
+pub(crate) fn read_lookup<B, T, F>(
+    BlockQueue { blocks, share, max_starting }: BlockQueue<B>,
+    in_waves: bool,
+    work: impl Fn(B, Sender<T>) -> F + Clone + Send + 'static,
+) -> BoxStream<'static, Result<T, Status>>
+where
+    B: Send + 'static,
+    T: Send + 'static,
+    F: Future<Output = Result<(), StopReason>> + Send + 'static,
+{
+    let mut size = if in_waves { max_starting } else { usize::MAX };
+    let mut rest = blocks.into_iter();
+    let waves = std::iter::from_fn(move || {
+        let blocks: Vec<_> = rest.by_ref().take(size).collect();
+        if blocks.is_empty() {
+            return None;
+        }
+        size = size.saturating_mul(WAVE_GROWTH);
+        let wave = BlockQueue { blocks, share: share.clone(), max_starting };
+        Some(ReceiverStream::new(read_concurrently(wave, work.clone())))
+    });
+    stream::iter(waves).flatten().boxed()
 }
 
 async fn run<B, T, F>(
@@ -121,6 +156,7 @@ pub(crate) async fn put<T>(send: &Sender<T>, item: T) -> Result<(), StopReason> 
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
     use tokio::time::{Instant, sleep};
@@ -164,6 +200,33 @@ mod tests {
             let in_flight = MemoryPool::new(limit);
             assert_eq!(round_trips(read_year(&in_flight, false)).await, expected);
             assert_eq!(in_flight.used(), 0);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lookup_starts_a_wave_only_if_the_consumer_needs_more_results() {
+        // Whether to use waves, the number of needed results, started blocks and round trips.
+        let cases = [(true, 8, 8, 1), (true, 9, 136, 2), (true, 365, 365, 3), (false, 365, 365, 1)];
+        for (in_waves, needed, expected_blocks, expected_round_trips) in cases {
+            let blocks = (0..365).map(|day| (day, 1)).collect();
+            let share = RequestShare::new(&MemoryPool::new(1000), &TenantId::anonymous());
+            let (started, begin) = (Arc::new(AtomicUsize::new(0)), Instant::now());
+            let counter = Arc::clone(&started);
+            let work = move |day: u32, send: Sender<u32>| {
+                counter.fetch_add(1, Ordering::Relaxed);
+                async move {
+                    sleep(LATENCY).await;
+                    put(&send, day).await
+                }
+            };
+            let mut days =
+                read_lookup(BlockQueue { blocks, share, max_starting: 8 }, in_waves, work);
+            for _ in 0..needed {
+                days.next().await.unwrap().unwrap();
+            }
+            assert_eq!(begin.elapsed().as_millis() / LATENCY.as_millis(), expected_round_trips);
+            sleep(10 * LATENCY).await;
+            assert_eq!(started.load(Ordering::Relaxed), expected_blocks);
         }
     }
 
