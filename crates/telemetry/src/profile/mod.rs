@@ -5,6 +5,7 @@
 //! allocator. At other times, no timer is running.
 
 mod format;
+mod panics;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,6 +15,8 @@ use parking_lot::Mutex;
 use pprof::ProfilerGuardBuilder;
 use tokio::sync::oneshot;
 use varve_model::{Error, ErrorKind};
+
+use self::panics::PanicWatch;
 
 /// Samples per second of CPU time. The rate is not 100, so that it does not align with timers.
 const FREQUENCY: i32 = 99;
@@ -40,7 +43,7 @@ static RECORDING: Mutex<()> = Mutex::new(());
 ///
 /// # Errors
 /// Fails with `Conflict` if another profile is being recorded, and with `Unavailable` if too little
-/// memory is free.
+/// memory is free. Fails with `Internal` if a thread panics during the recording.
 pub async fn cpu_profile(
     duration: Duration,
     scratch_dir: PathBuf,
@@ -76,10 +79,14 @@ fn record(
         let _ = std::fs::remove_dir_all(scratch_dir);
     }
     std::fs::create_dir_all(scratch_dir).map_err(failed)?;
+    let panics = PanicWatch::start();
     let builder = ProfilerGuardBuilder::default().frequency(FREQUENCY);
     let profiler = builder.blocklist(UNSAMPLED_LIBRARIES).build().map_err(failed)?;
     if canceled.recv_timeout(duration) != Err(RecvTimeoutError::Timeout) {
         return Err(Error::new(ErrorKind::Canceled, "the client disconnected"));
+    }
+    if panics.has_panicked() {
+        return Err(failed("a thread panicked, which stopped the sampling; see the log"));
     }
     let report = profiler.report().build().map_err(failed)?;
     drop(profiler);
