@@ -49,8 +49,6 @@ pub(crate) struct DiscoveryCache {
     groups: Arc<Groups>,
     /// The sources that the last discovery read.
     sources: Vec<Source>,
-    /// Path patterns for which a warning about missing files has been logged.
-    unmatched: BTreeSet<String>,
 }
 
 /// A group as its source defines it, before `for_each` is expanded.
@@ -138,16 +136,17 @@ impl Ruler {
         values: ForEachValues,
     ) -> Arc<Groups> {
         let mut errors = Vec::new();
+        // Problems that are reported like errors, although all sources were read completely.
+        let mut ignored = Vec::new();
         let mut sources = Vec::new();
         for files in &self.config.rule_files {
             let matched = paths(Path::new(&files.path));
-            if matched.is_empty() && cache.unmatched.insert(files.path.clone()) {
-                let absolute_path = std::path::absolute(&files.path).unwrap_or_default();
-                tracing::warn!(
-                    path = files.path,
-                    ?absolute_path,
-                    "no file matches this entry of ruler.rule_files"
-                );
+            if matched.is_empty() {
+                let pattern = std::path::absolute(&files.path).unwrap_or_default();
+                ignored.push(format!(
+                    "no file matches {} (ruler.rule_files); add a rule file or remove the entry",
+                    pattern.display()
+                ));
             }
             let mut contents = Vec::new();
             for path in &matched {
@@ -199,7 +198,6 @@ impl Ruler {
                 }
             }
         }
-        let mut ignored = Vec::new();
         for ((tenant, file), groups) in &*cache.uploaded {
             self.shared.tenants.add_existing(tenant);
             for config in groups {
@@ -230,7 +228,7 @@ impl Ruler {
         self.shared.metrics.load_errors.set(errors.len() as i64);
         let logged = std::mem::replace(&mut *self.load_errors.lock(), errors.clone());
         for text in errors.iter().filter(|text| !logged.contains(text)) {
-            tracing::error!("{text}; keeping the last valid rules");
+            tracing::error!("{text}");
         }
         cache.sources = sources;
         let groups = collector.groups;

@@ -82,7 +82,8 @@ impl Metrics {
             )?,
             load_errors: gauge(
                 "varve_ruler_failed_rule_files",
-                "Number of rule files and rule groups that failed to load in the last attempt.",
+                "Number of rule files and rule groups that failed to load in the last attempt, and of \
+                 patterns that match no file.",
             )?,
             invalid_objects: gauge(
                 "varve_ruler_kubernetes_invalid_objects",

@@ -56,3 +56,24 @@ fn status_lists_the_failing_rules_of_all_tenants_until_they_recover() {
     upload("a", "vector(1)");
     wait_until_failing([false, true]);
 }
+
+/// Kubernetes mounts an empty directory in place of a missing optional ConfigMap.
+#[test]
+fn pattern_that_matches_no_file_is_reported() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mount = dir.path().join("team-a-rules");
+    std::fs::create_dir(&mount).expect("create the directory");
+    let pattern = format!("{}/*", mount.display());
+    let config = format!("ruler: {{rule_files: ['{pattern}']}}\n");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let wait_for_errors = |count: f64| {
+        wait_for(&format!("{count} errors are reported"), Duration::from_secs(60), || {
+            let is_listed = varve.cluster(&["status"]).ok()?.contains(&pattern);
+            let metric = varve.metric("varve_ruler_failed_rule_files");
+            (metric == count && is_listed == (count > 0.0)).then_some(())
+        });
+    };
+    wait_for_errors(1.0);
+    std::fs::write(mount.join("rules.yml"), "groups: []").expect("write rules");
+    wait_for_errors(0.0);
+}
