@@ -1,8 +1,10 @@
 //! Tests broken links between nodes and network partitions. Clients and the bucket stay reachable.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use varve_testkit::Proxy;
 use varve_tests::http;
 use varve_tests::monitor::Monitor;
 use varve_tests::network::Network;
@@ -76,6 +78,31 @@ fn no_link_between_roles_is_essential() {
         network.heal();
         cluster.settle();
     }
+}
+
+/// The proxy acts as a DNS record that is cached after another node has taken over its IP address.
+#[test]
+#[ignore = "long tier"]
+fn link_that_leads_to_another_node_is_reported_and_reconnected() {
+    let dir = temp_dir();
+    let mut cluster = Cluster::of_three(dir.path(), CONFIG);
+    let [other, target]: [SocketAddr; 2] =
+        [1, 2].map(|node| cluster.all[node].grpc_address().parse().expect("parse the address"));
+    let proxy = Proxy::start(target).expect("start the proxy");
+    cluster.all[2].set_env("VARVE_ADVERTISE_ADDRESS", &proxy.address().to_string());
+    // The first node becomes the controller.
+    cluster.all.iter_mut().for_each(Varve::start);
+    cluster.settle();
+
+    proxy.redirect(other);
+    proxy.disconnect();
+    proxy.reconnect();
+    wait_for_problem(&cluster.all[0], "cannot connect to");
+
+    proxy.redirect(target);
+    cluster.settle();
+    write(&cluster.all[0], 0);
+    assert_sample_count(&cluster.all[2], 1);
 }
 
 /// Drops all packets between the two sets of machines.

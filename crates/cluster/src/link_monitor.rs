@@ -59,6 +59,16 @@ impl Member {
     }
 }
 
+/// The process that has responded to a probe.
+#[derive(PartialEq)]
+enum Responder {
+    Target,
+    /// Another process of the cluster. A cached DNS record can lead to a process that has taken over
+    /// the target's former IP address.
+    Other,
+    Nobody,
+}
+
 /// The task that maintains the route of one link.
 struct LinkMonitor {
     member: Arc<Member>,
@@ -88,21 +98,29 @@ impl LinkMonitor {
     async fn check_route(&self) {
         let route = self.link.route();
         self.link.record_probe();
-        let has_responded = tokio::select! {
+        let responder = tokio::select! {
             biased;
-            has_responded = self.probe(&route, PROBE_TIMEOUT) => has_responded,
+            responder = self.identify(&route, PROBE_TIMEOUT) => responder,
             detour = self.wait_for_detour(&route) => return self.switch_to(detour),
         };
-        if !has_responded {
-            return self.replace_failed(&route).await;
+        match responder {
+            Responder::Target => self.link.record_response(),
+            Responder::Other => return self.reconnect(),
+            Responder::Nobody => return self.replace_failed(&route).await,
         }
-        self.link.record_response();
         if route.relay().is_some()
             && route.age() >= MIN_RELAY_TIME
             && let Some(direct) = self.connect(&self.target)
             && self.probe(&direct, CANDIDATE_TIMEOUT).await
         {
             self.switch_to(direct);
+        }
+    }
+
+    /// Replaces the link's connection, so that the target's host name is resolved again.
+    fn reconnect(&self) {
+        if let Some(direct) = self.connect(&self.target) {
+            self.link.switch_to(direct);
         }
     }
 
@@ -152,9 +170,20 @@ impl LinkMonitor {
         Some(Arc::new(self.connect(&relay)?.extended(&relay, &self.target)))
     }
 
-    /// Returns whether a node responds on `route` within `limit`.
+    /// Returns whether the target responds on `route` within `limit`.
     async fn probe(&self, route: &Arc<Route>, limit: Duration) -> bool {
-        self.member.probe(route, limit).await.is_ok()
+        self.identify(route, limit).await == Responder::Target
+    }
+
+    /// Returns which process responds on `route` within `limit`.
+    async fn identify(&self, route: &Arc<Route>, limit: Duration) -> Responder {
+        let Ok(response) = self.member.probe(route, limit).await else { return Responder::Nobody };
+        let table = self.member.table();
+        let mut nodes = table.iter().flat_map(|table| &table.nodes);
+        match nodes.find(|node| node.info.address == self.target) {
+            Some(node) if node.info.data_dir_id != response.data_dir_id => Responder::Other,
+            _ => Responder::Target,
+        }
     }
 
     /// Returns a direct route with a new connection.

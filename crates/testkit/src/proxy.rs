@@ -2,9 +2,9 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
+    target: Arc<Mutex<SocketAddr>>,
     link: Arc<Link>,
 }
 
@@ -40,15 +41,22 @@ impl Proxy {
     /// Fails if no port is free.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let proxy = Self { address: listener.local_addr()?, link: Arc::default() };
+        let (address, target) = (listener.local_addr()?, Arc::new(Mutex::new(target)));
+        let proxy = Self { address, target: Arc::clone(&target), link: Arc::default() };
         let link = Arc::clone(&proxy.link);
         thread::spawn(move || {
             for client in listener.incoming().filter_map(Result::ok) {
+                let target = *target.lock().unwrap_or_else(PoisonError::into_inner);
                 // An error only closes the client's connection.
                 let _ = link.forward(&client, target);
             }
         });
         Ok(proxy)
+    }
+
+    /// Forwards new connections to `target`. Existing connections keep their server.
+    pub fn redirect(&self, target: SocketAddr) {
+        *self.target.lock().unwrap_or_else(PoisonError::into_inner) = target;
     }
 
     /// Returns the address that the proxy listens on.

@@ -101,6 +101,10 @@ pub(crate) struct RunFlags {
     /// is in use, on the network interface used to connect to the bucket].
     #[arg(long, env = "VARVE_GRPC_LISTEN")]
     grpc_listen: Option<ListenAddress>,
+    /// Host and port at which other processes reach this process by gRPC [default: the gRPC listen
+    /// address].
+    #[arg(long, env = "VARVE_ADVERTISE_ADDRESS")]
+    advertise_address: Option<String>,
     /// Name of this node in the cluster. It should be unique, and stay the same if the node's disk
     /// is replaced [default: the host name].
     #[arg(long, env = "VARVE_NODE_NAME")]
@@ -203,6 +207,9 @@ impl RunFlags {
         }
         if let Some(address) = &self.grpc_listen {
             config.server.grpc_listen = Some(address.clone());
+        }
+        if let Some(address) = &self.advertise_address {
+            config.server.advertise_address.clone_from(address);
         }
         if let Some(name) = &self.node_name {
             config.cluster.node_name.clone_from(name);

@@ -1,8 +1,8 @@
 //! The process configuration: one strict YAML file, which flags and environment variables override.
 
 mod memory;
-mod retention;
 mod nonzero;
+mod retention;
 mod settings;
 
 use std::path::{Path, PathBuf};
