@@ -124,6 +124,10 @@ pub(crate) struct RunFlags {
     /// Failure domain of this process, such as its availability zone. Sets cluster.zone.
     #[arg(long, env = "VARVE_ZONE")]
     zone: Option<String>,
+    /// Name of the Kubernetes node whose zone label is used if no zone is set. The label is read at
+    /// startup, from the API server of the ruler.kubernetes settings.
+    #[arg(long, env = "VARVE_ZONE_FROM_NODE")]
+    pub(crate) zone_from_node: Option<String>,
     /// Comma-separated Prometheus feature flags to enable, such as promql-experimental-functions.
     /// Adds to querier.features.
     #[arg(long, env = "VARVE_ENABLE_FEATURE", value_delimiter = ',')]

@@ -1,4 +1,4 @@
-//! A client that lists `PrometheusRule` objects through the Kubernetes API.
+//! A client that reads `PrometheusRule` objects and node labels through the Kubernetes API.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl Client {
                 ("continue", next.as_str()),
             ];
             let url = Url::parse_with_params(&path, query).map_err(|e| format!("{path}: {e}"))?;
-            let body = self.get(url, allowed).await?;
+            let body = self.get(url, allowed, "the PrometheusRule CRD is not installed").await?;
             allowed -= body.len();
             let page: Page = serde_json::from_slice(&body)
                 .map_err(|e| format!("{} returned an invalid list: {e}", self.api_server))?;
@@ -105,7 +105,22 @@ impl Client {
         }
     }
 
-    async fn get(&self, url: Url, max_bytes: usize) -> Result<Vec<u8>, String> {
+    /// Returns the value of a node's label, or `None` if the node lacks the label.
+    pub(super) async fn node_label(
+        &self,
+        node: &str,
+        label: &str,
+    ) -> Result<Option<String>, String> {
+        let path = format!("{}/api/v1/nodes/{node}", self.api_server);
+        let url = Url::parse(&path).map_err(|e| format!("{path}: {e}"))?;
+        let body = self.get(url, MAX_LISTING_BYTES, "the node does not exist").await?;
+        let object: Value = serde_json::from_slice(&body)
+            .map_err(|e| format!("{} returned an invalid node: {e}", self.api_server))?;
+        Ok(object["metadata"]["labels"][label].as_str().map(str::to_owned))
+    }
+
+    /// Returns the body of a successful response. `not_found` is the cause of the status 404.
+    async fn get(&self, url: Url, max_bytes: usize, not_found: &str) -> Result<Vec<u8>, String> {
         let mut request = self.http.get(url);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
@@ -118,7 +133,7 @@ impl Client {
         }
         let details: Value = serde_json::from_slice(&body).unwrap_or_default();
         let cause = match status {
-            StatusCode::NOT_FOUND => "the PrometheusRule CRD is not installed",
+            StatusCode::NOT_FOUND => not_found,
             StatusCode::UNAUTHORIZED => "the token in ruler.kubernetes.token_file is invalid",
             _ => details["message"].as_str().unwrap_or("the response has no message"),
         };

@@ -12,7 +12,7 @@ use varve_runtime::config::HumanDuration;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct KubernetesConfig {
-    /// Selectors of the objects to load. If empty, Varve does not call the Kubernetes API.
+    /// Selectors of the objects to load. If empty, rulers do not call the Kubernetes API.
     pub prometheus_rules: Vec<PrometheusRuleSelector>,
     /// Interval between listings of the objects.
     pub refresh_interval: HumanDuration,

@@ -30,6 +30,17 @@ pub(crate) fn selections(config: &KubernetesConfig) -> Vec<Selection> {
     config.prometheus_rules.iter().flat_map(Selection::split).collect()
 }
 
+impl KubernetesConfig {
+    /// Returns the value of a Kubernetes node's label, or `None` if the node lacks the label.
+    ///
+    /// # Errors
+    /// Fails if the node does not exist, or the API server denies the request or does not respond
+    /// within 20 seconds.
+    pub async fn node_label(&self, node: &str, label: &str) -> Result<Option<String>, String> {
+        Client::new(self)?.node_label(node, label).await
+    }
+}
+
 impl Ruler {
     /// Lists the objects periodically. Returns only if no selector is configured.
     pub(crate) async fn poll_kubernetes(&self) {

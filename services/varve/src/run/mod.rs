@@ -30,6 +30,7 @@ mod tasks;
 mod tenants;
 mod warm_up;
 mod write_retention;
+mod zone;
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -64,12 +65,18 @@ const STAGE_CACHES: u8 = 2;
 
 /// Runs the configured roles until a signal or a fatal error stops them.
 pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
-    let Settings { value: config, warnings } = flags.load_config()?;
+    let Settings { value: mut config, warnings } = flags.load_config()?;
     init_tracing(&config.log.filter, config.log.format)?;
     warnings.iter().for_each(|warning| log_warning(warning));
     check::check_startup(&config)?;
     crate::failpoints::configure()?;
-    crate::allocator::runtime()?.block_on(serve(config, None))
+    let runtime = crate::allocator::runtime()?;
+    if let Some(node) = &flags.zone_from_node
+        && config.cluster.zone.is_empty()
+    {
+        config.cluster.zone = runtime.block_on(zone::of_node(&config, node))?;
+    }
+    runtime.block_on(serve(config, None))
 }
 
 fn log_warning(warning: &str) {
