@@ -3,6 +3,11 @@
 # removed (docs/operations/kubernetes.md).
 replicas: 3
 
+# Whether the stateful pods read their zone from their Kubernetes node, which requires a ClusterRole.
+# Varve places the replicas of a partition in different zones. Kubernetes 1.35 and later label each
+# pod with its zone, and do not need this. See examples/varve-zones.yaml.
+zoneFromNode: false
+
 # Roles of the stateful pods, which must include ingester. Assign the remaining roles to workers. An
 # empty list means all roles.
 roles: []
@@ -57,8 +62,8 @@ rules:
     #   forEach: cluster
 
 rbac:
-  # Whether to allow the service account to list the objects in rules.prometheusRules. Without such
-  # entries, the chart grants no permissions.
+  # Whether to grant the service account the permissions that rules.prometheusRules and zoneFromNode
+  # need. Without these values, the chart grants no permissions.
   create: true
 
 # Name of the StatefulSet and the Service, and prefix of the other names. Defaults to the release

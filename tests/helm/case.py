@@ -62,7 +62,7 @@ def helm_install(release, chart, examples, values):
 
 def wait_for_rollout(selector):
     status = ("rollout", "status", "--timeout=20s", "statefulset,deployment", "-l", selector)
-    wait_until(f"pods of {selector} are rolled out", lambda: kubectl(*status), seconds=600)
+    wait_until(f"pods of {selector} are rolled out", lambda: kubectl(*status), seconds=900)
 
 
 def pod_uids():

@@ -104,4 +104,6 @@ class Pods(ChartTestCase):
         wait_until(f"node {node} is empty", is_empty, seconds=600)
 
     def forget(self, node):
-        return self.run_cli("varve-0", "cluster", "forget", node, "--yes")
+        # The command fails until the controller has detected that the node is down.
+        command = ("varve-0", "cluster", "forget", node, "--yes")
+        return wait_until(f"node {node} is forgotten", lambda: self.run_cli(*command))

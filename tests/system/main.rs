@@ -43,6 +43,7 @@ mod import_export;
 mod import_overlap;
 mod isolation;
 mod kubernetes;
+mod kubernetes_zone;
 mod layouts;
 mod limit_alerts;
 mod metric_limit;

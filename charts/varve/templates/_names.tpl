@@ -65,3 +65,18 @@ app.kubernetes.io/instance: {{ (index . 0).Release.Name }}
 {{- define "varve.url" -}}
 {{ include "varve.scheme" . }}://{{ include "varve.name" . }}.{{ .Release.Namespace }}.svc:9009
 {{- end -}}
+
+{{/* Non-empty if the pods share a bucket, so that they can form a cluster. */}}
+{{- define "varve.hasBucket" -}}
+{{- if or .Values.bucket.url (dig "bucket" "objstore_config_file" "" .Values.config) }}yes{{ end -}}
+{{- end -}}
+
+{{/* Non-empty if the stateful pods advertise their DNS names instead of their IP addresses. */}}
+{{- define "varve.advertisesNames" -}}
+{{- $isOverridden := (.Values.config.server).advertise_address -}}
+{{- range .Values.env }}{{ if eq .name "VARVE_ADVERTISE_ADDRESS" }}{{ $isOverridden = true }}{{ end }}{{ end -}}
+{{- /* Without server_name, the certificates are verified against the advertised IP addresses. */ -}}
+{{- $tls := (.Values.config.rpc).tls | default dict -}}
+{{- $verifiesAddress := and $tls.cert_file (not $tls.server_name) -}}
+{{- if and (include "varve.hasBucket" .) (not $isOverridden) (not $verifiesAddress) }}yes{{ end -}}
+{{- end -}}

@@ -1,5 +1,5 @@
 {{/* The pod spec. Arguments: root, roles (empty means all), resources, defaultMemory,
-selector. */}}
+selector, isStateful. */}}
 {{- define "varve.pod" -}}
 {{- $roles := .roles }}
 {{- $resources := deepCopy (.resources | default dict) }}
@@ -10,6 +10,8 @@ selector. */}}
 {{- $_ := set $resources "limits" (set $limits "memory" $limit) }}
 {{- $_ = set $resources "requests" (set $requests "memory" ($requests.memory | default $limit)) }}
 {{- $selector := .selector }}
+{{- $advertisesName := and .isStateful (include "varve.advertisesNames" .root) }}
+{{- $readsNode := and .isStateful .root.Values.zoneFromNode }}
 {{- $ruleConfigMaps := list }}
 {{- range .root.Values.rules.configMaps }}
 {{- $ruleConfigMaps = append $ruleConfigMaps .name | uniq }}
@@ -18,8 +20,8 @@ selector. */}}
 serviceAccountName: {{ include "varve.serviceAccount" . }}
 {{- $isRuler := or (not $roles) (has "ruler" $roles) }}
 {{- $selectors := (((include "varve.config" . | fromYaml).ruler).kubernetes).prometheus_rules }}
-# Only rulers that load PrometheusRule objects call the Kubernetes API.
-automountServiceAccountToken: {{ and $isRuler (not (empty $selectors)) }}
+# Pods call the Kubernetes API only to read their node's zone and PrometheusRule objects.
+automountServiceAccountToken: {{ or $readsNode (and $isRuler (not (empty $selectors))) }}
 # Keep Kubernetes from injecting service variables such as VARVE_PORT, which are not settings.
 enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
@@ -74,7 +76,7 @@ containers:
       - --bucket-url={{ . }}
       {{- end }}
       - --http-listen={{ .Values.ipv6 | ternary "[::]" "0.0.0.0" }}:9009
-      # This address is also advertised to other pods, so it must be unique to the pod.
+      # Workers also advertise this address, so it must be unique to the pod.
       - --grpc-listen=$(POD_IP):9095
       {{- with .Values.extraArgs }}
       {{- toYaml . | nindent 6 }}
@@ -84,7 +86,21 @@ containers:
         valueFrom:
           fieldRef:
             fieldPath: status.podIP
-      {{- if not (dig "cluster" "zone" "" .Values.config) }}
+      {{- if $advertisesName }}
+      - name: STATEFUL_POD_NAME
+        valueFrom:
+          fieldRef:
+            fieldPath: metadata.name
+      # The resolver's search path adds the cluster domain.
+      - name: VARVE_ADVERTISE_ADDRESS
+        value: $(STATEFUL_POD_NAME).{{ include "varve.name" . }}-nodes.{{ .Release.Namespace }}.svc:9095
+      {{- end }}
+      {{- if $readsNode }}
+      - name: VARVE_ZONE_FROM_NODE
+        valueFrom:
+          fieldRef:
+            fieldPath: spec.nodeName
+      {{- else if not (dig "cluster" "zone" "" .Values.config) }}
       # Varve places the replicas of a partition in different zones. Kubernetes 1.35 and later copy
       # this label from the node; on older versions, the zone is empty.
       - name: VARVE_ZONE
@@ -111,6 +127,11 @@ containers:
         port: http
         scheme: {{ include "varve.scheme" . | upper }}
       periodSeconds: 5
+      {{- if $advertisesName }}
+      # The cluster's DNS may return the pod's former address for 30 s. Until other pods can reach
+      # this pod, neither an update nor an eviction may stop another one.
+      initialDelaySeconds: 35
+      {{- end }}
     livenessProbe:
       httpGet:
         path: /-/healthy

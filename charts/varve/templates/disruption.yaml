@@ -1,4 +1,4 @@
-# A partition with three replicas tolerates one unavailable pod.
+# A partition with three replicas tolerates one unavailable pod, so all zones share one budget.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

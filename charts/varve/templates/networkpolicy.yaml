@@ -12,7 +12,7 @@ spec:
       app.kubernetes.io/instance: {{ .Release.Name }}
   policyTypes: [Ingress]
   ingress:
-    # Allow all Varve releases in this namespace, because one cluster may use a release per zone.
+    # Allow all Varve releases in this namespace, because nodes can move between releases.
     - from:
         - podSelector:
             matchLabels:

@@ -30,8 +30,8 @@ spec:
       {{- end }}
     {{- include "varve.storePort" . | nindent 4 }}
 ---
-# The headless Service, which the StatefulSet requires and Prometheus uses for discovery. It
-# includes unready pods, because a pod becomes ready only after other pods have reached it.
+# The headless Service, which provides the DNS names of the stateful pods and which Prometheus uses
+# for discovery. It includes unready pods, because other pods must reach a pod before it is ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-{{- if and (not (or .Values.bucket.url (dig "bucket" "objstore_config_file" "" .Values.config))) (or (gt (int .Values.replicas) 1) .Values.workers) }}
+{{- if and (not (include "varve.hasBucket" .)) (or (gt (int .Values.replicas) 1) .Values.workers) }}
 {{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; to try Varve without a bucket, set replicas to 1 and define no workers" }}
 {{- end }}
 apiVersion: apps/v1
@@ -10,8 +10,8 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "varve.name" . }}-nodes
-  # Start pods in parallel. An update still restarts one pod at a time, and minReadySeconds gives
-  # the other pods time to learn its new address.
+  # Start pods in parallel. An update still restarts one pod at a time, which is why all zones share
+  # this StatefulSet. minReadySeconds gives the pod's replicas time to catch up.
   podManagementPolicy: Parallel
   minReadySeconds: 30
   selector:
@@ -22,7 +22,7 @@ spec:
       {{- dict "root" . "labels" (include "varve.labels" .) | include "varve.podMetadata" | nindent 6 }}
     spec:
       {{- $selector := include "varve.selector" . }}
-      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "defaultMemory" "4Gi" "selector" $selector | include "varve.pod" | nindent 6 }}
+      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "defaultMemory" "4Gi" "selector" $selector "isStateful" true | include "varve.pod" | nindent 6 }}
   volumeClaimTemplates:
     - metadata:
         name: data

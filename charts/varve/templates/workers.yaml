@@ -19,7 +19,7 @@ spec:
     metadata:
       {{- dict "root" . "labels" $selector | include "varve.podMetadata" | nindent 6 }}
     spec:
-      {{- dict "root" . "roles" $worker.roles "resources" $worker.resources "defaultMemory" "2Gi" "selector" $selector | include "varve.pod" | nindent 6 }}
+      {{- dict "root" . "roles" $worker.roles "resources" $worker.resources "defaultMemory" "2Gi" "selector" $selector "isStateful" false | include "varve.pod" | nindent 6 }}
         # Workers store only caches and temporary files. Each new pod joins as a new node.
         - name: data
           emptyDir: {}

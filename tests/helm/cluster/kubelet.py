@@ -42,7 +42,7 @@ class Kubelet:
 
     def _loop(self):
         while True:
-            self._network.update_dns(api.list_all("services"))
+            self._network.update_dns(api.list_all("services"), api.list_all("endpoints"))
             for claim in api.list_all("persistentvolumeclaims"):
                 disks.provision(claim)
             for manifest in api.list_all("pods"):

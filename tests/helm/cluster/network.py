@@ -38,13 +38,21 @@ class Network:
             *(f"--addn-hosts={_HOSTS}", f"--listen-address={HOST}", "--bind-interfaces"),
         )
 
-    def update_dns(self, services):
-        """Replaces the DNS records with the addresses of these Services."""
-        hosts = "".join(
-            f"{address} {meta['name']}.{meta['namespace']}.svc.cluster.local\n"
-            for meta, address in ((s["metadata"], s["spec"]["clusterIP"]) for s in services)
-            if address != "None"
-        )
+    def update_dns(self, services, endpoints):
+        """Replaces the DNS records with these Services, and with the endpoints that have a name."""
+
+        def domain(item):
+            return "{name}.{namespace}.svc.cluster.local".format_map(item["metadata"])
+
+        records = [(service["spec"]["clusterIP"], domain(service)) for service in services]
+        records += [
+            (address["ip"], f"{address['hostname']}.{domain(item)}")
+            for item in endpoints
+            for subset in item.get("subsets", [])
+            for address in subset.get("addresses", [])
+            if "hostname" in address
+        ]
+        hosts = "".join(f"{address} {name}\n" for address, name in records if address != "None")
         if hosts != _HOSTS.read_text():
             _HOSTS.write_text(hosts)
             self._dns.send_signal(signal.SIGHUP)
