@@ -3,7 +3,7 @@
 # removed (docs/operations/kubernetes.md).
 replicas: 3
 
-# Whether the stateful pods read their zone from their Kubernetes node, which requires a ClusterRole.
+# Whether the stateful pods read their zone from their Kubernetes node, which needs a ClusterRole.
 # Varve places the replicas of a partition in different zones. Kubernetes 1.35 and later label each
 # pod with its zone, and do not need this. See examples/varve-zones.yaml.
 zoneFromNode: false
@@ -60,6 +60,12 @@ rules:
     # - selector: {matchLabels: {evaluated-by: varve}}
     #   namespaces: [team-a, team-b]
     #   forEach: cluster
+
+configCheck:
+  # Whether to run `varve config check` in a Job before each upgrade. If config, limits or
+  # rules.files is invalid, Helm then changes nothing. Disable the check if it needs a Secret that
+  # the same upgrade creates, or a file that a sidecar provides.
+  enabled: true
 
 rbac:
   # Whether to grant the service account the permissions that rules.prometheusRules and zoneFromNode

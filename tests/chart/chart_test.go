@@ -17,6 +17,7 @@ import (
 	"helm.sh/helm/v4/pkg/engine"
 	apps "k8s.io/api/apps/v1"
 	autoscaling "k8s.io/api/autoscaling/v2"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
@@ -57,7 +58,7 @@ func render(t *testing.T, values string, kinds ...string) (Objects, error) {
 		}
 		for _, document := range strings.Split(text, "\n---\n") {
 			if strings.TrimSpace(document) != "" {
-				key, object := decode(t, path.Base(name), document)
+				key, object := decode(t, path.Base(name), document+"\n")
 				objects[key] = object
 			}
 		}
@@ -82,6 +83,7 @@ func decode(t *testing.T, file, document string) (string, any) {
 		"HTTPRoute":               &gateway.HTTPRoute{},
 		"HorizontalPodAutoscaler": &autoscaling.HorizontalPodAutoscaler{},
 		"Ingress":                 &networking.Ingress{},
+		"Job":                     &batch.Job{},
 		"NetworkPolicy":           &networking.NetworkPolicy{},
 		"PodDisruptionBudget":     &policy.PodDisruptionBudget{},
 		"PrometheusRule":          &monitoring.PrometheusRule{},
@@ -107,7 +109,7 @@ const shared = "bucket: {url: 's3://metrics/varve'}\n"
 const everything = `
 replicas: 5
 bucket: {url: 's3://metrics/varve', existingSecret: keys}
-config: {cluster: {zone: a}, federation: {store_api: {listen: "0.0.0.0:10901"}}}
+config: {cluster: {zone: a}, federation: {store_api: {listen: "0.0.0.0:10901"}}, server: {web_config_file: /web}}
 limits: {defaults: {max_series: 10000000}}
 global: {imageRegistry: mirror.example.org, imagePullSecrets: [registry, {name: mirror}]}
 image: {repository: team/varve, tag: v1}
@@ -143,6 +145,7 @@ func TestRenderedObjectsMatchKubernetesSchemas(t *testing.T) {
 		"ConfigMap varve", "ConfigMap varve-dashboard", "ConfigMap varve-datasources",
 		"NetworkPolicy varve", "PodDisruptionBudget varve", "Service varve",
 		"Service varve-nodes", "ServiceAccount varve", "StatefulSet varve",
+		"Job varve-check", "ConfigMap varve-check-config",
 	}
 	monitored := append(slices.Clone(always), "ServiceMonitor varve")
 	all := append(slices.Clone(monitored), "PrometheusRule varve", "Ingress varve",
@@ -179,7 +182,7 @@ func TestValuesReachVarveAndGrafana(t *testing.T) {
 	}
 	files := objects["ConfigMap varve"].(*core.ConfigMap).Data
 	expected := map[string]string{
-		"varve.yaml":  "cluster:\n  zone: a\nfederation:\n  store_api:\n    listen: 0.0.0.0:10901\nlimits:\n  file: /etc/varve/limits.yaml\n",
+		"varve.yaml":  "cluster:\n  zone: a\nfederation:\n  store_api:\n    listen: 0.0.0.0:10901\nlimits:\n  file: /etc/varve/limits.yaml\nserver:\n  web_config_file: /web\n",
 		"limits.yaml": "defaults:\n  max_series: 10000000\n",
 	}
 	if !maps.Equal(files, expected) {

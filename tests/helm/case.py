@@ -66,8 +66,9 @@ def wait_for_rollout(selector):
 
 
 def pod_uids():
-    """Returns the UID of each pod, by pod name."""
-    return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in get("pods")["items"]}
+    """Returns the UID of each pod that does not belong to a Job, by pod name."""
+    pods = get("pods", "-l", "!batch.kubernetes.io/job-name")["items"]
+    return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in pods}
 
 
 def request(method, url, token=None, **parameters):

@@ -42,6 +42,27 @@ class Pods(ChartTestCase):
         )
         self.verify(self.writer)
 
+    def test_upgrade_with_an_invalid_configuration_changes_nothing(self):
+        def state():
+            return pod_uids(), get("configmap", "varve")["data"]
+
+        before = state()
+        group = {"name": "group", "rules": [{"record": "recorded", "expr": "sum("}]}
+        for values in [
+            {"config": {"cluster": {"replication_factor": 8}}},
+            {"rules": {"files": {"file": {"groups": [group]}}}},
+        ]:
+            with self.assertRaisesRegex(RuntimeError, "pre-upgrade hooks failed"):
+                self.install(**values)
+            [(pod, _)] = self.kubelet.failures
+            self.assertRegex(pod, "^varve-check-")
+            self.kubelet.failures.clear()
+            self.assertEqual(state(), before)
+
+        self.install()
+        self.assertEqual(state(), before)
+        self.verify(self.writer)
+
     def test_scaling_up_and_down_loses_no_samples(self):
         self.install(replicas=5)
         wait_until(

@@ -18,7 +18,7 @@ def evict(pod):
 
 
 def wait_for_budget():
-    wait_until("an eviction is allowed", lambda: get("pdb", "varve")["status"]["disruptionsAllowed"])
+    wait_until("a pod may be evicted", lambda: get("pdb", "varve")["status"]["disruptionsAllowed"])
 
 
 def count_ready_pods():

@@ -50,6 +50,16 @@ app.kubernetes.io/instance: {{ (index . 0).Release.Name }}
 {{- toYaml (merge $added $config) -}}
 {{- end -}}
 
+{{/* The entries of the ConfigMap with the configuration. */}}
+{{- define "varve.configFiles" -}}
+varve.yaml: |
+  {{- include "varve.config" . | nindent 2 }}
+{{- with .Values.limits }}
+limits.yaml: |
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
 {{- define "varve.scheme" -}}
 {{ .Values.access.https | ternary "https" "http" }}
 {{- end -}}

@@ -23,6 +23,14 @@
 {{- dict "files" $files "selectors" $selectors | toYaml }}
 {{- end -}}
 
+{{/* The entries of the ConfigMap with the files of rules.files. */}}
+{{- define "varve.ruleFiles" -}}
+{{- range $name, $file := .Values.rules.files }}
+{{ $name }}.yaml: |
+  {{- pick $file "groups" | toYaml | nindent 2 }}
+{{- end }}
+{{- end -}}
+
 {{/* The tenant and for_each settings of an entry in `rules`. */}}
 {{- define "varve.ruleOptions" -}}
 {{- with .tenant }}

@@ -5,9 +5,4 @@ metadata:
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 data:
-  varve.yaml: |
-    {{- include "varve.config" . | nindent 4 }}
-  {{- with .Values.limits }}
-  limits.yaml: |
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "varve.configFiles" . | nindent 2 }}

@@ -1,6 +1,3 @@
-{{- if and (not (include "varve.hasBucket" .)) (or (gt (int .Values.replicas) 1) .Values.workers) }}
-{{- fail "set bucket.url to a bucket that all pods share, such as s3://metrics/varve; to try Varve without a bucket, set replicas to 1 and define no workers" }}
-{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,4 +1,4 @@
-"""The lifecycle of a pod, from scheduling until it is deleted or its machine fails."""
+"""The lifecycle of a pod, from scheduling until it completes, is deleted or its machine fails."""
 
 import contextlib
 import datetime
@@ -38,6 +38,9 @@ class Pod:
             # Retry until all referenced ConfigMaps and Secrets exist.
             with contextlib.suppress(FileNotFoundError):
                 self._start_containers()
+        if self.containers and self.manifest["spec"]["restartPolicy"] == "Never":
+            self._run_to_completion()
+            return
         while not self._stopping.is_set():
             self._sync()
             self._stopping.wait(1)
@@ -54,6 +57,14 @@ class Pod:
         self._link.delete()
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}}
         api.call("DELETE", api.path("pods", self.manifest), options)
+
+    def _run_to_completion(self):
+        statuses = [container.process.wait() for container in self.containers]
+        for status in statuses:
+            self._on_exit(self.name, status)
+        self._link.delete()
+        status = {"phase": "Failed" if any(statuses) else "Succeeded"}
+        api.call("PATCH", f"{api.path('pods', self.manifest)}/status", {"status": status})
 
     def _start_containers(self):
         spec = self.manifest["spec"]

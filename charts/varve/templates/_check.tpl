@@ -1,0 +1,40 @@
+{{/* The metadata of an object of the configuration check. Arguments: root, name, weight. */}}
+{{- define "varve.checkMetadata" -}}
+name: {{ .name }}
+labels:
+  {{- include "varve.labels" .root | nindent 2 }}
+annotations:
+  helm.sh/hook: pre-upgrade
+  helm.sh/hook-weight: {{ quote .weight }}
+  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  helm.sh/hook-output-log-policy: hook-failed
+{{- end -}}
+
+{{/* The pod spec of the configuration check. It has the image, flags, variables and mounts of the
+other pods, but its own ConfigMaps. Arguments: root, name (the prefix of these ConfigMaps). */}}
+{{- define "varve.checkPod" -}}
+{{- $root := .root }}
+{{- $arguments := dict "root" $root "roles" list "resources" $root.Values.resources "defaultMemory" "4Gi" "selector" "{}" "isStateful" false }}
+{{- $pod := omit (include "varve.pod" $arguments | fromYaml) "topologySpreadConstraints" }}
+{{- $_ := set $pod "restartPolicy" "Never" }}
+{{- $_ = set $pod "automountServiceAccountToken" false }}
+{{- $_ = set $pod "affinity" (pick ($pod.affinity | default dict) "nodeAffinity") }}
+{{- /* The account does not exist yet if the upgrade creates it. */}}
+{{- if and $root.Values.serviceAccount.create (not (lookup "v1" "ServiceAccount" $root.Release.Namespace $pod.serviceAccountName)) }}
+{{- $_ = unset $pod "serviceAccountName" }}
+{{- end }}
+
+{{- $container := omit (first $pod.containers) "ports" "readinessProbe" "livenessProbe" "lifecycle" }}
+{{- $_ = set $container "command" (list "varve" "config" "check") }}
+{{- /* Keep the limits, because default settings are derived from them. */}}
+{{- $_ = set $container.resources "requests" (dict "cpu" "10m" "memory" "64Mi") }}
+{{- $_ = set $pod "containers" (list $container) }}
+
+{{- range $pod.volumes }}
+{{- if has .name (list "config" "rule-files") }}
+{{- $_ = set .configMap "name" (printf "%s-%s" $.name .name) }}
+{{- end }}
+{{- end }}
+{{- $_ = set $pod "volumes" (append $pod.volumes (dict "name" "data" "emptyDir" dict)) }}
+{{- toYaml $pod }}
+{{- end -}}
