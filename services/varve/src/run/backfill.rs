@@ -45,8 +45,7 @@ impl BackfillHost for Host {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
     ) -> BoxFuture<'static, Result<(), Error>> {
-        let topology = Arc::clone(&self.topology.borrow());
-        let ingesters = Ingesters { topology, pool: Arc::clone(&self.pool) };
+        let ingesters = Ingesters { topology: self.topology.clone(), pool: Arc::clone(&self.pool) };
         let deletion =
             delete_series(ingesters, Arc::clone(&self.catalog), tenant, selectors, range);
         Box::pin(async move { deletion.await.map(drop) })
