@@ -7,8 +7,9 @@
 //! To prevent that, each thread triggers this cleanup (a *collection*) before it becomes idle, at
 //! most once per second. These collections keep recently freed memory available for reuse.
 //!
-//! Idle blocking threads exit, which releases their memory. Periodic tasks keep one or two of them
-//! alive, so these threads run a forced collection every few seconds.
+//! Only its owner allocates from a page, so each thread gradually accumulates several MiB of sparse
+//! pages. Idle blocking threads therefore exit quickly, which lets other threads fill these pages.
+//! Every few seconds, a blocking thread runs a forced collection.
 //!
 //! A busy process frees hundreds of MiB per second, and each of its threads retains several MiB of
 //! empty pages. That can fill a small container. Near the memory limit, collections are therefore
@@ -31,11 +32,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Interval between collections on each thread. mimalloc retains an empty page for reuse for up to
 /// 16 collections, or 4 if the page is large.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an idle blocking thread stays alive. Tokio's default is ten seconds; starting a thread
-/// takes about 50 µs.
-const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// Number of collection intervals between collections on a blocking thread. The period exceeds
-/// [`BLOCKING_THREAD_KEEP_ALIVE`], so that collections keep no thread alive.
+/// How long an idle blocking thread stays alive. Tokio wakes idle threads in turn, so ten tasks
+/// within this period keep ten threads alive. Starting a thread takes about 50 µs.
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
+/// Number of collection intervals between forced collections.
 const BLOCKING_COLLECT_TICKS: u64 = 3;
 /// Interval between checks of the resident memory against the memory limit. Only Linux has
 /// container limits, and a check costs more on other systems.
