@@ -219,8 +219,8 @@ fn source_files_contain_no_todo_markers() {
             if let Some(marker) = markers.iter().find(|m| line.contains(**m)) {
                 let relative = path.strip_prefix(root()).unwrap_or(&path).display();
                 violations.push(format!(
-                    "{relative}:{} contains {marker}: record unfinished work in \
-                     docs/reference/known-limitations.md instead",
+                    "{relative}:{} contains {marker}: record unfinished work in the issue tracker \
+                     instead",
                     n + 1
                 ));
             }
