@@ -54,18 +54,10 @@ pub fn compare_data(ours: &Value, oracle: &Value) -> Result<(), String> {
 }
 
 /// Compares two lists of warnings or infos, ignoring their order.
-///
-/// The annotation about non-monotonic histogram buckets includes a sample count. That count is also
-/// ignored, because Prometheus doubles it at each step (docs/reference/known-limitations.md).
 fn compare_annotations(a: &Value, b: &Value) -> Result<(), String> {
-    let strip_count = |text: &str| match (text.split_once(", over "), text.split_once(" samples "))
-    {
-        (Some((head, _)), Some((_, tail))) => format!("{head}, over … samples {tail}"),
-        _ => text.to_owned(),
-    };
     let sorted = |v: &Value| {
         let list = v.as_array().into_iter().flatten().filter_map(Value::as_str);
-        let mut list: Vec<String> = list.map(strip_count).collect();
+        let mut list: Vec<String> = list.map(str::to_owned).collect();
         list.sort_unstable();
         list.join("; ")
     };
