@@ -22,6 +22,10 @@ use super::request_line::RequestRewriter;
 
 /// Size of the buffer for reading request heads, in bytes.
 const READ_BUFFER_SIZE: usize = 4096;
+/// Maximum size of one read of a body, in bytes. hyper doubles its HTTP/1 buffer whenever a read
+/// fills it, so this limit keeps the buffer at 32 KiB. hyper's own limit would also reject long
+/// request heads.
+const MAX_BODY_READ: u64 = (32 << 10) - 1;
 
 /// An acceptor of client connections. Connections beyond the limit receive a 503.
 pub(crate) struct ConnectionAcceptor {
@@ -88,7 +92,7 @@ impl AsyncRead for Connection {
         let passthrough_len = this.rewriter.passthrough_len();
         if this.at == this.pending.len() && passthrough_len > 0 {
             // Read bodies directly into the caller's buffer.
-            let len = usize::try_from(passthrough_len).unwrap_or(usize::MAX).min(out.remaining());
+            let len = (passthrough_len.min(MAX_BODY_READ) as usize).min(out.remaining());
             let mut part = ReadBuf::new(out.initialize_unfilled_to(len));
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut part))?;
             let read = part.filled().len();

@@ -8,6 +8,7 @@ mod deletions;
 mod delivery;
 pub(crate) mod fakes;
 mod federate;
+mod http1;
 mod http2;
 mod idle_connections;
 mod openapi;
