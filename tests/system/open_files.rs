@@ -88,4 +88,19 @@ fn connections_cannot_exhaust_file_descriptors_of_wal_and_shipping() {
     let failed = |name| metrics.lines().any(|l: &str| l.starts_with(name) && !l.ends_with(" 0"));
     assert!(!failed("varve_ingester_seal_failures_total"), "seals failed");
     assert!(!failed("varve_ingester_ship_failures_total"), "shipping failed");
+    assert!(
+        failed(r#"varve_connections_refused_total{listener="http"}"#),
+        "no refusal was counted"
+    );
+}
+
+#[test]
+fn refused_grpc_connections_are_counted() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve = Varve::new(&write_wrapper_script(dir.path()), "varve", dir.path()).started();
+    let refused = || varve.metric(r#"varve_connections_refused_total{listener="grpc"}"#);
+    assert_eq!(refused(), 0.0);
+    let connect = |_| TcpStream::connect(varve.grpc_address()).expect("connect");
+    let _connections: Vec<TcpStream> = (0..MAX_OPEN_FILES / 4).map(connect).collect();
+    wait_for("a refusal is counted", TIMEOUT, || (refused() > 0.0).then_some(()));
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use prometheus::{IntCounterVec, Opts, Registry};
 use varve_runtime::memory::memory_limit;
 use varve_runtime::{ConnectionLimits, Connections};
 
@@ -36,6 +37,23 @@ pub(crate) fn store_api(files: usize) -> Arc<Connections> {
     let memory = count(memory_limit() / 8, STORE_API_BYTES);
     let limits = ConnectionLimits { files: files / 16, memory, busy_http2: memory };
     Connections::with_limits("federation.store_api.listen", limits)
+}
+
+/// Registers and returns the counters of refused connections, by listener.
+///
+/// # Errors
+/// Fails if they are already registered.
+pub(crate) fn refusals(registry: &Registry) -> Result<IntCounterVec, prometheus::Error> {
+    let refusals = IntCounterVec::new(
+        Opts::new(
+            "varve_connections_refused_total",
+            "Total number of connections refused at a connection limit, by listener (http, grpc \
+             or store_api).",
+        ),
+        &["listener"],
+    )?;
+    registry.register(Box::new(refusals.clone()))?;
+    Ok(refusals)
 }
 
 /// Returns the number of connections of `bytes` each that fit into `memory`.

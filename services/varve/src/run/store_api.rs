@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use prometheus::IntCounter;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
 use varve_api::Delivery;
@@ -31,7 +32,7 @@ pub(super) fn acceptor(config: &Config) -> Result<Option<Acceptor>, String> {
 pub(super) fn start(
     listener: TcpListener,
     (querier, rules): (Arc<dyn Querier>, Arc<dyn Rules>),
-    connections: Arc<Connections>,
+    (connections, refused): (Arc<Connections>, IntCounter),
     (requests, delivery): (RequestPool, Delivery),
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
@@ -43,8 +44,9 @@ pub(super) fn start(
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");
     let shutdown = shared.shutdown.clone();
     tracing::info!(address = %listener.local_addr()?, "Thanos StoreAPI is listening");
+    let served = serve_external(listener, routes, (connections, tls), move || refused.inc(), token);
     tokio::spawn(async move {
-        if let Err(error) = serve_external(listener, routes, (connections, tls), token).await {
+        if let Err(error) = served.await {
             tracing::error!(%error, "Thanos StoreAPI server failed");
             shutdown.fail(format!("Thanos StoreAPI server failed: {error}"));
         }
