@@ -84,6 +84,15 @@ impl Catalog {
     }
 }
 
+/// Returns whether `deletion` selects all samples, as [`Catalog::delete_all`] does.
+pub(super) fn selects_all(deletion: &Deletion) -> bool {
+    let has_name = |m: &Matcher| {
+        m.name() == METRIC_NAME && m.op() == MatchOp::NotEqual && m.value().is_empty()
+    };
+    deletion.range == TimeRange::ALL
+        && deletion.selectors.iter().any(|matchers| matchers.iter().all(has_name))
+}
+
 /// Rejects a deletion that is empty or too large.
 pub(super) fn validate(Deletion { selectors, range, .. }: &Deletion) -> Result<()> {
     if selectors.is_empty() || range.is_empty() {

@@ -1,5 +1,7 @@
 //! Deletion receipts. A receipt reports when a deletion was requested, when it was applied to all
 //! blocks, and when the last file with the deleted samples was removed from the bucket.
+//!
+//! Receipts do not expire, because imports use them to omit deleted samples.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -8,6 +10,7 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_model::{Deletion, TenantId};
 
+use super::deletions::selects_all;
 use super::error::Result;
 use super::tenant::Inner;
 use super::{Catalog, ListedDeletion, Snapshot};
@@ -15,8 +18,6 @@ use crate::paths::{self, DeletionObject, ObjectPath};
 
 /// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
-/// How long a receipt is kept after the last file was deleted: one year, in milliseconds.
-const RECEIPT_RETENTION_MS: i64 = 365 * 24 * 3_600_000;
 
 /// The progress of a deletion.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,8 +54,8 @@ struct Progress {
 impl Catalog {
     /// Returns the receipts of up to `limit` deletions of a tenant, newest first.
     ///
-    /// A receipt is kept for a year after the last file with the deleted samples was removed from
-    /// the bucket. This method makes one LIST request, plus one request per receipt.
+    /// A receipt is kept until a later deletion of all samples has finished. This method makes one
+    /// LIST request, plus one request per receipt.
     pub async fn receipts(&self, tenant: &TenantId, limit: usize) -> Result<Vec<Receipt>> {
         let newest = self.refresh(tenant).await?;
         let active: HashSet<Ulid> = newest.deletions().iter().map(|d| d.id).collect();
@@ -133,7 +134,7 @@ impl Inner {
     }
 
     /// Updates the receipts after a garbage collection run: records the deletions whose files are
-    /// now all removed, and deletes expired receipts.
+    /// now all removed, and deletes the receipts that a deletion of all samples supersedes.
     ///
     /// `floor` is the highest garbage collected version after the run, and `live` holds the blocks
     /// that the remaining versions reference. Any other block that is still in the bucket is
@@ -149,18 +150,9 @@ impl Inner {
         let is_active = |id: Ulid| newest.deletions().iter().any(|listed| listed.id == id);
         let mut waiting = Vec::new();
         for (id, progress) in self.progress(tenant).await? {
-            match (progress.files_removed_ms, progress.erased) {
-                (Some(gone), _) if gone < now_ms.saturating_sub(RECEIPT_RETENTION_MS) => {
-                    // Delete the object with the selectors first. If it outlived the `gone` object,
-                    // the deletion would appear unfinished.
-                    for object in progress.objects {
-                        self.bucket.delete(&object).await?;
-                    }
-                }
-                (None, Some((version, ms))) if version <= floor + 1 && !is_active(id) => {
-                    waiting.push((id, ms));
-                }
-                _ => {}
+            let Some((version, ms)) = progress.erased else { continue };
+            if progress.files_removed_ms.is_none() && version <= floor + 1 && !is_active(id) {
+                waiting.push((id, ms));
             }
         }
         if waiting.is_empty() {
@@ -179,8 +171,26 @@ impl Inner {
                 unlisted.iter().filter(|id| !is_unaffected(id)).map(Ulid::timestamp_ms).min();
             let oldest = oldest.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(i64::MAX);
             if erased_ms.saturating_add(self.config.deletion_delay.as_ms()) < oldest {
+                if selects_all(&listed.deletion) {
+                    self.delete_receipts_before(tenant, id).await?;
+                }
                 let path = paths::deletion_files_removed(tenant, id, now_ms);
                 self.bucket.put(&path, Default::default()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the receipts of the finished deletions before `id`. Their selectors contain label
+    /// values, which must not outlive the purge of a tenant.
+    async fn delete_receipts_before(&self, tenant: &TenantId, id: Ulid) -> Result<()> {
+        for (earlier, progress) in self.progress(tenant).await? {
+            if earlier < id && progress.files_removed_ms.is_some() {
+                // Delete the object with the selectors first. If it outlived the `gone` object, the
+                // deletion would appear unfinished.
+                for object in progress.objects {
+                    self.bucket.delete(&object).await?;
+                }
             }
         }
         Ok(())

@@ -118,10 +118,26 @@ async fn receipt_reports_when_samples_leave_the_bucket() {
             (hours < 24, (hours == 24).then_some(24 * HOUR_MS))
         );
     }
-    rig.advance_and_collect(365 * 24 * HOUR_MS).await;
-    assert_eq!(progress().await.1, Some(24 * HOUR_MS));
-    rig.advance_and_collect(HOUR_MS).await;
-    assert_eq!(rig.catalog.receipts(&tenant(), 9).await.unwrap(), []);
+    rig.advance_and_collect(10 * 365 * 24 * HOUR_MS).await;
+    assert_eq!(progress().await.1, Some(24 * HOUR_MS), "imports need the receipt");
+}
+
+#[tokio::test]
+async fn deletion_of_all_samples_replaces_earlier_receipts() {
+    let rig = Fixture::new(1).await;
+    let first = rig.delete(a()).await.unwrap();
+    rig.clock.advance(Duration::from_secs(1));
+    rig.catalog.delete_all(&tenant(), first.deletion.version).await.unwrap();
+    let blocks = rig.blocks().await;
+    rig.catalog.commit(&tenant(), Change::remove(Cause::Erase, &blocks)).await.unwrap();
+    rig.clean(&[]).await;
+    assert_eq!(rig.catalog.receipts(&tenant(), 9).await.unwrap().len(), 2);
+    for _ in 0..26 {
+        rig.advance_and_collect(HOUR_MS).await;
+    }
+    let receipt = rig.receipt().await;
+    assert_eq!(receipt.deletion.range, TimeRange::ALL);
+    assert!(receipt.files_removed_ms.is_some());
 }
 
 #[tokio::test]
