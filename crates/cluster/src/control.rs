@@ -54,11 +54,16 @@ impl Member {
         let number = self.number(&table);
         let poll = self.should_poll(&table);
         let is_behind = std::mem::take(&mut self.state.lock().behind);
-        if (is_behind || poll)
-            && let Some(newer) = self.store.newer(table.version).await?
-        {
-            self.adopt(newer).await?;
-            return Ok(true);
+        if is_behind || poll {
+            let newest = match number {
+                Some(_) => self.store.newer(table.version).await?,
+                // Garbage collection does not keep versions for a process that has not joined.
+                None => self.store.newest().await?,
+            };
+            if let Some(newer) = newest.filter(|newest| newest.version > table.version) {
+                self.adopt(newer).await?;
+                return Ok(true);
+            }
         }
         let Some(number) = number else { return self.enter(&table).await };
         if self.guard_table(&table).await? {

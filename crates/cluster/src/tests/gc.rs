@@ -82,3 +82,23 @@ fn floor_gaps_are_tolerated_only_while_all_nodes_confirm_it() {
         assert!(!first.tolerates_floor_gaps().await);
     });
 }
+
+#[test]
+fn joining_process_finds_the_newest_version_after_its_own_was_collected() {
+    simulate(4, |mut world| async move {
+        start(&mut world, &[ALL]).await;
+        world.kill(0).await;
+        let machine = world.add(&ALL[1..]);
+        let joining = world.start(machine).await;
+        sleep(MINUTE).await;
+        let stale = world.newest();
+        assert_eq!(joining.0.table().unwrap().version, stale.version);
+
+        let newest = Table { version: stale.version + 2 * RETAINED_VERSIONS, ..stale };
+        let store: Arc<dyn TableStore> = world.store.clone();
+        world.store.expire();
+        assert!(store.publish(&newest).await.unwrap());
+        sleep(MINUTE).await;
+        assert_eq!(joining.0.table().unwrap().version, newest.version);
+    });
+}
