@@ -19,9 +19,9 @@ use crate::series_balance::balance_series;
 use crate::table::{INGESTER, Node};
 use crate::upgrade::next_format;
 
-/// How long a node may be down before its replicas are reassigned to other nodes. After the same
-/// time, a node that is not an ingester and hosts no partitions is removed from the table. It is
-/// admitted again when it returns.
+/// How long a node may be down or starting before its replicas are reassigned to other nodes. A node
+/// that is not an ingester and hosts no partitions is removed from the table after it has been down
+/// for the same time. It is admitted again when it returns.
 const REASSIGN_AFTER: Duration = Duration::from_secs(300);
 /// How long a missing replica waits for a new ingester to start before it goes to another zone, in
 /// milliseconds.
@@ -192,7 +192,7 @@ fn hosts_of<'a>(table: &'a Table, reports: &Reports, (now, now_ms): (Instant, i6
 
     let eligible = staying.iter().filter(|node| live.contains(&node.number));
     let is_recent =
-        |node: &&Node| reports.time_since_report(&node.info.data_dir_id, now) < REASSIGN_AFTER;
+        |node: &&Node| reports.time_unavailable(&node.info.data_dir_id, now) < REASSIGN_AFTER;
     let recent = staying.iter().copied().filter(is_recent);
     let is_ingester_starting = staying.iter().any(|node| {
         let report = reports.of(&node.info.data_dir_id, now);

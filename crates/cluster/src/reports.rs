@@ -174,12 +174,20 @@ pub(crate) struct Reports {
     last: BTreeMap<String, (Report, Instant)>,
     /// The time of the first report of each process that is requesting to join.
     first_requests: BTreeMap<String, Instant>,
+    /// The time since which each starting ingester has reported without the state of its replicas.
+    /// A restart does not reset it.
+    starting_since: BTreeMap<String, Instant>,
 }
 
 impl Reports {
     /// Creates an empty set for a node that became the controller at `since`.
     pub(crate) fn new(since: Instant) -> Self {
-        Self { since, last: BTreeMap::new(), first_requests: BTreeMap::new() }
+        Self {
+            since,
+            last: BTreeMap::new(),
+            first_requests: BTreeMap::new(),
+            starting_since: BTreeMap::new(),
+        }
     }
 
     /// Records the report of a process whose address has been verified.
@@ -195,6 +203,10 @@ impl Reports {
         }
         if report.node == 0 {
             self.first_requests.entry(report.info.data_dir_id.clone()).or_insert(now);
+        } else if report.replica_report.is_none() {
+            self.starting_since.entry(report.info.data_dir_id.clone()).or_insert(now);
+        } else {
+            self.starting_since.remove(&report.info.data_dir_id);
         }
         self.last.insert(report.info.data_dir_id.clone(), (report, now));
     }
@@ -219,6 +231,15 @@ impl Reports {
     pub(crate) fn time_since_report(&self, data_dir_id: &str, now: Instant) -> Duration {
         let at = self.last.get(data_dir_id).map_or(self.since, |(_, at)| (*at).max(self.since));
         now.duration_since(at)
+    }
+
+    /// Returns how long an ingester has been unable to host replicas, because it is down or has not
+    /// finished starting.
+    pub(crate) fn time_unavailable(&self, data_dir_id: &str, now: Instant) -> Duration {
+        match self.starting_since.get(data_dir_id) {
+            Some(since) => now.duration_since(*since),
+            None => self.time_since_report(data_dir_id, now),
+        }
     }
 
     /// Returns whether `node` has reported since the first join request of `joining`, which proves
@@ -258,5 +279,6 @@ impl Reports {
         self.first_requests.retain(|data_dir_id, _| {
             table.node_of(data_dir_id).is_none() && self.last.contains_key(data_dir_id)
         });
+        self.starting_since.retain(|data_dir_id, _| table.node_of(data_dir_id).is_some());
     }
 }

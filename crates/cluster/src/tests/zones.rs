@@ -75,6 +75,29 @@ fn drain_waits_for_the_other_node_of_its_zone() {
 }
 
 #[test]
+fn drain_waits_five_minutes_for_an_ingester_that_never_finishes_starting() {
+    let (mut table, start) = (placed("aabbc", 3), Instant::now());
+    table.nodes[0].leaving = true;
+    let mut reports = report(&table, &[], start);
+    for (seconds, expected) in [(0, vec![1, 2]), (290, vec![1, 2]), (310, vec![2])] {
+        let now = start + Duration::from_secs(seconds);
+        for _ in 0..100 {
+            for node in &table.nodes {
+                let mut next = build_report(node.info.clone(), node.number, table.version, &[]);
+                if node.number == 2 {
+                    next.replica_report = None;
+                }
+                reports.record(next, now);
+            }
+            let Some(next) = next_table(&table, &reports, now, 60_000) else { break };
+            table = next;
+        }
+        assert_eq!(nodes_in(&table, "a"), expected, "after {seconds} s");
+    }
+    assert_eq!(group_zones(&converge(table, &[], start)), "abc");
+}
+
+#[test]
 fn forgotten_replica_is_replaced_at_once_and_returns_to_its_zone() {
     let mut before = placed("aabbc", 3);
     before.forget_node(1, None, 0);
