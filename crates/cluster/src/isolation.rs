@@ -90,7 +90,7 @@ impl Member {
 
     /// Returns whether this node can do the work of an isolated node.
     pub(crate) fn can_serve(&self) -> bool {
-        !self.is_cut_off_for(MAX_SERVING_SILENCE) && self.blocking_problem().is_none()
+        !self.is_cut_off_for(MAX_SERVING_SILENCE) && self.not_ready_reason().is_none()
     }
 
     /// Records whether the sender of a report can serve requests.
@@ -173,10 +173,12 @@ impl Member {
     fn proof_for_missing_nodes(&self, table: &Table) -> Option<Bytes> {
         let own = table.node_of(&self.info.data_dir_id)?;
         let mut roles = self.serving_roles(table);
-        if !self.can_serve() {
+        if self.is_cut_off_for(MAX_SERVING_SILENCE) || self.blocking_problem().is_some() {
             return None;
         }
-        roles.extend(own.info.roles.iter().cloned());
+        if self.can_serve() {
+            roles.extend(own.info.roles.iter().cloned());
+        }
         let state = self.state.lock();
         let live = state.reports.as_ref()?.live(table, Instant::now());
         let nodes: BTreeSet<u64> = live.map(|(node, _)| node.number).chain([own.number]).collect();

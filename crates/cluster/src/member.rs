@@ -45,6 +45,8 @@ const MAX_UPDATE_ATTEMPTS: usize = 10;
 type ReplicaReportFn = Box<dyn Fn() -> ReplicaReport + Send + Sync>;
 /// A callback that returns the current problems of a process.
 type ProblemsFn = Box<dyn Fn() -> Vec<ClusterProblem> + Send + Sync>;
+/// A callback that returns why a role of a process is not ready.
+type NotReadyFn = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// A process's membership in a cluster. Its methods are spread over the modules of this crate.
 pub(crate) struct Member {
@@ -62,6 +64,7 @@ pub(crate) struct Member {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) replica_report: OnceLock<ReplicaReportFn>,
     pub(crate) problems: OnceLock<ProblemsFn>,
+    pub(crate) role_not_ready: OnceLock<NotReadyFn>,
     /// The reason why the process is stopping, once it has failed.
     pub(crate) failure: OnceLock<String>,
     pub(crate) state: Mutex<State>,
@@ -311,6 +314,20 @@ impl Member {
         incompatible
             .or_else(|| self.isolation_problem())
             .or_else(|| self.bucket_isolation_problem())
+    }
+
+    /// Returns why this node is not ready although it has joined.
+    pub(crate) fn not_ready_reason(&self) -> Option<String> {
+        let is_restoring = self.table().is_some_and(|table| {
+            table.node_of(&self.info.data_dir_id).is_some_and(|node| node.restoring)
+        });
+        let restoring = is_restoring.then(|| {
+            "this node has replaced a lost node, and some samples are not fully replicated or \
+             shipped yet; do not restart any other node until then"
+                .to_owned()
+        });
+        let reason = self.blocking_problem().map(|problem| problem.summary).or(restoring);
+        reason.or_else(|| self.role_not_ready.get().and_then(|not_ready| not_ready()))
     }
 
     /// Returns this process's current problems, excluding problems with cluster membership.

@@ -244,6 +244,7 @@ impl Cluster {
             clock,
             replica_report: OnceLock::new(),
             problems: OnceLock::new(),
+            role_not_ready: OnceLock::new(),
             failure: OnceLock::new(),
             state: Mutex::new(State::new(now, checkpoints)),
             adopting: tokio::sync::Mutex::default(),
@@ -367,6 +368,13 @@ impl Cluster {
         let _ = self.0.problems.set(Box::new(problems));
     }
 
+    /// Sets the callback that returns why a role of this process is not ready, such as a stalled
+    /// disk. A node that is not ready does not replace an isolated node. Only the first callback is
+    /// kept.
+    pub fn set_not_ready_fn(&self, reason: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        let _ = self.0.role_not_ready.set(Box::new(reason));
+    }
+
     /// Returns the reason why this process is not a member, or `None` if it has joined.
     pub fn not_joined_reason(&self) -> Option<String> {
         match &*self.0.phase.borrow() {
@@ -408,15 +416,7 @@ impl Cluster {
 
     /// Returns the reason why this node should not be considered ready although it has joined.
     pub fn not_ready_reason(&self) -> Option<String> {
-        let is_restoring = self.0.table().is_some_and(|table| {
-            table.node_of(&self.0.info.data_dir_id).is_some_and(|node| node.restoring)
-        });
-        let restoring = is_restoring.then(|| {
-            "this node has replaced a lost node, and some samples are not fully replicated or \
-             shipped yet; do not restart any other node until then"
-                .to_owned()
-        });
-        self.0.blocking_problem().map(|problem| problem.summary).or(restoring)
+        self.0.not_ready_reason()
     }
 
     /// Starts draining a node: its partitions move away and it then leaves the table. With

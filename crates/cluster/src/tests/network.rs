@@ -239,6 +239,21 @@ fn isolated_node_without_the_bucket_is_not_ready() {
 }
 
 #[test]
+fn nodes_with_stalled_disks_do_not_replace_an_isolated_node() {
+    for (stalled, ready) in [(vec![0_usize, 1], 2), (vec![0], 1)] {
+        simulate(1, |world| async move {
+            let fixture = Fixture::start(world).await;
+            for node in stalled {
+                fixture.nodes[node].set_not_ready_fn(|| Some("the disk is stalled".to_owned()));
+            }
+            fixture.break_links(&[2], &[0, 1], Fault::Drop);
+            fixture.break_links(&[0, 1], &[2], Fault::Drop);
+            fixture.assert_ready(&[ready]).await;
+        });
+    }
+}
+
+#[test]
 fn total_partition_leaves_nodes_ready() {
     simulate(1, |world| async move {
         let fixture = Fixture::start(world).await;

@@ -88,8 +88,7 @@ impl Admin for ProcessAdmin {
         if let Some(problem) = self.stale_address_problem() {
             return Err(format!("{}: {}", problem.summary, problem.remedy));
         }
-        let reason = self.cluster.get().and_then(Cluster::not_ready_reason);
-        if let Some(reason) = reason.or_else(|| self.ingester.get()?.not_ready_reason()) {
+        if let Some(reason) = self.cluster.get().and_then(Cluster::not_ready_reason) {
             return Err(reason);
         }
         let bucket =

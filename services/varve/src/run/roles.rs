@@ -74,6 +74,8 @@ pub(super) async fn start(
         routes.add_service(running.consensus);
         let ingester = running.ingester.clone();
         shared.cluster.set_replica_report_fn(move || ingester.held());
+        let ingester = running.ingester.clone();
+        shared.cluster.set_not_ready_fn(move || ingester.not_ready_reason());
         let _ = admin.ingester.set(running.ingester.clone());
         stores.heads = Some(running.ingester);
     }
