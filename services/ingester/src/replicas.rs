@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use varve_cluster::ReplicaState;
+use varve_raft::Group;
 use varve_wal::PartitionLog;
 use varve_wire::v1;
 
@@ -30,10 +31,17 @@ impl Ingester {
         hosted.retain(|hosted| is_requested(hosted.id));
         unopened
             .retain(|r| topology.group_of(*r).is_none_or(|group| is_requested(group.partition)));
-        let needed = hosted.iter().filter(|hosted| !hosted.is(RetirementStage::Unneeded));
+        // Readers wait for the leader of a replicated group until the table marks it as shipped.
+        let is_awaited = |hosted: &HostedReplica| {
+            hosted.group.as_ref().is_some_and(Group::leads)
+                && topology.group_of(hosted.replica).is_some_and(|group| !group.has_shipped)
+        };
+        let needed = hosted
+            .iter()
+            .filter(|hosted| !hosted.is(RetirementStage::Unneeded) || is_awaited(hosted));
         let replicas = needed.map(|hosted| async {
             let up_to_date =
-                timeout(READ_BARRIER_TIMEOUT, up_to_date(hosted)).await.unwrap_or(false);
+                timeout(READ_BARRIER_TIMEOUT, may_serve_reads(hosted)).await.unwrap_or(false);
             hosted.is_readable.fetch_or(up_to_date, Ordering::SeqCst);
             v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, up_to_date }
         });
@@ -66,19 +74,31 @@ pub(crate) async fn catch_up_with_earlier_terms(hosted: &HostedReplica) -> bool 
     is_caught_up
 }
 
-/// Returns whether a replica has applied all previously acknowledged entries.
+/// Returns whether a replica has applied all previously acknowledged batches.
 ///
 /// A replica qualifies if a majority confirms that it is the leader. It also qualifies if it
 /// accepts no more batches and all of its samples have been shipped.
 pub(crate) async fn up_to_date(hosted: &HostedReplica) -> bool {
+    has_shipped_all(hosted) || is_confirmed_leader(hosted).await
+}
+
+/// Like [`up_to_date`], but a follower must also have released its shipped samples. Until then, it
+/// may have missed the release of a deletion.
+async fn may_serve_reads(hosted: &HostedReplica) -> bool {
+    (has_shipped_all(hosted) && hosted.partition.shipped_cuts(Duration::ZERO).is_empty())
+        || is_confirmed_leader(hosted).await
+}
+
+/// Returns whether a replica is undamaged, accepts no more batches and has shipped all samples.
+fn has_shipped_all(hosted: &HostedReplica) -> bool {
+    hosted.partition.has_ended() && hosted.is_empty() && hosted.check_damage().is_none()
+}
+
+/// Returns whether a replica is unreplicated, or is undamaged and confirmed as the leader by a
+/// majority. In that case, waits until it has applied all acknowledged entries.
+async fn is_confirmed_leader(hosted: &HostedReplica) -> bool {
     let Some(group) = &hosted.group else { return true };
-    if hosted.check_damage().is_some() {
-        return false;
-    }
-    if hosted.partition.has_ended() && hosted.is_empty() {
-        return true;
-    }
-    if !group.leads() {
+    if hosted.check_damage().is_some() || !group.leads() {
         return false;
     }
     let Ok(index) = group.read_barrier().await else { return false };

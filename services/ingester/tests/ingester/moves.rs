@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tonic::service::Routes;
 use tonic::{Code, Request};
 use varve_bucket::{Catalog, CatalogConfig};
-use varve_cluster::Topology;
+use varve_cluster::{Address, Topology, serve_local};
+use varve_runtime::Shutdown;
 use varve_runtime::config::HumanDuration;
 use varve_wire::v1;
-use varve_wire::v1::store_server::Store;
+use varve_wire::v1::consensus_server::ConsensusServer;
+use varve_wire::v1::store_server::{Store, StoreServer};
 
 use crate::common::*;
 
@@ -108,6 +111,43 @@ async fn ended_replica_reports_a_newer_topology_version() {
     assert_eq!((replicas.len(), replicas[0].up_to_date), (1, true));
     assert!(version > before.version(), "{version}");
     live.stop().await;
+}
+
+/// Returns whether the ingester offers a replica to readers.
+async fn serves_reads(live: &RunningIngester) -> bool {
+    let response = live.ingester.replicas(Request::new(v1::ReplicasRequest::default())).await;
+    response.unwrap().into_inner().replicas.iter().any(|status| status.up_to_date)
+}
+
+/// A follower cannot know whether it has missed the release that a deletion causes.
+#[tokio::test]
+async fn follower_of_a_moved_group_serves_no_reads_while_it_holds_shipped_samples() {
+    let (first, mut second) = (Node::new(&[]), Node::new(&[]));
+    second.catalog = Arc::clone(&first.catalog);
+    // Each node reaches the other one at the local address.
+    first.change(|_| Topology::fixed([(here(), vec![0]), (Address::Local, vec![0])], []));
+    second.change(|_| Topology::fixed([(Address::Local, vec![0]), (here(), vec![0])], []));
+    let (leader, follower, servers) = (first.start().await, second.start().await, Shutdown::new());
+    for (client, live) in [(&first, &follower), (&second, &leader)] {
+        let routes = Routes::new(StoreServer::new(live.ingester.clone()))
+            .add_service(ConsensusServer::new(live.ingester.clone()));
+        tokio::spawn(serve_local(Arc::clone(&client.network), routes, servers.register(0, "grpc")));
+    }
+    let has_unshipped = |live: &RunningIngester| live.ingester.held().oldest_ms.is_some();
+    while leader.append_limited(0, 0, 0, &content(0..5, MID_WINDOW, 10)).await.is_err() {
+        pause().await;
+    }
+    while !has_unshipped(&follower) {
+        pause().await;
+    }
+    for node in [&first, &second] {
+        node.change(|topology| topology.moved(0, [there()]));
+    }
+    while has_unshipped(&follower) || !serves_reads(&leader).await {
+        pause().await;
+    }
+    assert!(!serves_reads(&follower).await);
+    tokio::join!(leader.stop(), follower.stop());
 }
 
 #[tokio::test]
