@@ -1,6 +1,7 @@
 //! Divides a body into chunks of bounded size, and joins the chunks to a body again.
 
 use std::io;
+use std::iter::once;
 
 use axum::body::{Body, Bytes};
 use futures::{FutureExt, TryStreamExt, stream};
@@ -73,8 +74,7 @@ pub(crate) fn join(receiver: mpsc::Receiver<Chunk>) -> Body {
         let Some(Chunk { bytes, is_last, trailers }) = receiver.recv().await else {
             return Err(io::Error::other("the response was aborted"));
         };
-        let data = (!bytes.is_empty()).then(|| Frame::data(Bytes::from(bytes)));
-        let frames = [data, trailers.map(Frame::trailers)].into_iter().flatten();
+        let frames = once(Frame::data(Bytes::from(bytes))).chain(trailers.map(Frame::trailers));
         let frames: Vec<io::Result<Frame<Bytes>>> = frames.map(Ok).collect();
         Ok(Some((stream::iter(frames), (!is_last).then_some(receiver))))
     });
