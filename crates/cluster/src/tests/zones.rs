@@ -2,10 +2,12 @@
 //! ingester's zone, or `-` for an ingester without a zone.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
+use varve_disk::Disk;
 
 use super::reconcile::{build_report, converge, info, report, table};
 use super::world::{ALL, World, simulate};
@@ -191,10 +193,16 @@ async fn kill_zone(world: &mut World, zone: &str) {
     }
 }
 
+/// Starts a stopped machine. If its node was drained, the machine joins as a new node.
+async fn restart(world: &mut World, machine: usize) {
+    let _ = world.machines[machine].disk.remove(Path::new("/data/drained"));
+    world.start(machine).await;
+}
+
 async fn start_stopped_machines(world: &mut World) {
     for machine in 0..world.machines.len() {
         if world.machines[machine].process.is_none() {
-            world.start(machine).await;
+            restart(world, machine).await;
         }
     }
 }
@@ -260,7 +268,7 @@ async fn disturb(world: &mut World) {
             world.kill(machine).await;
             let letter = ['a', 'b', 'c', '-'][world.random.random_range(0..4_usize)];
             world.machines[machine].zone = zone_name(letter);
-            world.start(machine).await;
+            restart(world, machine).await;
         }
         // An operation may fail, for example if its node has been replaced.
         (6, Some(operator), Some(node)) => drop(operator.drain(node, false).await),
