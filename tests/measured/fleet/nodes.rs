@@ -128,8 +128,15 @@ impl Nodes {
         let broken_links: Vec<_> =
             links.filter(|(from, to)| from != to).filter(is_broken).collect();
         if broken_links != self.broken_links {
-            self.network.heal();
-            broken_links.iter().for_each(|(from, to)| self.network.drop_packets(*from, *to));
+            let network = &self.network;
+            network.heal();
+            // Each link needs a process. If they ran in sequence, a busy machine would stretch one
+            // fault into a series of partial faults, and delay the update of the load balancer.
+            std::thread::scope(|scope| {
+                for &(from, to) in &broken_links {
+                    scope.spawn(move || network.drop_packets(from, to));
+                }
+            });
             self.broken_links = broken_links;
         }
         // A node returns to the load balancer once it is ready again.
