@@ -40,6 +40,13 @@ fn check_and_run_reject_the_same_settings_before_the_server_starts() {
 }
 
 #[test]
+fn an_empty_data_directory_name_is_rejected() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let error = check(dir.path(), "data_dir: ''", &[]).expect_err("the name is empty");
+    assert!(error.contains("`data_dir` must not be empty"), "{error}");
+}
+
+#[test]
 fn implausible_retention_periods_are_rejected_with_a_suggestion() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let file = dir.path().join("limits.yml");

@@ -59,6 +59,9 @@ impl Config {
         if self.roles.is_empty() {
             return Err("`roles` must contain at least one role".into());
         }
+        if self.data_dir.as_os_str().is_empty() {
+            return Err("`data_dir` must not be empty".into());
+        }
         let concurrency = [
             ("ingester.build_concurrency", self.ingester.build_concurrency),
             ("ingester.upload_concurrency", self.ingester.upload_concurrency),
