@@ -66,7 +66,7 @@ enum Responder {
     /// Another process of the cluster. A cached DNS record can lead to a process that has taken over
     /// the target's former IP address.
     Other,
-    Nobody,
+    Absent,
 }
 
 /// The task that maintains the route of one link.
@@ -106,7 +106,7 @@ impl LinkMonitor {
         match responder {
             Responder::Target => self.link.record_response(),
             Responder::Other => return self.reconnect(),
-            Responder::Nobody => return self.replace_failed(&route).await,
+            Responder::Absent => return self.replace_failed(&route).await,
         }
         if route.relay().is_some()
             && route.age() >= MIN_RELAY_TIME
@@ -154,8 +154,8 @@ impl LinkMonitor {
         }
     }
 
-    /// Returns a route through another relay than that of `route`, if the target responds on it but
-    /// not on a new direct connection.
+    /// Returns a route through a relay that `route` does not use, if the target responds through
+    /// that relay but not on a new direct connection.
     async fn find_detour(&self, route: &Route) -> Option<Arc<Route>> {
         // A target that stays silent is probably down, and all nodes probe it.
         let count = if self.link.silence() < PROBE_TIMEOUT { RELAY_CANDIDATES } else { 1 };
@@ -177,7 +177,7 @@ impl LinkMonitor {
 
     /// Returns which process responds on `route` within `limit`.
     async fn identify(&self, route: &Arc<Route>, limit: Duration) -> Responder {
-        let Ok(response) = self.member.probe(route, limit).await else { return Responder::Nobody };
+        let Ok(response) = self.member.probe(route, limit).await else { return Responder::Absent };
         let table = self.member.table();
         let mut nodes = table.iter().flat_map(|table| &table.nodes);
         match nodes.find(|node| node.info.address == self.target) {

@@ -241,7 +241,7 @@ fn rollup_without_moments_has_all_other_columns_also_after_a_join() {
         let range = TimeRange::new(number * DAY, (number + 1) * DAY);
         let raw = fixture.write_range(range, day(number, (0..kinds).map(one).collect()), SMALL);
         let mut rollup = fixture.roll_up(resolution, &[raw], u64::MAX, SMALL).expect("roll up");
-        // Rewriting a block with this flag produces a rollup like those of release 0.1.0.
+        // Rewriting a block with this flag produces a rollup as release 0.1.0 wrote it.
         rollup[0].entry.lacks_moments = lacks_moments;
         fixture.roll_up(resolution, &rollup, u64::MAX, SMALL).expect("rewrite").remove(0)
     };

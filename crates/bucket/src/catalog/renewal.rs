@@ -28,7 +28,7 @@ impl Catalog {
         self.0.token()
     }
 
-    /// Renews those of the uncommitted `blocks` that need it, and updates their IDs.
+    /// Renews the uncommitted `blocks` that are due for renewal, and updates their IDs.
     ///
     /// # Errors
     /// Fails like [`Catalog::renew_block`].

@@ -1,6 +1,6 @@
 //! Makes retention safe against mistaken settings.
 //!
-//! Retention deletes data for good, so neither one misconfigured process nor one edit may shorten it
+//! Retention deletes data permanently, so no misconfigured process or single edit may shorten it
 //! at once. Each compactor publishes its settings in the bucket, and applies the longest periods
 //! that are published there. `publisher` keeps replaced settings in the bucket for a while.
 

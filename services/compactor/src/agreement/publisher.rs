@@ -131,7 +131,7 @@ fn encode(settings: &Settings) -> Result<Vec<u8>, Error> {
 pub struct SkippedDelay {
     /// The names of the settings whose delay has ended.
     pub settings: BTreeSet<String>,
-    /// The compactors whose published settings still keep more data than those of another compactor.
+    /// The compactors whose published settings still keep more data than another compactor's settings.
     pub longer_compactors: Vec<String>,
 }
 
