@@ -106,15 +106,15 @@ impl Cluster {
 
     /// Like [`Self::settle`], but calls `repair` before each check.
     pub(crate) fn settle_while(&self, repair: impl Fn()) {
-        let started_at = Instant::now();
-        let mut reported = false;
+        let mut reported_at = Instant::now();
         wait_for("the cluster has converged", Duration::from_secs(180), || {
             repair();
             let status = status(&self.all[0])?;
-            if started_at.elapsed() > Duration::from_secs(60)
-                && !std::mem::replace(&mut reported, true)
-            {
-                report(format!("cluster has not converged after one minute: {status:?}"));
+            if reported_at.elapsed() > Duration::from_secs(55) {
+                reported_at = Instant::now();
+                let (problems, moving, nodes) = (&status.problems, status.moving, &status.nodes);
+                report(format!("cluster has not converged: {moving} moving, {problems:?}"));
+                report(format!("nodes at version {}: {nodes:?}", status.version));
             }
             let has_converged = |node: &NodeStatus| {
                 let should_host = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
