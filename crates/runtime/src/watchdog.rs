@@ -24,8 +24,23 @@ pub struct Watchdog(Arc<State>);
 struct State {
     task: &'static str,
     max_age: Duration,
-    /// The end of the last completed round, and the failure of the last round since then.
-    progress: Mutex<(Instant, Option<TaskFailure>)>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Clone, Debug)]
+struct Progress {
+    /// The end of the last completed round.
+    completed_at: Instant,
+    /// The failure of the last round since then.
+    failure: Option<TaskFailure>,
+    /// The age that the finished steps of the running round allow.
+    extended_age: Duration,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { completed_at: Instant::now(), failure: None, extended_age: Duration::ZERO }
+    }
 }
 
 /// The failure of a round of a background task.
@@ -57,7 +72,7 @@ impl Watchdog {
     /// if that is longer. Several instances may use the same name, such as one per partition.
     pub fn start(task: &'static str, interval: Duration, longest_round: Duration) -> Self {
         let max_age = interval.saturating_mul(STALLED_INTERVALS).max(longest_round);
-        let state = Arc::new(State { task, max_age, progress: Mutex::new((Instant::now(), None)) });
+        let state = Arc::new(State { task, max_age, progress: Mutex::new(Progress::new()) });
         let mut all = WATCHDOGS.lock();
         all.retain(|state| state.strong_count() > 0);
         all.push(Arc::downgrade(&state));
@@ -66,17 +81,27 @@ impl Watchdog {
 
     /// Records that a round has completed.
     pub fn completed(&self) {
-        *self.0.progress.lock() = (Instant::now(), None);
+        *self.0.progress.lock() = Progress::new();
+    }
+
+    /// Records that the running round has finished a step, and therefore does not hang.
+    ///
+    /// The task's limit then counts from this step, up to an age of `longest_round`. Steps have no
+    /// effect after a failed round, until a round has completed.
+    pub fn advanced(&self, longest_round: Duration) {
+        let mut progress = self.0.progress.lock();
+        let age = progress.completed_at.elapsed();
+        progress.extended_age = age.saturating_add(self.0.max_age).min(longest_round);
     }
 
     /// Records that a round has failed.
     pub fn failed(&self, error: &impl ToString) {
-        self.0.progress.lock().1 = Some(TaskFailure::Transient(error.to_string()));
+        self.0.progress.lock().failure = Some(TaskFailure::Transient(error.to_string()));
     }
 
     /// Records that a round has failed because a file is invalid.
     pub(crate) fn found_invalid_file(&self, error: String) {
-        self.0.progress.lock().1 = Some(TaskFailure::InvalidFile(error));
+        self.0.progress.lock().failure = Some(TaskFailure::InvalidFile(error));
     }
 }
 
@@ -85,11 +110,14 @@ impl Watchdog {
 pub fn background_tasks() -> Vec<TaskStatus> {
     let mut tasks: BTreeMap<&str, TaskStatus> = BTreeMap::new();
     for state in WATCHDOGS.lock().iter().filter_map(Weak::upgrade) {
-        let (completed_at, failure) = state.progress.lock().clone();
+        let Progress { completed_at, failure, extended_age } = state.progress.lock().clone();
         let (task, age) = (state.task, completed_at.elapsed());
         if tasks.get(task).is_none_or(|other| other.age < age) {
-            let is_stalled =
-                age > state.max_age || matches!(failure, Some(TaskFailure::InvalidFile(_)));
+            let is_stalled = match failure {
+                None => age > state.max_age.max(extended_age),
+                Some(TaskFailure::Transient(_)) => age > state.max_age,
+                Some(TaskFailure::InvalidFile(_)) => true,
+            };
             tasks.insert(task, TaskStatus { task, age, is_stalled, failure });
         }
     }
@@ -118,5 +146,24 @@ mod tests {
         assert_eq!(status(), Some((false, None)));
         drop((healthy, failing));
         assert_eq!(status(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn steps_extend_a_round_up_to_its_longest_duration_unless_a_round_has_failed() {
+        let watchdog = Watchdog::start("steps", Duration::from_secs(1), Duration::ZERO);
+        let is_stalled = || background_tasks().iter().any(|s| s.task == "steps" && s.is_stalled);
+        for (has_failed, expected) in [(false, [false, false, true]), (true, [false, true, true])] {
+            watchdog.completed();
+            if has_failed {
+                watchdog.failed(&"no response");
+            }
+            let mut stalled = Vec::new();
+            for _ in 0..3 {
+                watchdog.advanced(Duration::from_secs(50));
+                tokio::time::advance(Duration::from_secs(20)).await;
+                stalled.push(is_stalled());
+            }
+            assert_eq!(stalled, expected);
+        }
     }
 }

@@ -258,6 +258,7 @@ impl Compactor {
         match outcome {
             Outcome::Committed(blocks) => {
                 self.metrics.compactions.with_label_values(&["ok"]).inc();
+                self.job_committed.notify_one();
                 run.summary.replaced.extend(old.iter().map(|block| block.id));
                 run.summary.created.extend(blocks);
             }

@@ -1,6 +1,7 @@
 //! The compactor's main loop, which processes all tenants periodically or on request.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32};
@@ -10,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
 use varve_model::{Error, TenantId};
@@ -27,6 +28,10 @@ use crate::tenant_locks::TenantLocks;
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{Config, MembershipFn, RetentionSource};
 
+/// How long a run that keeps committing jobs may take before it counts as stalled. The duration of
+/// a run depends on the pending work, and not on `compactor.interval`.
+const LONGEST_RUN: Duration = Duration::from_secs(6 * 3600);
+
 /// Maintains the blocks in the bucket: compaction, rollups, retention and garbage collection.
 pub struct Compactor {
     pub(crate) config: Config,
@@ -38,6 +43,8 @@ pub struct Compactor {
     pub(crate) tenant_locks: TenantLocks,
     /// Limits the number of concurrent compactions.
     pub(crate) compactions: Semaphore,
+    /// Notified after each committed job.
+    pub(crate) job_committed: Notify,
     /// The memory for the read buffers and the labels of compactions.
     pub(crate) buffers: MemoryPool,
     /// Held during a scan of large labels outside a compaction.
@@ -126,6 +133,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         ownership: Ownership::new(membership),
         publications: Mutex::default(),
         scrub_due_ms: AtomicI64::new(0),
+        job_committed: Notify::new(),
         findings: Mutex::default(),
         failed_once: Mutex::default(),
         rechecks: Mutex::default(),
@@ -159,11 +167,15 @@ impl Compactor {
         })
     }
 
-    async fn run_periodically(&self) {
+    pub(crate) async fn run_periodically(&self) {
         let watchdog = Watchdog::start("compaction", self.config.interval.0, Duration::ZERO);
         loop {
             tokio::time::sleep(self.config.interval.0).await;
-            match self.compact_share().await {
+            let result = tokio::select! {
+                result = self.compact_share() => result,
+                never = self.report_commits(&watchdog) => match never {},
+            };
+            match result {
                 Ok(_) => {
                     watchdog.completed();
                     self.metrics.last_success.set(self.clock.now_ms() as f64 / 1000.0);
@@ -173,6 +185,14 @@ impl Compactor {
                     tracing::warn!(%error, "compactor run failed, retrying at the next interval");
                 }
             }
+        }
+    }
+
+    /// Reports each committed job to `watchdog`, so that a long run is not taken for a hanging one.
+    async fn report_commits(&self, watchdog: &Watchdog) -> Infallible {
+        loop {
+            self.job_committed.notified().await;
+            watchdog.advanced(LONGEST_RUN);
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod early_rollups;
 mod fleet;
+mod long_runs;
 mod retention_delay;
 mod scrub;
 mod sparse_rollups;
