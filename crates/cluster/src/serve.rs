@@ -42,8 +42,7 @@ fn server() -> Server {
 }
 
 /// Serves `routes` until `token` is canceled, then waits for in-flight calls to finish. Connections
-/// beyond the connection limit are closed, and `on_refusal` is called for each. Without `tls`,
-/// traffic is not encrypted.
+/// beyond the connection limit are closed. Without `tls`, traffic is not encrypted.
 ///
 /// # Errors
 /// Fails if the listener fails.
@@ -51,10 +50,9 @@ pub fn serve_tcp(
     listener: TcpListener,
     routes: impl Into<LateRoutes>,
     (connections, tls): (Arc<Connections>, Option<Acceptor>),
-    on_refusal: impl Fn() + Send + 'static,
     token: ShutdownToken,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-    listen(server(), listener, routes.into(), (connections, tls), Box::new(on_refusal), token)
+    listen(server(), listener, routes.into(), (connections, tls), token)
 }
 
 /// Like [`serve_tcp`], for clients that are not Varve processes. The request headers of one
@@ -66,14 +64,13 @@ pub fn serve_external(
     listener: TcpListener,
     routes: Routes,
     (connections, tls): (Arc<Connections>, Option<Acceptor>),
-    on_refusal: impl Fn() + Send + 'static,
     token: ShutdownToken,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     let server = server()
         .max_concurrent_streams(MAX_EXTERNAL_STREAMS)
         .initial_connection_window_size(EXTERNAL_WINDOW_BYTES)
         .http2_max_header_list_size(MAX_EXTERNAL_HEADER_BYTES);
-    listen(server, listener, routes.into(), (connections, tls), Box::new(on_refusal), token)
+    listen(server, listener, routes.into(), (connections, tls), token)
 }
 
 fn listen(
@@ -81,7 +78,6 @@ fn listen(
     listener: TcpListener,
     routes: LateRoutes,
     (connections, tls): (Arc<Connections>, Option<Acceptor>),
-    on_refusal: Box<dyn Fn() + Send>,
     token: ShutdownToken,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     Box::pin(async move {
@@ -89,7 +85,7 @@ fn listen(
         // TCP_NODELAY, a response of two segments waits 40 ms for the peer's delayed ACK.
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let incoming = incoming.filter_map(move |accepted| match accepted {
-            Ok(stream) => connections.acquire().inspect_err(|_| on_refusal()).ok().map(|permit| {
+            Ok(stream) => connections.acquire().ok().map(|permit| {
                 let stream = match &tls {
                     Some(tls) => tls.accept(stream),
                     None => Stream::from(stream),

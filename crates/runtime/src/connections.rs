@@ -4,6 +4,7 @@
 //! disk I/O, and bound the memory of the buffers, when many clients connect.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -30,6 +31,7 @@ pub struct Connections {
     listener: &'static str,
     open: Slots,
     busy_http2: Slots,
+    refused: AtomicU64,
     refusal_log: RateLimitedLog,
 }
 
@@ -64,7 +66,7 @@ impl Connections {
         };
         let busy_http2 = Slots::new(limits.busy_http2, MEMORY_LIMIT);
         let refusal_log = RateLimitedLog::new(Duration::from_secs(10));
-        Arc::new(Self { listener, open, busy_http2, refusal_log })
+        Arc::new(Self { listener, open, busy_http2, refused: AtomicU64::new(0), refusal_log })
     }
 
     /// Acquires a connection slot, which is released when the permit is dropped.
@@ -84,8 +86,14 @@ impl Connections {
         self.acquire_from(&self.busy_http2, "busy HTTP/2")
     }
 
+    /// Returns the number of times that a connection was refused a slot of either kind.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
     fn acquire_from(&self, slots: &Slots, kind: &str) -> Result<OwnedSemaphorePermit, String> {
         Arc::clone(&slots.free).try_acquire_owned().map_err(|_| {
+            self.refused.fetch_add(1, Ordering::Relaxed);
             let (listener, Slots { max, source, .. }) = (self.listener, slots);
             let refusal = format!(
                 "too many {kind} connections: the limit for {listener} is {max}, which is derived \
@@ -111,6 +119,7 @@ mod tests {
             let _first = connections.acquire().unwrap();
             let refusal = connections.acquire().unwrap_err();
             assert!(refusal.contains("is 1,") && refusal.contains(source), "{refusal}");
+            assert_eq!(connections.refused(), 1);
         }
     }
 }

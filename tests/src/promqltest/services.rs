@@ -197,7 +197,6 @@ async fn start_roles(
         listener,
         store,
         (Connections::new("store", 1000), None),
-        || {},
         shutdown.register(0, "store"),
     ));
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::serve::Listener;
-use prometheus::IntCounter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
@@ -32,7 +31,6 @@ const MAX_BODY_READ: u64 = (32 << 10) - 1;
 pub(crate) struct ConnectionAcceptor {
     pub(crate) listener: TcpListener,
     pub(crate) connections: Arc<Connections>,
-    pub(crate) refused: IntCounter,
     /// TLS acceptor, or `None` for plain HTTP.
     pub(crate) tls: Option<Acceptor>,
     pub(crate) requests: RequestPool,
@@ -51,10 +49,7 @@ impl ConnectionAcceptor {
             };
             match self.connections.acquire() {
                 Ok(permit) => break (stream, permit, address),
-                Err(reason) => {
-                    self.refused.inc();
-                    reject(stream, reason);
-                }
+                Err(reason) => reject(stream, reason),
             }
         };
         let rewriter = RequestRewriter::default();

@@ -9,7 +9,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use axum::body::HttpBody;
 use http::Request;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use tokio::sync::OwnedSemaphorePermit;
 use varve_model::{Error, ErrorKind};
 use varve_runtime::Connections;
@@ -21,13 +20,12 @@ pub(super) type BusySlot = OnceLock<OwnedSemaphorePermit>;
 /// The buffers of one HTTP/2 connection.
 pub(super) struct Http2Buffers {
     connections: Arc<Connections>,
-    refused: IntCounter,
     slot: Mutex<Weak<BusySlot>>,
 }
 
 impl Http2Buffers {
-    pub(super) fn new(connections: Arc<Connections>, refused: IntCounter) -> Self {
-        Self { connections, refused, slot: Mutex::default() }
+    pub(super) fn new(connections: Arc<Connections>) -> Self {
+        Self { connections, slot: Mutex::default() }
     }
 
     /// Admits a request, which must hold the result until its response ends.
@@ -41,7 +39,7 @@ impl Http2Buffers {
         let slot = shared.unwrap_or_default();
         *current = Arc::downgrade(&slot);
         if is_busy && slot.get().is_none() {
-            let permit = self.connections.acquire_busy_http2().inspect_err(|_| self.refused.inc());
+            let permit = self.connections.acquire_busy_http2();
             let permit = permit.map_err(|refusal| Error::new(ErrorKind::Unavailable, refusal))?;
             slot.get_or_init(|| permit);
         }

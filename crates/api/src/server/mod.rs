@@ -26,7 +26,6 @@ use http::{HeaderValue, Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use prometheus::IntCounter;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -49,14 +48,14 @@ use crate::response::envelope::ApiError;
 /// Serves `router` on `listener` until `shutdown`, then stops accepting connections and waits for
 /// in-flight requests.
 ///
-/// Connections beyond the limit of `connections` receive a 503 and are counted in `refused`. A
-/// connection that is older than `max_age` is closed after its next response. The age limit of each
-/// connection is reduced at random by up to 25%, and a `max_age` of zero disables it. Without `tls`,
-/// the server uses plain HTTP. Long request heads are charged to `requests`.
+/// Connections beyond the limit of `connections` receive a 503. A connection that is older than
+/// `max_age` is closed after its next response. The age limit of each connection is reduced at
+/// random by up to 25%, and a `max_age` of zero disables it. Without `tls`, the server uses plain
+/// HTTP. Long request heads are charged to `requests`.
 pub fn serve(
     listener: TcpListener,
     router: Router,
-    (connections, refused, tls): (Arc<Connections>, IntCounter, Option<Acceptor>),
+    (connections, tls): (Arc<Connections>, Option<Acceptor>),
     requests: RequestPool,
     max_age: Duration,
     shutdown: CancellationToken,
@@ -66,15 +65,14 @@ pub fn serve(
         let router = router.with_state(());
         let local = listener.local_addr();
         let is_loopback_listener = local.is_ok_and(|address| address.ip().is_loopback());
-        let mut acceptor = ConnectionAcceptor { listener, connections, refused, tls, requests };
+        let mut acceptor = ConnectionAcceptor { listener, connections, tls, requests };
         let served = TaskTracker::new();
         while let Some((connection, address)) =
             shutdown.run_until_cancelled(acceptor.accept()).await
         {
             let age = max_age - (max_age / 4).mul_f64(random_fraction());
             let expires_at = Instant::now().checked_add(age).filter(|_| !age.is_zero());
-            let buffers =
-                Http2Buffers::new(Arc::clone(&acceptor.connections), acceptor.refused.clone());
+            let buffers = Http2Buffers::new(Arc::clone(&acceptor.connections));
             served.spawn(serve_connection(
                 (connection, Peer { address: address.ip(), is_loopback_listener }),
                 router.clone(),

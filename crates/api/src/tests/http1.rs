@@ -12,8 +12,6 @@ use tokio_util::sync::CancellationToken;
 use varve_runtime::Connections;
 use varve_service::RequestPool;
 
-use super::refusal_counter;
-
 const BODY_BYTES: usize = 4 << 20;
 
 /// Returns the size of the largest part of `body`. Each part is a slice of the read buffer.
@@ -30,8 +28,7 @@ async fn large_body_does_not_grow_the_read_buffer() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let router = Router::new().route("/", post(largest_part));
-    let (clients, pool) =
-        ((Connections::new("test", 1), refusal_counter(), None), RequestPool::default());
+    let (clients, pool) = ((Connections::new("test", 1), None), RequestPool::default());
     let stop = CancellationToken::new();
     tokio::spawn(crate::serve(listener, router, clients, pool, Duration::ZERO, stop));
 

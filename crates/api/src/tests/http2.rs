@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
-use prometheus::IntCounter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -13,8 +12,6 @@ use tokio_util::sync::CancellationToken;
 use varve_runtime::config::ByteSize;
 use varve_runtime::{ConnectionLimits, Connections};
 use varve_service::RequestPool;
-
-use super::refusal_counter;
 
 /// The type of a HEADERS frame.
 const HEADERS: u8 = 1;
@@ -25,8 +22,6 @@ const STATUS_OK: u8 = 0x88;
 struct Client {
     socket: TcpStream,
     next_stream: u32,
-    /// The number of connections that the server has refused.
-    refused: IntCounter,
 }
 
 impl Client {
@@ -37,16 +32,14 @@ impl Client {
         let router = Router::new()
             .route("/hold", get(std::future::pending::<()>))
             .route("/done", get(|| async {}));
-        let refused = refusal_counter();
-        let (clients, pool) =
-            ((connections, refused.clone(), None), RequestPool::new(ByteSize(1 << 20)));
+        let (clients, pool) = ((connections, None), RequestPool::new(ByteSize(1 << 20)));
         let stop = CancellationToken::new();
         tokio::spawn(crate::serve(listener, router, clients, pool, Duration::ZERO, stop));
         socket.set_nodelay(true).unwrap();
         // The preface and an empty SETTINGS frame.
         socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
-        Self { socket, next_stream: 1, refused }
+        Self { socket, next_stream: 1 }
     }
 
     /// Sends a GET request with the given number of headers of 100 bytes.
@@ -113,7 +106,7 @@ async fn only_busy_connections_need_a_slot_for_their_buffers() {
     second.send("/hold", 0).await;
     second.send("/done", 0).await;
     assert!(!second.receives_ok().await);
-    assert_eq!((first.refused.get(), second.refused.get()), (0, 1));
+    assert_eq!(connections.refused(), 1);
 
     drop(first);
     let released = async {

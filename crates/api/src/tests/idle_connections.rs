@@ -15,8 +15,6 @@ use tokio_util::sync::CancellationToken;
 use varve_runtime::Connections;
 use varve_service::RequestPool;
 
-use super::refusal_counter;
-
 const MINUTE: Duration = Duration::from_secs(60);
 /// The HTTP/2 preface and an empty SETTINGS frame.
 const HTTP2_START: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -51,8 +49,7 @@ async fn connect(request: &[u8]) -> (TcpStream, Arc<Connections>) {
         .route("/slow", get(slow))
         .route("/endless", get(endless));
     let (connections, stop) = (Connections::new("test", 1), CancellationToken::new());
-    let (clients, pool) =
-        ((Arc::clone(&connections), refusal_counter(), None), RequestPool::default());
+    let (clients, pool) = ((Arc::clone(&connections), None), RequestPool::default());
     tokio::spawn(crate::serve(listener, router, clients, pool, Duration::ZERO, stop));
     socket.write_all(request).await.unwrap();
     (socket, connections)

@@ -29,11 +29,6 @@ use tower::ServiceExt;
 
 use fakes::fixture;
 
-/// Returns a counter for the connections that a test server refuses.
-fn refusal_counter() -> prometheus::IntCounter {
-    prometheus::IntCounter::new("refused", "Refused connections.").unwrap()
-}
-
 /// A response with its body collected.
 pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,

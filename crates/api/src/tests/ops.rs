@@ -194,7 +194,7 @@ async fn server_responds_and_shuts_down() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, age) = (tokio_util::sync::CancellationToken::new(), std::time::Duration::ZERO);
-    let clients = (varve_runtime::Connections::new("test", 1), super::refusal_counter(), None);
+    let clients = (varve_runtime::Connections::new("test", 1), None);
     let server = tokio::spawn(crate::serve(
         listener,
         router,

@@ -56,7 +56,6 @@ async fn start(store: &Arc<MemoryStore>, shutdown: &Shutdown) -> Process {
         listener,
         routes.clone(),
         (connections, None),
-        || {},
         shutdown.register(0, "tcp"),
     ));
     tokio::spawn(serve_local(network, routes.clone(), shutdown.register(0, "local")));
@@ -131,8 +130,7 @@ async fn calls_that_time_out_during_a_pause_do_not_close_the_connection() {
     let serve = async {
         sleep(Duration::from_millis(100)).await;
         let token = shutdown.register(0, "tcp");
-        serve_tcp(listener, tonic::service::Routes::default(), (connections, None), || {}, token)
-            .await
+        serve_tcp(listener, tonic::service::Routes::default(), (connections, None), token).await
     };
     tokio::select! {
         result = serve => panic!("the server has stopped: {result:?}"),

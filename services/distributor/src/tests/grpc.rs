@@ -180,13 +180,7 @@ async fn append_follows_a_leader_change() {
     let (network, shutdown) = (Arc::new(LocalNetwork::new()), Shutdown::new());
     let routes = tonic::service::Routes::new(IngestServer::new(former));
     let connections = Connections::new("test", 10);
-    tokio::spawn(serve_tcp(
-        listener,
-        routes,
-        (connections, None),
-        || {},
-        shutdown.register(0, "former"),
-    ));
+    tokio::spawn(serve_tcp(listener, routes, (connections, None), shutdown.register(0, "former")));
     let fake = Arc::new(FakePartitions::new(1));
     let routes =
         tonic::service::Routes::new(IngestServer::new(Server(fake.clone(), Arc::default())));
@@ -216,13 +210,7 @@ impl Node {
         let (fake, calls) = (Arc::new(FakePartitions::new(partitions)), Arc::default());
         let server = IngestServer::new(Server(Arc::clone(&fake), Arc::clone(&calls)));
         let (routes, limit) = (tonic::service::Routes::new(server), Connections::new("test", 10));
-        tokio::spawn(serve_tcp(
-            listener,
-            routes,
-            (limit, None),
-            || {},
-            shutdown.register(0, "node"),
-        ));
+        tokio::spawn(serve_tcp(listener, routes, (limit, None), shutdown.register(0, "node")));
         Self { address, fake, calls }
     }
 }

@@ -114,7 +114,7 @@ pub(crate) async fn serve(
     on_ready: Option<oneshot::Sender<ReadyServer>>,
 ) -> Result<(), Failure> {
     let files = crate::files::limit();
-    let http_connections = crate::connections::http(files);
+    let connection_slots = crate::connections::ConnectionSlots::new(files);
     // Bind first, so that a port conflict is detected immediately.
     let listeners = Listeners::bind(&config).await?;
 
@@ -124,7 +124,7 @@ pub(crate) async fn serve(
     registry.register(Box::new(ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;
     pacer::spawn(&registry)?;
-    let refusals = crate::connections::refusals(&registry)?;
+    connection_slots.export_metrics(&registry)?;
     let trace_export = ExportStatus::new(&registry)?;
     let instance = listeners.address.to_string();
     let _traces = ExportSettings::from_environment()?
@@ -199,8 +199,7 @@ pub(crate) async fn serve(
     for listener in listeners.http {
         let token = shutdown.register(STAGE_LISTENERS, "http");
         let (router, requests) = (router.clone(), requests.clone());
-        let refused = refusals.with_label_values(&["http"]);
-        let connections = (Arc::clone(&http_connections), refused, encryption.http.clone());
+        let connections = (Arc::clone(&connection_slots.http), encryption.http.clone());
         tracing::info!(address = %listener.local_addr()?, "HTTP API is listening");
         let max_age = config.server.max_connection_age.0;
         tokio::spawn(async move {
@@ -253,12 +252,10 @@ pub(crate) async fn serve(
     for (name, tcp_listener) in [("grpc", Some(listeners.grpc)), ("grpc-local", None)] {
         let token = shutdown.register(STAGE_LISTENERS, name);
         let (routes, local, shutdown) = (routes.clone(), Arc::clone(&local), shutdown.clone());
-        let connections = (crate::connections::grpc(files), encryption.grpc.clone());
-        let refused = refusals.with_label_values(&["grpc"]);
-        let on_refusal = move || refused.inc();
+        let connections = (Arc::clone(&connection_slots.grpc), encryption.grpc.clone());
         tokio::spawn(async move {
             let result = match tcp_listener {
-                Some(listener) => serve_tcp(listener, routes, connections, on_refusal, token).await,
+                Some(listener) => serve_tcp(listener, routes, connections, token).await,
                 None => serve_local(local, routes, token).await,
             };
             if let Err(error) = result {
@@ -310,8 +307,7 @@ pub(crate) async fn serve(
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
-        let refused = refusals.with_label_values(&["store_api"]);
-        let connections = (crate::connections::store_api(files), refused);
+        let connections = Arc::clone(&connection_slots.store_api);
         store_api::start(listener, roles, connections, (requests, delivery), &shared)?;
     }
     // The process can be stopped while it waits for the warm-up.

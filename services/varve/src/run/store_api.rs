@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use prometheus::IntCounter;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
 use varve_api::Delivery;
@@ -32,7 +31,7 @@ pub(super) fn acceptor(config: &Config) -> Result<Option<Acceptor>, String> {
 pub(super) fn start(
     listener: TcpListener,
     (querier, rules): (Arc<dyn Querier>, Arc<dyn Rules>),
-    (connections, refused): (Arc<Connections>, IntCounter),
+    connections: Arc<Connections>,
     (requests, delivery): (RequestPool, Delivery),
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
@@ -44,7 +43,7 @@ pub(super) fn start(
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");
     let shutdown = shared.shutdown.clone();
     tracing::info!(address = %listener.local_addr()?, "Thanos StoreAPI is listening");
-    let served = serve_external(listener, routes, (connections, tls), move || refused.inc(), token);
+    let served = serve_external(listener, routes, (connections, tls), token);
     tokio::spawn(async move {
         if let Err(error) = served.await {
             tracing::error!(%error, "Thanos StoreAPI server failed");
