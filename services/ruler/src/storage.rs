@@ -22,9 +22,17 @@ pub(crate) struct Storage {
 }
 
 /// The result of a rule's query.
+#[derive(Default)]
 pub(crate) struct RuleResult {
     pub(crate) samples: Vec<InstantSample>,
-    /// The query memory that `samples` use.
+    /// The query memory that `samples` use. Keep it until they are dropped.
+    pub(crate) memory: Option<Arc<Reservation>>,
+}
+
+/// The result of a rule's query at several times.
+pub(crate) struct RangeResult {
+    pub(crate) series: Vec<Series>,
+    /// The query memory that `series` use. Keep it until they are dropped.
     pub(crate) memory: Option<Arc<Reservation>>,
 }
 
@@ -60,7 +68,7 @@ impl Scope<'_> {
 
     /// Converts a query response to samples. Fails if the result is incomplete and the strategy is
     /// `abort`.
-    fn samples(self, response: QueryResponse<QueryValue>) -> Result<Vec<InstantSample>, Error> {
+    fn result(self, response: QueryResponse<QueryValue>) -> Result<RuleResult, Error> {
         self.check_complete(&response)?;
         let mut samples = match response.value {
             QueryValue::Vector(samples) => samples,
@@ -73,13 +81,7 @@ impl Scope<'_> {
             }
         };
         samples.iter_mut().for_each(|sample| self.add_label(&mut sample.labels));
-        Ok(samples)
-    }
-
-    /// Converts a query response like [`Self::samples`], and keeps its memory reserved.
-    fn result(self, mut response: QueryResponse<QueryValue>) -> Result<RuleResult, Error> {
-        let memory = response.reservation.take();
-        Ok(RuleResult { samples: self.samples(response)?, memory })
+        Ok(RuleResult { samples, memory: response.reservation })
     }
 }
 
@@ -99,9 +101,9 @@ impl Storage {
         scope: Scope<'_>,
         text: &str,
         at_ms: i64,
-    ) -> Result<Vec<InstantSample>, Error> {
+    ) -> Result<RuleResult, Error> {
         let query = self.build_query(scope, text, at_ms)?;
-        scope.samples(self.querier.instant(scope.tenant.clone(), query).await?)
+        scope.result(self.querier.instant(scope.tenant.clone(), query).await?)
     }
 
     /// Evaluates an expression every `step` milliseconds from `start` to `end`, inclusive. The result
@@ -115,7 +117,7 @@ impl Storage {
         text: &str,
         (start, end): (i64, i64),
         step: i64,
-    ) -> Result<Vec<Series>, Error> {
+    ) -> Result<RangeResult, Error> {
         let query =
             RangeQuery { query: self.build_query(scope, text, end)?.query, start, end, step };
         let uncached = self.querier.for_caller(Caller { no_store: true, ..Caller::default() });
@@ -126,7 +128,7 @@ impl Storage {
             return Err(Error::execution("range query result is not a matrix"));
         };
         series.iter_mut().for_each(|series| scope.add_label(&mut series.labels));
-        Ok(series)
+        Ok(RangeResult { series, memory: response.reservation })
     }
 
     /// Evaluates several expressions lazily, in order. Data that they share is read only once.

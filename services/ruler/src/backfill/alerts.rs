@@ -9,6 +9,7 @@ use super::output::{ALERTS_FOR_STATE, Output};
 use super::report::Report;
 use crate::group::{Shared, alert_samples};
 use crate::rules::Group;
+use crate::storage::RuleResult;
 
 /// The pending, firing and recently resolved alerts of a rule.
 #[derive(Default)]
@@ -39,15 +40,15 @@ impl AlertState {
         let expr = format!("{{{}}}", matchers.collect::<Vec<_>>().join(","));
         let stored =
             shared.storage.query(group.scope(), &expr, first_slot - group.offset - 1).await;
-        let stored =
-            stored.or_else(|e| if e.kind.is_retryable() { Err(e) } else { Ok(Vec::new()) })?;
+        let stored = stored
+            .or_else(|e| if e.kind.is_retryable() { Err(e) } else { Ok(RuleResult::default()) })?;
         let active_since = |InstantSample { labels, value, .. }| match value {
             Value::Float(seconds) if (0.0..=first_slot as f64).contains(&(seconds * 1e3)) => {
                 Some((labels.filter(|name| name != METRIC_NAME), (seconds * 1e3) as i64))
             }
             _ => None,
         };
-        let restored = stored.into_iter().filter_map(active_since).collect();
+        let restored = stored.samples.into_iter().filter_map(active_since).collect();
         Ok(Self { alerts: Alerts::new(), restored })
     }
 

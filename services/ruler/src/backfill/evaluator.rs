@@ -15,6 +15,7 @@ use super::output::Output;
 use super::report::Report;
 use crate::group::Shared;
 use crate::rules::{Group, Kind};
+use crate::storage::{RangeResult, RuleResult};
 
 /// Number of slots in a rule's first query. The number doubles while the results are small.
 const FIRST_STEPS: i64 = 32;
@@ -93,8 +94,8 @@ impl Evaluator {
             return Ok(false);
         }
         let steps = self.steps.min(remaining_ms / interval + 1);
-        let series = match self.query(shared, steps).await {
-            Ok(series) => series,
+        let RangeResult { series, memory } = match self.query(shared, steps).await {
+            Ok(result) => result,
             Err(error) => return self.handle_error(error, steps, report).await.map(|()| true),
         };
         let bytes: usize = series.iter().map(|s| s.floats.memory() + s.histograms.memory()).sum();
@@ -114,11 +115,12 @@ impl Evaluator {
                 }
             }
         });
+        drop((series, memory));
         Ok(true)
     }
 
     /// Returns the results of the rule's expression for the next `steps` slots.
-    async fn query(&self, shared: &Shared, steps: i64) -> Result<Vec<Series>, Error> {
+    async fn query(&self, shared: &Shared, steps: i64) -> Result<RangeResult, Error> {
         let Group { interval, offset, rules, .. } = &self.group;
         let (scope, expr, first) = (self.group.scope(), &rules[0].expr, self.next_slot - offset);
         if steps > 1 {
@@ -133,7 +135,8 @@ impl Evaluator {
             }
             series
         };
-        Ok(shared.storage.query(scope, expr, first).await?.into_iter().map(to_series).collect())
+        let RuleResult { samples, memory } = shared.storage.query(scope, expr, first).await?;
+        Ok(RangeResult { series: samples.into_iter().map(to_series).collect(), memory })
     }
 
     /// Prepares the next attempt after a query for `steps` slots has failed.

@@ -1,5 +1,6 @@
 //! Converts the query result of a rule to samples or alert conditions.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use tokio::runtime::Handle;
@@ -81,7 +82,9 @@ impl Shared {
         at: i64,
         mut accept: impl FnMut(&Labels, &mut Condition) -> bool,
     ) -> Result<Conditions, Error> {
-        let run_query = |text: &str| {
+        // A template can keep its query results in variables until its expansion ends.
+        let reserved = RefCell::new(Vec::new());
+        let run_query = |text: &str| -> Result<Vec<InstantSample>, String> {
             let memory = RequestMemory::with_limit(
                 MAX_TEMPLATE_QUERY_MEMORY,
                 "fixed limit for queries in templates",
@@ -93,8 +96,10 @@ impl Shared {
             }
             let text = expr.to_string();
             let result = self.storage.query(scope, &text, at);
-            tokio::task::block_in_place(|| Handle::current().block_on(result))
-                .map_err(|e| e.to_string())
+            let result = tokio::task::block_in_place(|| Handle::current().block_on(result));
+            let result = result.map_err(|e| e.to_string())?;
+            reserved.borrow_mut().push(result.memory);
+            Ok(result.samples)
         };
         let (mut conditions, mut added) = (BTreeMap::new(), 0);
         for sample in samples {
@@ -108,6 +113,7 @@ impl Shared {
             };
             let mut expand = |name: &str, template: &Template| {
                 let text = template.expand(&data);
+                reserved.borrow_mut().clear();
                 let text = text.unwrap_or_else(|e| format!("<error expanding template: {e}>"));
                 count_added(&mut added, name.len() + text.len()).map(|()| text)
             };

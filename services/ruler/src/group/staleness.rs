@@ -13,7 +13,7 @@ use varve_service::OutputSample;
 use super::{GroupRunner, GroupState, Shared};
 use crate::rules::{GroupKey, Strategy};
 use crate::state::{Output, SavedState};
-use crate::storage::{Scope, Storage};
+use crate::storage::{RuleResult, Scope, Storage};
 
 /// Time after the last sample at which a marker no longer matters, because queries look back less.
 const MAX_MARKER_DELAY_MS: i64 = 10 * 60_000;
@@ -57,7 +57,8 @@ impl Shared {
             return true;
         }
         let end = async {
-            let mut series = self.stored_series(key, previous).await?;
+            let stored = self.stored_series(key, previous).await?;
+            let mut series: Vec<Labels> = stored.samples.into_iter().map(|s| s.labels).collect();
             series.retain(|series| !continues(series));
             series.retain(|series| !self.other_group_has_rule(key, |rule| rule.may_write(series)));
             let markers = series.into_iter().map(|labels| OutputSample::new(labels, None));
@@ -73,7 +74,7 @@ impl Shared {
         }
     }
 
-    async fn stored_series(&self, key: &GroupKey, output: &Output) -> Result<Vec<Labels>, Error> {
+    async fn stored_series(&self, key: &GroupKey, output: &Output) -> Result<RuleResult, Error> {
         let pattern = literal_pattern(output.metrics.iter().map(String::as_str));
         let names = Matcher::new(MatchOp::Regex, METRIC_NAME, &pattern);
         let names = names.map_err(|e| Error::invalid(e.to_string()))?;
@@ -85,7 +86,6 @@ impl Shared {
         let storage = Storage { querier, ..self.storage.clone() };
         let scope = Scope { tenant: &key.tenant, strategy: Strategy::Warn, each: None };
         let expr = format!("last_over_time({{{names}{each}}}[1ms])");
-        let samples = storage.query(scope, &expr, output.time_ms).await?;
-        Ok(samples.into_iter().map(|sample| sample.labels).collect())
+        storage.query(scope, &expr, output.time_ms).await
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use varve_alerting::{AlertSink, OutgoingAlert};
 use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::explain::PlanNode;
+use varve_promql::source::{MemoryBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
 use varve_runtime::Clock;
 use varve_service::{
@@ -77,6 +78,8 @@ pub(super) struct Data {
     pub(super) stall: Duration,
     /// The expression and time of each successful rule query, in order.
     pub(super) queries: Vec<(String, i64)>,
+    /// The budget from which each result reserves one byte.
+    pub(super) budget: Option<Arc<dyn MemoryBudget>>,
 }
 
 /// One ruler's access to the samples.
@@ -115,7 +118,8 @@ impl Querier for FakeStorage {
         let sample = InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
         data.queries.push((text, time_ms));
         let samples = has_sample.then_some(sample).into_iter().collect();
-        Ok(QueryResponse::<()>::default().with_value(QueryValue::Vector(samples)))
+        let reservation = data.budget.as_ref().map(|b| Arc::new(Reservation::new(b, 1).unwrap()));
+        Ok(QueryResponse { reservation, ..QueryResponse::from(QueryValue::Vector(samples)) })
     }
 
     fn query_limits(&self, _: &TenantId) -> QueryLimits {

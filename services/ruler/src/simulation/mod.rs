@@ -3,5 +3,6 @@
 mod chains;
 mod fakes;
 mod ownership;
+mod query_memory;
 mod waiting;
 mod world;

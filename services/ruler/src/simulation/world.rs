@@ -94,6 +94,7 @@ impl Peers for Link {
 }
 
 struct Node {
+    shared: Arc<Shared>,
     supervisor: Arc<Supervisor>,
     /// The task that runs everything except the groups.
     task: tokio::task::JoinHandle<()>,
@@ -157,7 +158,7 @@ impl World {
         let is_reachable = Box::new(move || network.lock().view(node).is_current);
         let storage = Arc::new(FakeStorage { data: Arc::clone(&self.data), is_reachable });
         let config = Config::default();
-        let supervisor = Arc::new(Supervisor::new(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             storage: Storage { querier: Arc::clone(&storage) as _, writer: storage },
             bucket,
             store: Arc::clone(&store),
@@ -184,17 +185,18 @@ impl World {
             resend_delay: config.resend_delay.as_ms(),
             catch_up_window: config.catch_up_window.as_ms(),
             max_wait: config.max_sender_wait.as_ms(),
-        })));
+        });
+        let supervisor = Arc::new(Supervisor::new(Arc::clone(&shared)));
         let running = Arc::clone(&supervisor);
         let task = tokio::spawn(async move {
             join(store.run(), running.run()).await;
         });
-        self.nodes.insert(node, Node { supervisor, task });
+        self.nodes.insert(node, Node { shared, supervisor, task });
     }
 
     /// Stops a ruler without letting it save anything.
     pub(super) fn kill(&mut self, node: u64) {
-        let Node { supervisor, task } = self.nodes.remove(&node).unwrap();
+        let Node { supervisor, task, .. } = self.nodes.remove(&node).unwrap();
         task.abort();
         supervisor.abort();
         self.network.lock().stores.remove(&node);
@@ -235,6 +237,10 @@ impl World {
     /// Returns the number of groups that a ruler evaluates.
     pub(super) fn group_count(&self, node: u64) -> usize {
         self.nodes[&node].supervisor.runners().len()
+    }
+
+    pub(super) fn shared(&self, node: u64) -> &Shared {
+        &self.nodes[&node].shared
     }
 
     pub(super) fn waits(&self) -> Vec<Wait> {
