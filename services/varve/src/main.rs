@@ -23,6 +23,7 @@ use std::process::ExitCode;
 
 #[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 fn main() -> ExitCode {
+    disable_error_backtraces();
     allocator::disable_huge_pages();
     files::raise_limit();
     match environment::parse::<cli::Cli>().execute() {
@@ -32,4 +33,15 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Prevents libraries from capturing backtraces for their errors, because a CPU profile must not
+/// interrupt the unwinder. `RUST_BACKTRACE` still applies to panics.
+#[expect(
+    unsafe_code,
+    reason = "only this variable disables the backtraces of the standard library"
+)]
+fn disable_error_backtraces() {
+    // SAFETY: `main` calls this function first, so the process has no other thread.
+    unsafe { std::env::set_var("RUST_LIB_BACKTRACE", "0") };
 }

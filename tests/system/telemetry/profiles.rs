@@ -45,6 +45,7 @@ fn go_tool_pprof_shows_the_functions_that_use_the_cpu() {
     assert!(output.status.success(), "{errors}");
     assert!(top.contains("Type: cpu") && top.contains("varve_promql::"), "{top}");
     assert!(!top.contains("perf_signal_handler"), "{top}");
+    assert!(!top.contains("sample_unless_panicking"), "{top}");
 }
 
 #[test]

@@ -13,6 +13,8 @@ use flate2::write::GzEncoder;
 use pprof::{Report, Symbol};
 use prost::Message;
 
+use super::sampling::FREQUENCY;
+
 /// A profile. All strings in it are indexes into `string_table`.
 #[derive(Message)]
 struct Profile {
@@ -121,7 +123,7 @@ impl Profile {
 /// Returns the gzip-compressed profile.
 pub(super) fn encode(report: &Report) -> io::Result<Vec<u8>> {
     let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
+    let period = 1_000_000_000 / i64::from(FREQUENCY);
     let mut profile = Profile {
         // The format requires the first string to be empty.
         string_table: vec![String::new()],

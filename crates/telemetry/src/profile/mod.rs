@@ -5,7 +5,7 @@
 //! allocator. At other times, no timer is running.
 
 mod format;
-mod panics;
+mod sampling;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -16,10 +16,8 @@ use pprof::ProfilerGuardBuilder;
 use tokio::sync::oneshot;
 use varve_model::{Error, ErrorKind};
 
-use self::panics::PanicWatch;
-
-/// Samples per second of CPU time. The rate is not 100, so that it does not align with timers.
-const FREQUENCY: i32 = 99;
+/// A frequency whose period rounds to zero, so that the `pprof` crate does not start the timer.
+const TIMER_DISABLED: i32 = i32::MAX;
 /// Libraries in which no samples are taken, because unwinding from them can deadlock or crash.
 const UNSAMPLED_LIBRARIES: &[&str] = if cfg!(target_os = "macos") {
     &["libunwind", "dyld", "libsystem_pthread", "libsystem_platform"]
@@ -41,9 +39,12 @@ static RECORDING: Mutex<()> = Mutex::new(());
 /// The profiler keeps a file in `scratch_dir`. `free_memory` is the number
 /// of bytes that the process may still allocate.
 ///
+/// The process must not capture backtraces other than those of panics during the recording, because
+/// the unwinder is not reentrant.
+///
 /// # Errors
 /// Fails with `Conflict` if another profile is being recorded, and with `Unavailable` if too little
-/// memory is free. Fails with `Internal` if a thread panics during the recording.
+/// memory is free.
 pub async fn cpu_profile(
     duration: Duration,
     scratch_dir: PathBuf,
@@ -79,14 +80,11 @@ fn record(
         let _ = std::fs::remove_dir_all(scratch_dir);
     }
     std::fs::create_dir_all(scratch_dir).map_err(failed)?;
-    let panics = PanicWatch::start();
-    let builder = ProfilerGuardBuilder::default().frequency(FREQUENCY);
+    let builder = ProfilerGuardBuilder::default().frequency(TIMER_DISABLED);
     let profiler = builder.blocklist(UNSAMPLED_LIBRARIES).build().map_err(failed)?;
+    sampling::start().map_err(failed)?;
     if canceled.recv_timeout(duration) != Err(RecvTimeoutError::Timeout) {
         return Err(Error::new(ErrorKind::Canceled, "the client disconnected"));
-    }
-    if panics.has_panicked() {
-        return Err(failed("a thread panicked, which stopped the sampling; see the log"));
     }
     let report = profiler.report().build().map_err(failed)?;
     drop(profiler);
