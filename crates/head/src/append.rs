@@ -115,8 +115,12 @@ pub(crate) async fn append(
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
     let mut checked = count_and_check(inner, &batch, &limits).await?;
-    if !checked.skipped.is_empty() && shipped.wait_for_moved_series().await {
+    if !checked.skipped.is_empty()
+        && let Some(handover) = shipped.pending_handover()
+    {
+        // A waiting batch must not reserve places that other batches need.
         drop(checked);
+        handover.await?;
         checked = count_and_check(inner, &batch, &limits).await?;
     }
     if !checked.unknown.is_empty() {

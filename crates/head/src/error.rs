@@ -103,6 +103,12 @@ pub enum HeadError {
          (ingester.max_series_memory); retry the request"
     )]
     MemoryInUse,
+    /// A limit would refuse a series that an earlier head may still hand over. The sender must retry.
+    #[error(
+        "a series limit or ingester.max_series_memory is reached, and the partition is still \
+         receiving its existing series after a split, move or restart; retry the request"
+    )]
+    HandoverPending,
     /// The partition has moved to another replica group.
     #[error(
         "partition {0} has moved to another replica group; this head no longer accepts batches"
@@ -129,7 +135,7 @@ impl HeadError {
             Self::Format { .. } | Self::Io { .. } => ErrorKind::Internal,
             Self::Samples { source, .. } => source.kind(),
             Self::TooManyExemplars(cause) if cause.scope == "request" => ErrorKind::Execution,
-            Self::TooManyExemplars(_) => ErrorKind::Unavailable,
+            Self::TooManyExemplars(_) | Self::HandoverPending => ErrorKind::Unavailable,
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,
             Self::HaOriginalLost | Self::MemoryInUse | Self::Ended(_) | Self::Stopped { .. } => {

@@ -99,7 +99,9 @@ pub(crate) async fn admit(
     let mut refused = admitted.request(memory, (&batch.tenant, origin), costs)?;
     if !refused.is_empty() {
         let is_refused = |position| refused.binary_search(&position).is_ok();
-        shipped.wait_for_moved_series().await;
+        if let Some(handover) = shipped.pending_handover() {
+            handover.await?;
+        }
         let costs =
             series_costs(inner, batch, |position, is_reserved| is_reserved && is_refused(position));
         let candidates: HashSet<usize> = costs.iter().map(|(position, _)| *position).collect();

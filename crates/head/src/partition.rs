@@ -163,7 +163,8 @@ impl Partition {
     ///
     /// # Errors
     /// `Invalid` if the bytes are not a valid batch. `Unavailable` if the log does not accept
-    /// entries, or if the samples of the other HA server did not become durable.
+    /// entries, or if the samples of the other HA server did not become durable. `HandoverPending`
+    /// if a limit would refuse a series that may still be handed over.
     pub async fn append(
         &self,
         batch: Bytes,

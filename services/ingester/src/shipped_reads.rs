@@ -64,7 +64,7 @@ pub(crate) struct EarlierSamples {
     ingester: Ingester,
     hosted: Arc<HostedReplica>,
     earlier_heads_until: i64,
-    /// The handover of the tenant's series, if it was running at the start of the append.
+    /// The handover of the tenant's series, if it was pending at the start of the append.
     handover: Option<SeriesHandover>,
 }
 
@@ -77,12 +77,8 @@ impl ShippedSamples for EarlierSamples {
         self.read_all(query).boxed()
     }
 
-    fn wait_for_moved_series(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async move {
-            let Some(handover) = &self.handover else { return false };
-            handover.wait().await;
-            true
-        })
+    fn pending_handover(&self) -> Option<BoxFuture<'_, varve_head::Result<()>>> {
+        Some(self.handover.as_ref()?.wait().boxed())
     }
 }
 

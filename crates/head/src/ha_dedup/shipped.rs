@@ -37,10 +37,11 @@ pub trait ShippedSamples: Sync {
     /// appear more than once. The result is incomplete if blocks cannot be read in time.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
 
-    /// Waits for a running handover of the tenant's series from its earlier heads. Returns whether
-    /// [`crate::Partition::add_moved_series`] may have added series since the append started.
-    fn wait_for_moved_series(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { false })
+    /// Returns a future that waits for the handover of the tenant's series, if the handover was
+    /// pending when the append started. A series that seems new may then be a moved series. The
+    /// future fails with [`crate::HeadError::HandoverPending`] if no series may be refused yet.
+    fn pending_handover(&self) -> Option<BoxFuture<'_, crate::Result<()>>> {
+        None
     }
 }
 

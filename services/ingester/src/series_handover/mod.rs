@@ -12,9 +12,10 @@ mod send;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 use varve_cluster::ReplicaState;
+use varve_head::HeadError;
 use varve_model::TenantId;
 
 pub(crate) use self::send::HandoverFrames;
@@ -23,74 +24,82 @@ use crate::hosted::HostedReplica;
 
 /// Time after the start of a handover during which appends wait for it.
 const INITIAL_WAIT: Duration = Duration::from_secs(1);
-/// Time without progress after which no append waits for a handover.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which an append with a series beyond a limit waits, before its caller must retry.
+const REFUSAL_WAIT: Duration = Duration::from_secs(1);
+/// Maximum time for which a handover is pending. An unreachable earlier head must not stop the writes
+/// of a tenant at its limit for longer.
+const MAX_PENDING_TIME: Duration = Duration::from_secs(60);
 /// Timeout for a handover, including its retries. The series are inactive after this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// Interval at which a replica checks its head for new tenants.
 const TENANT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to the handover of one tenant's series to one replica.
+///
+/// While the handover is *pending*, no series is refused by a limit, because it may be a moved series.
 #[derive(Clone)]
 pub(crate) struct SeriesHandover {
     started: Instant,
-    /// The time of the last progress. The channel is closed when the handover ends.
-    progress: watch::Receiver<Instant>,
+    /// A token that is canceled when no further series are expected soon.
+    settled: CancellationToken,
 }
 
 impl SeriesHandover {
-    /// Returns the handle, unless the handover has ended.
-    fn if_running(&self) -> Option<Self> {
-        self.progress.has_changed().is_ok().then(|| self.clone())
+    fn is_pending(&self) -> bool {
+        self.started.elapsed() < MAX_PENDING_TIME && !self.settled.is_cancelled()
     }
 
-    /// Waits until the handover has ended, or has run for [`INITIAL_WAIT`].
+    fn if_pending(&self) -> Option<Self> {
+        self.is_pending().then(|| self.clone())
+    }
+
+    /// Waits while the handover is pending, until it has run for [`INITIAL_WAIT`].
     pub(crate) async fn wait_briefly(&self) {
         let deadline = self.started + INITIAL_WAIT;
         if Instant::now() < deadline {
-            let _ = timeout_at(deadline, self.wait()).await;
+            let _ = timeout_at(deadline, self.settled.cancelled()).await;
         }
     }
 
-    /// Waits until the handover has ended, or has made no progress for [`STALL_TIMEOUT`].
-    pub(crate) async fn wait(&self) {
-        let mut progress = self.progress.clone();
-        loop {
-            let deadline = *progress.borrow_and_update() + STALL_TIMEOUT;
-            if !matches!(timeout_at(deadline, progress.changed()).await, Ok(Ok(()))) {
-                return;
-            }
-        }
+    /// Waits until series may be refused.
+    ///
+    /// # Errors
+    /// `HandoverPending` if the handover is still pending after [`REFUSAL_WAIT`].
+    pub(crate) async fn wait(&self) -> Result<(), HeadError> {
+        let _ = timeout(REFUSAL_WAIT, self.settled.cancelled()).await;
+        if self.is_pending() { Err(HeadError::HandoverPending) } else { Ok(()) }
     }
 }
 
 impl Ingester {
-    /// Returns the running handover of a tenant's series to `hosted`. The first call starts it.
+    /// Returns the pending handover of a tenant's series to `hosted`. The first call starts it.
     pub(crate) fn series_handover(
         &self,
         hosted: &Arc<HostedReplica>,
         tenant: &str,
     ) -> Option<SeriesHandover> {
         if let Some(handover) = hosted.series_handovers.read().get(tenant) {
-            return handover.if_running();
+            return handover.if_pending();
         }
         let id = TenantId::new(tenant).ok()?;
         let has_earlier_heads = !self.earlier_groups(hosted, tenant).is_empty();
         let start = || {
-            let started = Instant::now();
-            let (sender, progress) = watch::channel(started);
+            let settled = CancellationToken::new();
+            let guard = settled.clone().drop_guard();
             if has_earlier_heads {
-                let (ingester, hosted) = (self.clone(), Arc::clone(hosted));
+                let (ingester, hosted, settled) =
+                    (self.clone(), Arc::clone(hosted), settled.clone());
                 tokio::spawn(async move {
-                    let receive = ingester.receive_series(&hosted, &id, &sender);
+                    let _guard = guard;
+                    let receive = ingester.receive_series(&hosted, &id, &settled);
                     let _ =
                         timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;
                 });
             }
-            SeriesHandover { started, progress }
+            SeriesHandover { started: Instant::now(), settled }
         };
         let mut handovers = hosted.series_handovers.write();
-        handovers.entry(tenant.to_owned()).or_insert_with(start).if_running()
+        handovers.entry(tenant.to_owned()).or_insert_with(start).if_pending()
     }
 
     /// Starts the handovers of the tenants that appear in the head, until the partition moves. A

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Status};
 use varve_cluster::{Group, GroupMember, MAX_MESSAGE, TenantRanges};
 use varve_head::{MovedSeries, Partition};
@@ -17,7 +17,7 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::{convert, v1};
 
-use super::{HandoverFrames, STALL_TIMEOUT};
+use super::HandoverFrames;
 use crate::Ingester;
 use crate::error::Result;
 use crate::hosted::HostedReplica;
@@ -26,6 +26,8 @@ use crate::shipped_reads::ReadError;
 
 /// Timeout for a group to start its response, and for each frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a member of a group is retried. It covers an election.
+const MEMBER_RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// Initial pause between requests to a member of a group. It doubles with each request.
 const MIN_MEMBER_BACKOFF: Duration = Duration::from_millis(25);
 /// Maximum pause between requests to a member of a group.
@@ -37,32 +39,40 @@ const MAX_GROUP_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Ingester {
     /// Receives a tenant's series from all earlier heads of `hosted`, and retries until every head
-    /// has responded or the partition has moved. Sends the time of each frame to `progress`.
+    /// has responded or the partition has moved. Cancels `settled` if the memory is full, or if only
+    /// groups that have shipped are missing.
     pub(super) async fn receive_series(
         &self,
         hosted: &HostedReplica,
         tenant: &TenantId,
-        progress: &watch::Sender<Instant>,
+        settled: &CancellationToken,
     ) {
         let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
         while self.is_current(hosted) {
-            let mut failure = None;
+            let (mut failure, mut is_pending) = (None, false);
             // The first record of a series is kept, and the latest heads come first.
             for group in self.earlier_groups(hosted, tenant.as_str()) {
                 if received.contains(&group.number()) {
                     continue;
                 }
-                match self.receive_from(&group, hosted, tenant, progress).await {
+                match self.receive_from(&group, hosted, tenant, settled).await {
                     Ok(()) => _ = received.insert(group.number()),
-                    Err(error) => failure = Some(error),
+                    Err(error) => {
+                        // The nodes of a group that has shipped may have left the cluster.
+                        is_pending |= !group.has_shipped;
+                        failure = Some(error);
+                    }
                 }
             }
             let Some(error) = failure else { return };
+            if !is_pending {
+                settled.cancel();
+            }
             if backoff == MIN_GROUP_BACKOFF {
                 tracing::warn!(
                     %tenant, partition = hosted.id, %error,
-                    "failed to receive series from an earlier partition, retrying; moved series may \
-                     be refused if a series limit is reached"
+                    "failed to receive series from an earlier partition, retrying; at a series \
+                     limit, writes are delayed and moved series may be refused"
                 );
             }
             sleep(backoff).await;
@@ -75,7 +85,7 @@ impl Ingester {
         group: &Group,
         hosted: &HostedReplica,
         tenant: &TenantId,
-        progress: &watch::Sender<Instant>,
+        settled: &CancellationToken,
     ) -> Result<(), ReadError> {
         // Only the distributors know the current range. The largest range contains it.
         let available = self.topology.borrow().partitions();
@@ -96,9 +106,9 @@ impl Ingester {
             let ingester = self.clone();
             let add = move || ingester.add_frame(&partition, &id, frame);
             if !paced(CpuShare::of(tenant.as_str()), "series handover", add).await? {
+                settled.cancel();
                 return Err("the series memory is full (ingester.max_series_memory)".into());
             }
-            progress.send_replace(Instant::now());
         }
     }
 
@@ -130,7 +140,7 @@ impl Ingester {
         Err(failure)
     }
 
-    /// Retries a member for as long as appends wait. The retries do not depend on the other members,
+    /// Retries a member for [`MEMBER_RETRY_PERIOD`]. The retries do not depend on the other members,
     /// so an unreachable member does not delay the response of a newly elected leader.
     async fn request_with_retries(
         &self,
@@ -138,7 +148,7 @@ impl Ingester {
         member: &GroupMember,
         scope: &v1::Scope,
     ) -> Result<HandoverFrames, Status> {
-        let (deadline, mut backoff) = (Instant::now() + STALL_TIMEOUT, MIN_MEMBER_BACKOFF);
+        let (deadline, mut backoff) = (Instant::now() + MEMBER_RETRY_PERIOD, MIN_MEMBER_BACKOFF);
         loop {
             match self.request_from_member(partition, member, scope).await {
                 Err(status) if status.code() != Code::NotFound && Instant::now() < deadline => {}

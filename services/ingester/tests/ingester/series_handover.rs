@@ -2,11 +2,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tonic::Code;
 use tonic::service::Routes;
 use varve_cluster::{Address, Topology, partition_order, serve_local};
 use varve_model::Labels;
 use varve_runtime::Shutdown;
+use varve_wire::v1::ingest_server::IngestServer;
 use varve_wire::v1::store_server::StoreServer;
 
 use crate::common::*;
@@ -27,7 +30,8 @@ fn series(numbers: Range<usize>, seconds: &[i64]) -> Content {
     names.take(numbers.end).skip(numbers.start).map(|name| (name, samples.clone())).collect()
 }
 
-/// Writes one sample to each series, and returns the number of refused series.
+/// Writes one sample to each series, and returns the number of refused series. Retries like a
+/// distributor.
 async fn refused(
     live: &RunningIngester,
     (partition, ha_server): (u32, u64),
@@ -35,7 +39,13 @@ async fn refused(
     numbers: Range<usize>,
 ) -> usize {
     let next = series(numbers, &[30]);
-    live.append_limited(partition, ha_server, max_series, &next).await.unwrap().refusals.len()
+    for _ in 0..50 {
+        match live.append_limited(partition, ha_server, max_series, &next).await {
+            Ok(response) => return response.refusals.len(),
+            Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status}"),
+        }
+    }
+    panic!("the partition stays unavailable");
 }
 
 #[tokio::test]
@@ -87,11 +97,44 @@ async fn series_keep_their_places_if_their_earlier_leader_cannot_hand_them_over(
 }
 
 #[tokio::test]
-async fn limit_applies_while_the_partition_from_before_a_split_is_unreachable() {
+async fn moved_series_are_not_refused_while_their_earlier_leader_does_not_respond() {
+    let (old, new) = first_and_fourth_partition();
+    let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
+    let old_live = old_node.start().await;
+    old_live.append(old, &series(10..30, &[0])).await.unwrap();
+    let others: Vec<u32> = (0..10).filter(|partition| *partition != new).collect();
+    node.change(|_| Topology::fixed([(here(), vec![new]), (Address::Local, others)], []));
+    let live = node.start().await;
+    let status = live.append_limited(new, 0, 5, &series(10..30, &[30])).await.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
+
+    let (routes, server) =
+        (Routes::new(IngestServer::new(old_live.ingester.clone())), Shutdown::new());
+    tokio::spawn(serve_local(Arc::clone(&node.network), routes, server.register(0, "grpc")));
+    assert_eq!(refused(&live, (new, 0), 5, 10..30).await, 0);
+    assert_eq!(refused(&live, (new, 0), 5, 0..8).await, 8);
+    live.stop().await;
+    old_live.stop().await;
+}
+
+#[tokio::test]
+async fn unreachable_earlier_partition_delays_only_refusals_and_only_for_a_minute() {
     let (_, new) = first_and_fourth_partition();
     let node = Node::new(&[new]);
     let live = node.start().await;
-    assert_eq!(refused(&live, (new, 0), 5, 0..8).await, 3);
+    let (beyond_limit, within_limit) = (series(0..8, &[0]), series(0..5, &[0]));
+    let (delayed, accepted) = tokio::join!(
+        live.append_limited(new, 0, 5, &beyond_limit),
+        live.append_limited(new, 0, 5, &within_limit)
+    );
+    assert_eq!(delayed.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(accepted.unwrap().samples, 5);
+
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(60)).await;
+    tokio::time::resume();
+    let response = live.append_limited(new, 0, 5, &series(0..8, &[30])).await.unwrap();
+    assert_eq!((response.samples, response.refusals.len()), (5, 3));
     live.stop().await;
 }
 
