@@ -17,6 +17,8 @@ use crate::tenant::Tenant;
 
 /// Number of series that are read or added per lock acquisition. It equals the size of a page.
 const SERIES_PER_LOCK: usize = 64;
+/// Size of the label sets at which an item of a [`MovedSeriesReader`] ends, in bytes.
+const MAX_ITEM_BYTES: usize = 256 << 10;
 
 /// The state of one series in the head from which it moves.
 #[derive(Clone, Debug)]
@@ -36,12 +38,14 @@ pub struct MovedSeries {
 }
 
 /// An iterator over the series that a head hands over. Each item holds the lock once and has up to
-/// 64 series. An item can be empty.
+/// 64 series, or fewer if their labels are large. An item can be empty.
 pub struct MovedSeriesReader {
     inner: Arc<Inner>,
     tenant: TenantId,
     range: HashRange,
     pages: std::vec::IntoIter<u64>,
+    /// The references of the remaining series of the current page.
+    references: Vec<u64>,
     /// The hashes of the remaining released series. They are listed after the last page, because a
     /// concurrent sweep can add to them.
     released: Option<Vec<u64>>,
@@ -53,11 +57,15 @@ impl Iterator for MovedSeriesReader {
     fn next(&mut self) -> Option<Self::Item> {
         let (state, range) = (self.inner.shared.state.read(), self.range);
         let tenant = state.tenants.get(&self.tenant)?;
-        if let Some(page) = self.pages.next() {
-            let pages = [page];
-            let inside = tenant.series.in_pages(&pages).filter(|s| range.contains(s.first_hash()));
-            let mut moved: Vec<_> =
-                inside.filter_map(|series| Some((series.hash, tenant.to_moved(series)?))).collect();
+        let page = if self.references.is_empty() { self.pages.next() } else { None };
+        let inside =
+            tenant.series.in_pages(page.as_slice()).filter(|s| range.contains(s.first_hash()));
+        self.references.extend(inside.map(|series| series.reference));
+        if page.is_some() || !self.references.is_empty() {
+            let mut moved = take_item(&mut self.references, |reference| {
+                let series = tenant.series.get(reference)?;
+                Some((series.hash, tenant.to_moved(series)?))
+            });
             let term = state.term;
             // Deduplication takes its own lock before the lock of the state.
             drop(state);
@@ -71,9 +79,25 @@ impl Iterator for MovedSeriesReader {
         if released.is_empty() {
             return None;
         }
-        let hashes = released.split_off(released.len().saturating_sub(SERIES_PER_LOCK));
-        Some(hashes.into_iter().filter_map(|hash| tenant.active.to_moved(hash)).collect())
+        let moved = take_item(released, |hash| Some((hash, tenant.active.to_moved(hash)?)));
+        Some(moved.into_iter().map(|(_, series)| series).collect())
     }
+}
+
+/// Removes the keys of one item from `keys`, and returns the results of `read` for them.
+fn take_item(
+    keys: &mut Vec<u64>,
+    read: impl Fn(u64) -> Option<(u64, MovedSeries)>,
+) -> Vec<(u64, MovedSeries)> {
+    let (mut item, mut bytes) = (Vec::new(), 0);
+    for (hash, series) in std::iter::from_fn(|| keys.pop()).take(SERIES_PER_LOCK).filter_map(read) {
+        bytes += series.labels.as_bytes().len();
+        item.push((hash, series));
+        if bytes >= MAX_ITEM_BYTES {
+            break;
+        }
+    }
+    item
 }
 
 impl Tenant {
@@ -103,6 +127,7 @@ impl Partition {
             tenant: tenant.clone(),
             range,
             pages: pages.unwrap_or_default().into_iter(),
+            references: Vec::new(),
             released: None,
         }
     }

@@ -65,6 +65,24 @@ async fn only_series_in_the_range_are_handed_over() {
 }
 
 #[tokio::test]
+async fn series_with_large_labels_are_handed_over_in_small_items() {
+    let (old, new) = (Fixture::new(1).await, Fixture::new(2).await);
+    let value = "x".repeat(100_000);
+    for labels in metric("m", 0..10) {
+        let large = labels.builder().set("query", value.as_str()).build();
+        assert_eq!(old.write_all(&[large], 1.0, &AppendLimits::default()).await, 1);
+    }
+    old.hand_over(&new, HashRange::ALL);
+    assert_eq!(new.counted_series(), 10);
+    for head in [&old, &new] {
+        let items = head.partition.moved_series(&tenant("t"), HashRange::ALL);
+        let sizes: Vec<usize> = items.map(|item| item.len()).collect();
+        assert_eq!(sizes.iter().sum::<usize>(), 10);
+        assert!(sizes.iter().all(|size| size * value.len() < 512 << 10), "{sizes:?}");
+    }
+}
+
+#[tokio::test]
 async fn repeated_handover_neither_counts_twice_nor_revives_ended_series() {
     let ((old, new), unlimited) = (heads().await, AppendLimits::default());
     new.write_all(&metric("m", 0..50), 1.0, &unlimited).await;
