@@ -7,7 +7,8 @@
 //! If other nodes know a newer checkpoint than the data directory contains, the directory was
 //! restored. Its replicas have then lost their record of acknowledged entries and Raft votes, so
 //! they are removed from their groups and replaced. After startup, no replica participates in its
-//! group until another node has confirmed the checkpoint ([`crate::Pool::is_confirmed`]).
+//! group until another node has confirmed the checkpoint ([`crate::Pool::is_confirmed`]). That node
+//! may have missed checkpoints, so the bucket is checked too (`checkpoint_record.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::member::{Member, REPORT_INTERVAL};
 use crate::{ClusterError, Table};
 
 /// Interval between checkpoints.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The newest known checkpoint of each node by node ID, in milliseconds since the epoch. The entry
 /// for this node is updated only after the checkpoint is on disk.
@@ -59,8 +60,8 @@ impl Member {
     }
 
     /// Checks whether the data directory was restored from a backup. `newest_ms` is the newest
-    /// checkpoint of this node that another node knows. If the local checkpoint is older, removes
-    /// this node's replicas from their groups before returning.
+    /// checkpoint of this node that another node or the bucket has. If the local checkpoint is
+    /// older, removes this node's replicas from their groups before returning.
     ///
     /// # Errors
     /// Fails if this process can no longer be a member of the cluster.

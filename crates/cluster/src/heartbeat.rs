@@ -189,7 +189,11 @@ impl Member {
             merge_checkpoints(&mut state.checkpoints, response.checkpoints_ms);
         }
         if let Some(own) = self.number(table) {
-            self.verify_checkpoint(own, response.checkpoint_ms).await?;
+            let mut newest_ms = response.checkpoint_ms;
+            if !self.pool.is_confirmed() {
+                newest_ms = newest_ms.max(self.recorded_checkpoint(table, own).await);
+            }
+            self.verify_checkpoint(own, newest_ms).await?;
             self.pool.confirm(true);
         }
         if let Some(conflict) = response.join_conflict {

@@ -16,6 +16,7 @@ mod balance;
 mod broadcast;
 mod bucket_isolation;
 mod checkpoint;
+mod checkpoint_record;
 mod clean_shutdown;
 mod clocks;
 mod connection;

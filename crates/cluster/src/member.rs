@@ -220,6 +220,7 @@ impl Member {
             ended = report => ended,
             ended = change => ended,
             ended = self.write_checkpoints() => ended,
+            ended = self.record_checkpoints() => ended,
             ended = self.collect_garbage() => ended,
             ended = self.watch_data_dir() => ended,
             ended = self.watch_bucket_isolation() => ended,

@@ -222,6 +222,43 @@ fn replicas_restored_from_a_backup_are_replaced() {
 }
 
 #[test]
+fn restore_is_detected_although_the_only_other_running_node_was_down_since_the_backup() {
+    // The nodes that run until the crash and after it include each possible controller.
+    for (outdated, victim, lost) in [(0, 1, 2), (1, 2, 0), (2, 0, 1), (1, 0, 2)] {
+        for is_restored in [true, false] {
+            simulate(11, |mut world| async move {
+                start_three_nodes(&mut world).await;
+                sleep(Duration::from_millis(20_500)).await;
+                world.kill(outdated).await;
+                sleep(Duration::from_secs(30)).await;
+                let backup = files(&world.machines[victim].disk);
+                sleep(Duration::from_secs(30)).await;
+                world.kill(victim).await;
+                world.kill(lost).await;
+                let before = world.newest();
+                if is_restored {
+                    for (path, bytes) in backup {
+                        let disk = &world.machines[victim].disk;
+                        varve_disk::write_file_atomic(disk, &path, &bytes).unwrap();
+                    }
+                }
+
+                // The outdated node first runs alone, and must keep the newer checkpoints.
+                world.start(outdated).await;
+                sleep(Duration::from_secs(20)).await;
+                let back = world.start(victim).await;
+                sleep(Duration::from_secs(20)).await;
+                assert!(back.0.pool.is_confirmed());
+                let (number, after) = (back.node().unwrap(), world.newest());
+                let kept = after.groups().flat_map(|(_, group)| group);
+                let kept = kept.filter(|r| r.node == number && r.id < before.next_replica);
+                assert_eq!(kept.count(), if is_restored { 0 } else { 32 }, "victim {victim}");
+            });
+        }
+    }
+}
+
+#[test]
 fn drained_node_leaves_once_it_holds_no_data() {
     simulate(4, |mut world| async move {
         start_three_nodes(&mut world).await;

@@ -82,7 +82,9 @@ fn large_cluster_starts_and_survives_zone_loss_at_linear_cost() {
         let loss = cost(&world, "a zone is lost", placed(&world)).await;
         // Replicas are reassigned only after their nodes have been down for five minutes.
         assert!(loss.seconds <= 330 && loss.calls <= loss.seconds * nodes, "{loss:?}");
-        assert!(loss.requests <= 2 * nodes + table_checks(nodes, loss.seconds), "{loss:?}");
+        // Until then, the controller reads and writes the record of the checkpoints every five seconds.
+        let periodic = table_checks(nodes, loss.seconds) + 2 * loss.seconds.div_ceil(5);
+        assert!(loss.requests <= 2 * nodes + periodic, "{loss:?}");
     });
 }
 
