@@ -163,7 +163,7 @@ impl Member {
             return Err(ClusterError::Refused(format!(
                 "this process's bucket is a copy of the bucket used by {label} at {address}: \
                  to join that cluster, use its bucket; to start a separate cluster, delete \
-                 __varve/cluster in the copy"
+                 __varve/cluster and __varve/has-cluster in the copy"
             )));
         }
         let v1::ReportResponse { table: newer, controller, duplicate_address, oldest_ms, .. } =

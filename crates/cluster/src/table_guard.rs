@@ -3,7 +3,8 @@
 //! The newest version is not rewritten while nothing changes, so it can become arbitrarily old.
 //! Running nodes therefore check that their version exists, and upload it again if it does not.
 //! Without the table, a new process would found a second cluster. If the bucket has had a cluster
-//! before, the process first waits long enough for a live cluster to restore its table.
+//! before, the process therefore waits until a node restores the table or an operator deletes the
+//! marker. No timeout would be safe, because all nodes may be stopped.
 
 use std::time::Duration;
 
@@ -21,8 +22,6 @@ use crate::upgrade::UNSUPPORTED_FORMAT;
 const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between the checks of all other nodes.
 const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a process waits for a table before it founds a cluster in a bucket that has had one.
-const FOUNDING_DELAY: Duration = Duration::from_secs(25);
 /// Interval at which the controller rewrites the marker that shows that the bucket has a cluster.
 const MARK_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a restored table is reported as a problem.
@@ -38,8 +37,6 @@ pub(crate) struct TableGuard {
     has_had_data: bool,
     /// Whether the last check found neither the table nor any tenant data in such a bucket.
     is_emptied: bool,
-    /// The time when this process first found a bucket that has lost its table.
-    missing_since: Option<Instant>,
 }
 
 impl Member {
@@ -120,19 +117,13 @@ impl Member {
         if !self.store.is_marked().await? {
             return Ok(true);
         }
-        let waited =
-            self.state.lock().guard.missing_since.get_or_insert_with(Instant::now).elapsed();
-        let left = FOUNDING_DELAY.saturating_sub(waited);
-        let reason = format!(
-            "the bucket has had a cluster, but its table is missing; this process founds a new \
-             cluster in {} s unless a running node restores the table",
-            left.as_secs()
-        );
-        self.wait_for(
-            reason,
-            "start the cluster's existing nodes first, if there are any".to_owned(),
-        );
-        Ok(left.is_zero())
+        let reason = "the bucket has had a cluster, but its table is missing; waiting for an \
+                      existing node to restore the table, or for the deletion of \
+                      __varve/has-cluster from the bucket";
+        let remedy = "start a node of the cluster, or if none of its data directories will be used \
+                      with this bucket again, delete __varve/has-cluster to found a new cluster";
+        self.wait_for(reason.to_owned(), remedy.to_owned());
+        Ok(false)
     }
 
     /// Returns the problem to report if the table is missing, or was recently restored by this node.

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use super::world::{ALL, simulate};
 
@@ -33,19 +33,32 @@ fn process_joins_the_live_cluster_whenever_the_table_is_deleted() {
 }
 
 #[test]
-fn process_founds_a_cluster_if_no_node_restores_the_table() {
-    simulate(1, |mut world| async move {
-        world.add(ALL);
-        world.start(0).await;
-        world.settle(60).await;
-        sleep(Duration::from_secs(15)).await;
-        world.kill(0).await;
-        world.store.expire();
-        world.add(ALL);
-        let started = Instant::now();
-        world.start(1).await.joined().await.unwrap();
-        assert!((25..30).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
-    });
+fn process_waits_for_a_stopped_node_until_the_marker_is_deleted() {
+    for deletes_marker in [false, true] {
+        simulate(1, |mut world| async move {
+            world.add(ALL);
+            world.start(0).await;
+            world.settle(60).await;
+            sleep(Duration::from_secs(15)).await;
+            world.kill(0).await;
+            let before = world.newest();
+            world.store.expire();
+            world.add(ALL);
+            let new = world.start(1).await;
+            sleep(Duration::from_secs(600)).await;
+            let reason = new.not_joined_reason().unwrap();
+            assert!(reason.contains("__varve/has-cluster"), "{reason}");
+            assert!(world.store.newest_bytes().is_none());
+
+            if deletes_marker {
+                world.store.marked.store(false, Ordering::Relaxed);
+            } else {
+                world.start(0).await;
+            }
+            timeout(Duration::from_secs(30), new.joined()).await.unwrap().unwrap();
+            assert_eq!(world.newest().cluster != before.cluster, deletes_marker);
+        });
+    }
 }
 
 #[test]

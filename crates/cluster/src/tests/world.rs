@@ -39,7 +39,7 @@ pub(super) struct MemoryStore {
     pub(super) requests: AtomicU64,
     /// Whether the bucket has no tenant data.
     pub(super) blank: AtomicBool,
-    marked: AtomicBool,
+    pub(super) marked: AtomicBool,
     pub(super) single_writer: AtomicBool,
 }
 
