@@ -208,14 +208,15 @@ fn queries_warn_about_samples_lost_with_a_disk() {
     std::fs::remove_dir_all(cluster.all[1].data_dir()).expect("delete the data directory");
     let varve = &cluster.all[0];
     varve.cluster(&["forget", &number.to_string(), "--yes"]).expect("forget the node");
-    let remaining = tenants()
-        .filter(|tenant| wait_for("the query succeeds", TIMEOUT, || count(varve, tenant)) > 0);
+    let affected: Vec<String> = tenants()
+        .filter(|tenant| wait_for("the query succeeds", TIMEOUT, || count(varve, tenant)) == 0)
+        .collect();
     assert!(
-        (1..TENANTS).contains(&remaining.count()),
+        (1..TENANTS).contains(&affected.len()),
         "each of the two nodes must have stored some tenants"
     );
 
-    let client = Client::new("tenant-0", TIMEOUT);
+    let client = Client::new(&affected[0], TIMEOUT);
     let query_at = |time: i64| {
         let timestamp = (T0 / 1000 + time).to_string();
         let response =

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{interval, sleep};
-use varve_model::{Error, ErrorKind, WINDOW_MS};
+use varve_model::{Error, ErrorKind};
 
 use crate::member::{Member, REPORT_INTERVAL};
 use crate::{ClusterError, Table};
@@ -81,7 +81,7 @@ impl Member {
             "the data directory was restored from a backup, removing its replicas from their \
              groups"
         );
-        while let Err(error) = self.remove_own_replicas(own, local_ms).await? {
+        while let Err(error) = self.remove_own_replicas(own).await? {
             self.wait_for_bucket(&error);
             sleep(REPORT_INTERVAL).await;
         }
@@ -94,17 +94,10 @@ impl Member {
 
     /// Removes this node's replicas from their groups in the cluster table, and adopts the new
     /// table. The inner error is a bucket failure that can be retried.
-    async fn remove_own_replicas(
-        &self,
-        own: u64,
-        local_ms: i64,
-    ) -> Result<Result<(), Error>, ClusterError> {
-        let oldest = self.state.lock().oldest.get(&own).copied().unwrap_or(i64::MIN);
-        // Without a checkpoint, all of the node's unshipped samples may be gone.
-        let since = if local_ms == 0 { oldest } else { local_ms.saturating_sub(WINDOW_MS) };
+    async fn remove_own_replicas(&self, own: u64) -> Result<Result<(), Error>, ClusterError> {
         let now = self.clock.now_ms();
         let remove_restored_replicas =
-            |table: &mut Table| Ok(table.remove_restored_replicas(own, (oldest, since), now));
+            |table: &mut Table| Ok(table.remove_restored_replicas(own, now));
         if let Err(error) = self.change(remove_restored_replicas).await {
             return Ok(Err(error));
         }

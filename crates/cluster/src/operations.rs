@@ -66,7 +66,13 @@ impl Member {
             match table.losses.iter_mut().find(is_same) {
                 Some(loss) if loss.from_ms <= from_ms => return Ok(false),
                 Some(loss) => loss.from_ms = from_ms,
-                None => table.losses.push(Loss { node: 0, name: String::new(), from_ms, to_ms }),
+                None => table.losses.push(Loss {
+                    node: 0,
+                    name: String::new(),
+                    from_ms,
+                    to_ms,
+                    partitions: None,
+                }),
             }
             Ok(true)
         };

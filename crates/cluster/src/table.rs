@@ -87,6 +87,10 @@ pub struct Loss {
     pub from_ms: i64,
     /// End of the range: the time when the loss was recorded.
     pub to_ms: i64,
+    /// The partitions that held the samples. Only tenants that reach one of them are affected.
+    /// `None` if any tenant may be affected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<BTreeSet<u32>>,
 }
 
 impl fmt::Display for Loss {
@@ -402,49 +406,67 @@ impl Table {
     /// unshipped samples are recorded as possibly lost. `oldest_ms` is a lower bound on their
     /// timestamps, or `None` if the node had no unshipped samples.
     pub(crate) fn forget_node(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
-        let may_lose = self.remove_from_groups(node, |_| true);
-        self.record_loss(node, oldest_ms.filter(|_| may_lose), now_ms);
+        if let Some(oldest_ms) = oldest_ms {
+            self.record_loss(node, |_| true, (oldest_ms, now_ms));
+        }
+        self.remove_from_groups(node, |_| true);
         self.nodes.retain(|other| other.number != node);
     }
 
-    /// Records a possible loss of the node's samples, unless `from_ms` is `None`.
-    fn record_loss(&mut self, node: u64, from_ms: Option<i64>, to_ms: i64) {
-        let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
-        let loss = from_ms.map(|from_ms| Loss { node, name, from_ms, to_ms });
-        if loss.as_ref() != self.losses.last() {
-            self.losses.extend(loss);
+    /// Records a possible loss for each unshipped group for which `of` returns true, and of which a
+    /// majority is gone without `node`. Call this before the node is removed from the groups.
+    fn record_loss(
+        &mut self,
+        node: u64,
+        of: impl Fn(&[Replica]) -> bool,
+        (from_ms, to_ms): (i64, i64),
+    ) {
+        let mut partitions = BTreeSet::new();
+        let mut has_any_tenant = self.reach_since == 0;
+        for (partition, group) in self.unshipped() {
+            let gone = group.iter().filter(|replica| [0, node].contains(&replica.node)).count();
+            let is_member = group.iter().any(|replica| replica.node == node);
+            if is_member && of(group) && may_lose_samples(gone, group.len()) {
+                partitions.insert(partition);
+                has_any_tenant |= group.iter().any(|replica| replica.id < self.reach_since);
+            }
         }
+        if partitions.is_empty() {
+            return;
+        }
+        // Damaged replicas are removed one at a time, but count as one loss.
+        let is_same =
+            |last: &mut Loss| (last.node, last.from_ms, last.to_ms) == (node, from_ms, to_ms);
+        if let Some(last) = self.losses.pop_if(is_same) {
+            has_any_tenant |= last.partitions.is_none();
+            partitions.extend(last.partitions.into_iter().flatten());
+        }
+        let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
+        let partitions = (!has_any_tenant).then_some(partitions);
+        self.losses.push(Loss { node, name, from_ms, to_ms, partitions });
     }
 
     /// Removes the replicas of a node that was restored from a backup, because they have lost their
     /// record of acknowledged entries and Raft votes. Returns whether the node was in any group.
     ///
     /// The node stays in the cluster and keeps the partitions for which it has the only replica.
-    /// For those partitions, samples written after the backup are gone, so a possible loss is
-    /// recorded starting at `since_ms`. If a majority of a group is gone, a possible loss is
-    /// recorded starting at `oldest_ms`.
-    pub(crate) fn remove_restored_replicas(
-        &mut self,
-        node: u64,
-        (oldest_ms, since_ms): (i64, i64),
-        now_ms: i64,
-    ) -> bool {
-        let is_there = |group: &[Replica]| group.iter().any(|replica| replica.node == node);
-        if !self.groups().any(|(_, group)| is_there(group)) {
+    /// A possible loss is recorded for those partitions, and for groups of which a majority is gone.
+    /// Its start is unknown, because late samples of any age may have been written after the backup.
+    pub(crate) fn remove_restored_replicas(&mut self, node: u64, now_ms: i64) -> bool {
+        if !self.groups().any(|(_, group)| group.iter().any(|replica| replica.node == node)) {
             return false;
         }
-        let was_alone = self.unshipped().any(|(_, group)| group.len() == 1 && is_there(group));
-        let may_lose = self.remove_from_groups(node, |group| group.len() > 1);
-        let lost = [was_alone.then_some(since_ms), may_lose.then_some(oldest_ms)];
-        self.record_loss(node, lost.into_iter().flatten().min(), now_ms);
+        self.record_loss(node, |_| true, (i64::MIN, now_ms));
+        self.remove_from_groups(node, |group| group.len() > 1);
         true
     }
 
     /// Removes one replica from its group. If a majority of the group is then gone, records a
     /// possible loss of the samples since `oldest_ms`.
     pub(crate) fn remove_replica(&mut self, replica: Replica, oldest_ms: i64, now_ms: i64) {
-        let may_lose = self.remove_from_groups(replica.node, |group| group.contains(&replica));
-        self.record_loss(replica.node, may_lose.then_some(oldest_ms), now_ms);
+        let has_replica = |group: &[Replica]| group.contains(&replica);
+        self.record_loss(replica.node, has_replica, (oldest_ms, now_ms));
+        self.remove_from_groups(replica.node, has_replica);
     }
 
     /// Splits each former group that can no longer commit log entries into single-replica groups. A
@@ -460,14 +482,8 @@ impl Table {
         }
     }
 
-    /// Removes a node from each group for which `of` returns true. Returns whether acknowledged
-    /// samples may be lost as a result.
-    fn remove_from_groups(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) -> bool {
-        let may_lose = self.unshipped().any(|(_, group)| {
-            let gone = group.iter().filter(|replica| [0, node].contains(&replica.node)).count();
-            let is_member = group.iter().any(|replica| replica.node == node);
-            is_member && of(group) && may_lose_samples(gone, group.len())
-        });
+    /// Removes a node from each group for which `of` returns true.
+    fn remove_from_groups(&mut self, node: u64, of: impl Fn(&[Replica]) -> bool) {
         let since = self.version + 1;
         for partition in &mut self.partitions {
             let remove = |group: FormerGroup| {
@@ -485,7 +501,6 @@ impl Table {
                 _ => partition.former.append(&mut left),
             }
         }
-        may_lose
     }
 
     /// Assigns a partition to a new group on `nodes`. The first node is the preferred leader.

@@ -231,9 +231,13 @@ impl Topology {
         Some(all.into_iter().collect())
     }
 
-    /// Returns the time ranges in which samples may have been lost with a node's disk.
-    pub fn losses(&self) -> &[Loss] {
-        &self.losses
+    /// Returns the possible data losses that may affect `tenant`.
+    pub fn losses(&self, tenant: &str) -> Vec<&Loss> {
+        let is_in_reach = |lost: &BTreeSet<u32>| {
+            let used = first_partitions(tenant, self.partitions(), self.reach(tenant) as usize);
+            used.iter().any(|partition| lost.contains(partition))
+        };
+        self.losses.iter().filter(|loss| loss.partitions.as_ref().is_none_or(is_in_reach)).collect()
     }
 
     /// Returns the group that accepts a partition's appends, or `None` if the partition does not

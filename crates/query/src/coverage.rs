@@ -80,7 +80,8 @@ impl Coverage {
     /// Records a possible data loss if it overlaps `range`.
     pub(crate) fn add_loss(&mut self, loss: &Loss, range: TimeRange) {
         if loss.from_ms <= range.end && loss.to_ms > range.start {
-            self.lost.insert(loss.clone());
+            // The partitions would not fit into the header.
+            self.lost.insert(Loss { partitions: None, ..loss.clone() });
         }
     }
 
@@ -213,7 +214,13 @@ mod tests {
     #[test]
     fn header_is_bounded_and_counts_omitted_entries() {
         for name in ["a".to_owned(), "ü".repeat(40), "x".repeat(5000)] {
-            let loss = |node| Loss { node, name: name.clone(), from_ms: i64::MIN, to_ms: i64::MAX };
+            let loss = |node| Loss {
+                node,
+                name: name.clone(),
+                from_ms: i64::MIN,
+                to_ms: i64::MAX,
+                partitions: None,
+            };
             let coverage = Coverage {
                 catalog_version: u64::MAX,
                 without_bucket: true,

@@ -56,11 +56,14 @@ impl Session {
         }
     }
 
-    /// Records the data losses in the newest topology that overlap `range`.
+    /// Records the tenant's data losses in the newest topology that overlap `range`.
     pub(crate) fn note_losses(&self, range: TimeRange) {
         let topology = self.reader.topology();
+        let losses = topology.losses(self.tenant.as_str());
         self.update_coverage(|c| {
-            topology.losses().iter().for_each(|loss| c.add_loss(loss, range));
+            for loss in losses {
+                c.add_loss(loss, range);
+            }
         });
     }
 }

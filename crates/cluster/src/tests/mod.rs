@@ -5,6 +5,7 @@ mod clean_shutdown;
 mod gc;
 mod healing;
 mod leader_balance;
+mod losses;
 mod network;
 mod nodes;
 mod reconcile;

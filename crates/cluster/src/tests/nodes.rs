@@ -210,8 +210,9 @@ fn replicas_restored_from_a_backup_are_replaced() {
             );
             assert_eq!(newest.hosted()[&number].len(), if nodes == 3 { 32 } else { 16 });
             // If the node had the only replica, the table records a possible loss.
-            let losses: Vec<u64> = newest.losses.iter().map(|loss| loss.node).collect();
-            assert_eq!(losses, if nodes == 3 { vec![] } else { vec![number] });
+            // Late samples of any age may have been written after the backup.
+            let losses: Vec<_> = newest.losses.iter().map(|l| (l.node, l.from_ms)).collect();
+            assert_eq!(losses, if nodes == 3 { vec![] } else { vec![(number, i64::MIN)] });
             // A second restart moves no partitions.
             world.kill(victim).await;
             world.start(victim).await.joined().await.unwrap();

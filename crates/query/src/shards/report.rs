@@ -13,7 +13,7 @@ impl Session {
     pub(super) fn shard_report(&self) -> v1::ShardReport {
         let coverage = self.coverage();
         let loss =
-            |Loss { node, name, from_ms, to_ms }| v1::ShardLoss { node, name, from_ms, to_ms };
+            |Loss { node, name, from_ms, to_ms, .. }| v1::ShardLoss { node, name, from_ms, to_ms };
         v1::ShardReport {
             catalog_version: coverage.catalog_version,
             without_bucket: coverage.without_bucket,
@@ -27,8 +27,13 @@ impl Session {
 
     /// Adds the report of an accepted shard to the query's coverage and cost.
     pub(super) async fn add_shard_report(&self, report: v1::ShardReport) {
-        let loss =
-            |v1::ShardLoss { node, name, from_ms, to_ms }| Loss { node, name, from_ms, to_ms };
+        let loss = |v1::ShardLoss { node, name, from_ms, to_ms }| Loss {
+            node,
+            name,
+            from_ms,
+            to_ms,
+            partitions: None,
+        };
         let cpu = Duration::from_nanos(report.cpu_ns);
         self.reader.meter.add(Cost { cpu, bytes: report.bytes_read, series: report.series_read });
         let replaced_leaders = report.replaced_leaders;
