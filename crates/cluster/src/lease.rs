@@ -151,7 +151,6 @@ impl Member {
         let read = lease.as_ref().and_then(|lease| serde_json::from_slice::<Lease>(lease).ok());
         let read = read.filter(|lease| lease.node == only.number);
         let stopped = read.as_ref().is_some_and(|lease| lease.stopped_empty);
-        let oldest = (!stopped).then(|| read.map_or(i64::MIN, |lease| lease.oldest()));
         let unchanged_for = {
             let mut state = self.state.lock();
             let last = state.lease_watch.take().filter(|last| last.lease == lease);
@@ -174,6 +173,13 @@ impl Member {
             self.wait_for(reason, remedy);
             return Ok(false);
         }
+        // The record also covers the late samples that arrived after the last renewal.
+        let oldest = match (read, self.read_record(only).await?) {
+            _ if stopped => None,
+            (Some(lease), Some(record)) => Some(record.lower(lease.oldest(), lease.written_ms)),
+            (Some(lease), None) => Some(lease.oldest()),
+            (None, _) => Some(i64::MIN),
+        };
         tracing::warn!(node = number, %address, stopped, "replacing the cluster's only node, which has stopped");
         let now_ms = self.clock.now_ms();
         let forget_node = |table: &mut Table| {

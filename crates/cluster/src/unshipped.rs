@@ -25,7 +25,7 @@ const SHUTDOWN_SLACK_MS: i64 = 10_000;
 
 /// An ingester's record of its unshipped samples in the bucket.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct UnshippedRecord {
+pub(crate) struct UnshippedRecord {
     written_ms: i64,
     /// Start of the oldest window with unshipped samples, in milliseconds since the epoch.
     oldest_ms: Option<i64>,
@@ -36,6 +36,13 @@ struct UnshippedRecord {
 impl UnshippedRecord {
     fn bound(&self) -> i64 {
         oldest_since(self.oldest_ms, self.written_ms)
+    }
+
+    /// Lowers `bound`, which was known at `known_ms`, if this record is newer and has older samples.
+    pub(crate) fn lower(&self, bound: i64, known_ms: i64) -> i64 {
+        // The minimum stands for replicas that were not open yet, which `bound` already covers.
+        let oldest = self.oldest_ms.filter(|ms| *ms > i64::MIN && self.written_ms > known_ms);
+        oldest.map_or(bound, |oldest| oldest.min(bound))
     }
 
     /// Returns whether `self` should replace the record `published`.
@@ -89,14 +96,22 @@ impl Member {
         self.store.write_note(&record_name(&self.info.data_dir_id), bytes.into()).await
     }
 
+    /// Returns a node's record, or `None` if it is missing or damaged.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub(crate) async fn read_record(&self, node: &Node) -> Result<Option<UnshippedRecord>, Error> {
+        let record = self.store.note(&record_name(&node.info.data_dir_id)).await?;
+        Ok(record.and_then(|record| serde_json::from_slice(&record).ok()))
+    }
+
     /// Returns a lower bound on the timestamps of the unshipped samples of a node that is down:
     /// `None` if it has none, and `i64::MIN` if nothing is known.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable.
     pub(crate) async fn oldest_unshipped(&self, node: &Node) -> Result<Option<i64>, Error> {
-        let record = self.store.note(&record_name(&node.info.data_dir_id)).await?;
-        let record: Option<UnshippedRecord> = record.and_then(|r| serde_json::from_slice(&r).ok());
+        let record = self.read_record(node).await?;
         let status = self.status().await.nodes.into_iter().find(|other| other.node == node.number);
         let (reported, last_seen_ms) =
             status.map_or((i64::MIN, 0), |s| (s.oldest_ms, s.down_since_ms));
@@ -106,6 +121,10 @@ impl Member {
         Ok(match (record, reported) {
             (Some(record), _) if record.stopped_empty && !has_restarted(record) => None,
             (Some(record), i64::MIN) => Some(record.bound()),
+            // The node may have accepted late samples while it could not reach the controller.
+            (Some(record), reported) if last_seen_ms > 0 => {
+                Some(record.lower(reported, last_seen_ms))
+            }
             (_, reported) => Some(reported),
         })
     }

@@ -9,6 +9,8 @@ use super::world::{ALL, World, simulate};
 use crate::{Table, Topology, partition_order};
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// The window of a late sample, which is years before the simulated time.
+const LATE_MS: i64 = 1_700_000_000_000;
 
 /// Starts nodes 1 to `nodes` on machines 0 to `nodes - 1`, with one replica per partition.
 async fn start_unreplicated(world: &mut World, nodes: usize) {
@@ -51,5 +53,42 @@ fn loss_of_a_group_that_ignores_the_reach_affects_all_tenants() {
         table.reach_since = table.next_replica;
         table.forget_node(2, Some(0), 1);
         assert!((0..100).all(|number| warns(&table, &format!("tenant-{number}"))));
+    });
+}
+
+/// Lets a machine accept a late sample, and kills it three seconds later.
+async fn kill_after_late_sample(world: &mut World, machine: usize) {
+    *world.machines[machine].oldest_ms.lock() = Some(LATE_MS);
+    sleep(Duration::from_secs(3)).await;
+    world.kill(machine).await;
+}
+
+fn loss_starts(world: &World) -> Vec<i64> {
+    world.newest().losses.iter().map(|loss| loss.from_ms).collect()
+}
+
+#[test]
+fn loss_of_the_only_node_covers_late_samples_since_the_last_lease_renewal() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 1).await;
+        sleep(MINUTE / 2).await;
+        kill_after_late_sample(&mut world, 0).await;
+        let machine = world.add(ALL);
+        world.start(machine).await;
+        sleep(5 * MINUTE).await;
+        assert_eq!(loss_starts(&world), [LATE_MS]);
+    });
+}
+
+#[test]
+fn loss_of_an_isolated_node_covers_late_samples_since_its_last_report() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 2).await;
+        world.net.isolated.lock().insert(world.machines[1].address.clone());
+        sleep(MINUTE / 2).await;
+        kill_after_late_sample(&mut world, 1).await;
+        let controller = world.running().next().unwrap().clone();
+        controller.forget(2).await.unwrap();
+        assert_eq!(loss_starts(&world), [LATE_MS]);
     });
 }

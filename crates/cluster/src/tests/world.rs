@@ -237,6 +237,8 @@ pub(super) struct Machine {
     /// Simulates shipping: for each replica, the number of further reports in which it holds data
     /// after its partition has moved away.
     held: Arc<Mutex<BTreeMap<u64, u32>>>,
+    /// The start of the oldest window with unshipped samples that the process reports.
+    pub(super) oldest_ms: Arc<Mutex<Option<i64>>>,
     pub(super) process: Option<Process>,
 }
 
@@ -301,6 +303,7 @@ impl World {
             roles,
             zone,
             held,
+            oldest_ms: Arc::default(),
             process: None,
         });
         number
@@ -338,7 +341,7 @@ impl World {
         let transport = Transport { net: Arc::clone(&self.net), from: machine.address.clone() };
         let cluster = Cluster::open_with(config, deps, Arc::new(transport)).await.unwrap();
         let (topology, address) = (cluster.0.topology.subscribe(), machine.address.clone());
-        let held = Arc::clone(&machine.held);
+        let (held, oldest_ms) = (Arc::clone(&machine.held), Arc::clone(&machine.oldest_ms));
         cluster.set_replica_report_fn(move || {
             let (topology, mut held) = (topology.borrow(), held.lock());
             held.retain(|replica, _| topology.group_of(*replica).is_some());
@@ -350,6 +353,7 @@ impl World {
             let holding = held.iter().filter(|(_, rounds)| **rounds > 0);
             ReplicaReport {
                 replicas: holding.map(|(replica, _)| *replica).collect(),
+                oldest_ms: *oldest_ms.lock(),
                 ..ReplicaReport::default()
             }
         });
