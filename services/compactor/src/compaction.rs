@@ -14,11 +14,11 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use ulid::Ulid;
 use varve_block::{
-    BLOCK_JSON, BlockEntry, BlockMeta, BlockReader, CompactError, CompactSpec, CompactTarget,
-    FinishedBlock, Layout, compact,
+    BlockEntry, BlockMeta, BlockReader, CompactError, CompactSpec, CompactTarget, FinishedBlock,
+    Layout, compact,
 };
+use varve_bucket::Change;
 use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
-use varve_bucket::{Change, paths};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::{failpoint, random_bytes};
@@ -145,10 +145,11 @@ impl Compactor {
         // rollups still contain the deleted samples. The higher `data_version` makes those rollups
         // count as outdated, so that they are rebuilt.
         let data_version = newest_affecting.unwrap_or_default();
-        let (mut uploaded, deletions) = (Vec::new(), (newest.version(), newest.deletions()));
+        let deletions = (newest.version(), newest.deletions());
+        let mut uploaded: Vec<BlockMeta> = Vec::new();
         while let Some(pass) = passes.pop_front() {
-            self.renew_uploaded(tenant, &mut uploaded).await?;
-            let part = self.write_part(tenant, job, pass, &mut passes, &output, deletions).await?;
+            let write = self.write_part(tenant, job, pass, &mut passes, &output, deletions);
+            let part = self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await?;
             let (blocks, _dir) = match part {
                 Ok(written) => written,
                 Err(error @ CompactError::LabelMemory { .. }) if output.is_merge(job) => {
@@ -169,9 +170,9 @@ impl Compactor {
             if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
                 return Ok(Err(Outcome::Conflict));
             }
-            uploaded.extend(self.upload_data(tenant, blocks).await?);
+            self.upload_data(tenant, blocks, &mut uploaded).await?;
         }
-        self.renew_uploaded(tenant, &mut uploaded).await?;
+        self.renew_uploaded(tenant, uploaded.as_mut_slice()).await?;
         close_gaps(&mut uploaded, job);
         let inherited = job.blocks.iter().map(|b| b.data_version).fold(data_version, u64::max);
         let raw = uploaded.iter_mut().filter(|block| block.resolution == 0);
@@ -186,49 +187,6 @@ impl Compactor {
         let blocks = new_blocks.len();
         tracing::info!(%tenant, day, %hashes, %resolutions, sources, blocks, written, seconds, "compacted");
         Ok(Ok(new_blocks))
-    }
-
-    /// Uploads all files of new blocks except `block.json`, and returns the blocks' metadata.
-    /// Each block gets a new ID, so that the time spent writing it does not count toward its age.
-    pub(crate) async fn upload_data(
-        &self,
-        tenant: &TenantId,
-        mut blocks: Vec<FinishedBlock>,
-    ) -> Result<Vec<BlockMeta>, Error> {
-        for block in &mut blocks {
-            block.meta.id = self.catalog.new_block_id();
-            for (name, file) in block.files.iter().filter(|(name, _)| name != BLOCK_JSON) {
-                let path = paths::block_file(tenant, block.meta.id, name);
-                self.catalog.bucket().put_file(&path, file).await?;
-            }
-        }
-        Ok(blocks.into_iter().map(|block| block.meta).collect())
-    }
-
-    /// Renews the blocks of earlier passes, before garbage collection takes them for orphans.
-    pub(crate) async fn renew_uploaded(
-        &self,
-        tenant: &TenantId,
-        blocks: &mut [BlockMeta],
-    ) -> Result<(), Error> {
-        for block in blocks {
-            let entry = BlockEntry::new(block);
-            block.id = self.catalog.renew_block(tenant, &entry, &self.scratch).await?;
-        }
-        Ok(())
-    }
-
-    /// Completes uploaded blocks with their `block.json`, and returns their catalog entries.
-    pub(crate) async fn upload_metadata(
-        &self,
-        tenant: &TenantId,
-        blocks: &[BlockMeta],
-    ) -> Result<Vec<BlockEntry>, Error> {
-        for block in blocks {
-            let (path, json) = (paths::block_file(tenant, block.id, BLOCK_JSON), block.to_json()?);
-            self.catalog.bucket().put(&path, json.into()).await?;
-        }
-        Ok(blocks.iter().map(BlockEntry::new).collect())
     }
 
     /// Commits a replacement of blocks, unless another compactor has already replaced them.

@@ -40,6 +40,7 @@ mod size_limit;
 mod stranded;
 mod tenant_locks;
 mod tenant_run;
+mod upload;
 mod weeks;
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use varve_block::BlockEntry;
+use varve_block::{BlockEntry, BlockMeta};
 use varve_model::{Error, TenantId};
 
 use crate::Compactor;
@@ -57,17 +57,17 @@ impl Compactor {
             tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
             return Ok(true);
         }
-        let (filter, mut uploaded) = (retention.filter(age), Vec::new());
+        let (filter, mut uploaded) = (retention.filter(age), Vec::<BlockMeta>::new());
         let output = OutputSpec::new(vec![target_like(block)], &filter);
         let mut passes = VecDeque::from(self.passes(&job, &output)?);
         while let Some(pass) = passes.pop_front() {
-            self.renew_uploaded(tenant, &mut uploaded).await?;
-            let (blocks, _dir) = self
-                .write_part(tenant, &job, pass, &mut passes, &output, (version, &deletions))
-                .await??;
-            uploaded.extend(self.upload_data(tenant, blocks).await?);
+            let write =
+                self.write_part(tenant, &job, pass, &mut passes, &output, (version, &deletions));
+            let (blocks, _dir) =
+                self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await??;
+            self.upload_data(tenant, blocks, &mut uploaded).await?;
         }
-        self.renew_uploaded(tenant, &mut uploaded).await?;
+        self.renew_uploaded(tenant, uploaded.as_mut_slice()).await?;
         let entries = self.upload_metadata(tenant, &uploaded).await?;
         self.catalog.replace_stranded(tenant, block, entries).await?;
         Ok(false)

@@ -46,7 +46,8 @@ impl RollupPass<'_> {
 
     /// Runs one backfill and returns whether the catalog changed.
     async fn fill(&mut self, Backfill { raw, rollups, .. }: &Backfill) -> Result<bool, Error> {
-        let (compactor, tenant, mut new_blocks) = (self.compactor, self.tenant, Vec::new());
+        let (compactor, tenant) = (self.compactor, self.tenant);
+        let mut new_blocks: Vec<BlockEntry> = Vec::new();
         let all = Job::new(rollups.iter().chain(raw).cloned().collect(), HashRange::ALL);
         let is_awaited = |block: &BlockEntry| self.run.awaits(whole_days(block.range));
         if raw.iter().any(is_awaited) || !self.claims(&all) {
@@ -61,12 +62,12 @@ impl RollupPass<'_> {
             };
             let jobs = backfill_jobs(old().cloned().collect(), raw);
             for job in jobs {
-                compactor.catalog.renew_blocks(tenant, &mut new_blocks, &compactor.scratch).await?;
                 let filter = compactor.filter(tenant, job.day());
                 let target =
                     CompactTarget { resolution, source_version, ..CompactTarget::default() };
                 let output = OutputSpec::new(vec![target], &filter);
-                match compactor.build_blocks(tenant, &job, output).await? {
+                let build = Box::pin(compactor.build_blocks(tenant, &job, output));
+                match compactor.renew_during(tenant, new_blocks.as_mut_slice(), build).await? {
                     Ok(blocks) => new_blocks.extend(blocks),
                     Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.run)),
                 }

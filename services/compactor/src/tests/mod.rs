@@ -492,6 +492,44 @@ async fn long_job_commits_at_its_first_attempt() {
     }
 }
 
+/// A job builds two rollups, and the first one reaches `catalog.orphan_min_age` during the upload of
+/// the second one.
+#[tokio::test]
+async fn uploaded_block_is_renewed_during_a_long_step() {
+    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+    fixture.ship(WINDOW_MS).await;
+    let retention = Retention { rollups_after: DAY_MS / 4, ..Retention::default() };
+    let mut compactor = fixture.compactor_with("one", retention, without_weeks());
+    // The paused uploads must not time out.
+    let config = BucketConfig { timeout: HumanDuration::from_secs(600), ..Default::default() };
+    let bucket = Bucket::from_store(Arc::new(fixture.store.clone()), &config, Default::default());
+    let catalog = Catalog::open(bucket, fixture.clock.clone(), CatalogConfig::default()).unwrap();
+    let catalog = Arc::new(catalog);
+    compactor.catalog = Arc::clone(&catalog);
+
+    let mut first = fixture.store.hold("series.parquet");
+    let mut second = fixture.store.hold("series.parquet");
+    let run = tokio::spawn(async move { compactor.compact(None, false).await });
+    first.arrived().await;
+    fixture.clock.advance(Duration::from_secs(5 * 3600));
+    first.open();
+    second.arrived().await;
+    // A renewal requests `block.json` after it has copied the other files.
+    let mut renewal = fixture.store.hold_call("/block.json");
+    fixture.clock.advance(Duration::from_secs(20 * 3600));
+    tokio::time::timeout(Duration::from_secs(60), renewal.arrived()).await.unwrap();
+    renewal.open();
+    varve_bucket::catalog::gc::collect(&catalog, &tenant).await.unwrap();
+    second.open();
+    run.await.unwrap().unwrap();
+
+    let blocks = fixture.blocks().await;
+    assert_eq!(blocks.iter().filter(|block| block.resolution != 0).count(), 2);
+    for block in &blocks {
+        assert_eq!(catalog.find_damage(&tenant, block).await, Ok(None));
+    }
+}
+
 /// A deletion during a compaction also applies to the new block.
 #[tokio::test]
 async fn deletion_during_compaction_applies_to_the_new_block() {
