@@ -208,6 +208,22 @@ fn default_rollups_change_no_results_before_and_after_raw_samples_expire() {
     check(&server);
 }
 
+/// The late sample is in a window that the rollups already have.
+#[test]
+fn raw_samples_expire_only_after_the_ingester_has_shipped_their_day() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let server = Server::new(dir.path(), ROLLUP_LIMITS);
+    server.write(0, &samples(0));
+    server.varve.ship();
+    server.varve.compact(&[]);
+    server.write(0, &[(END - 30_000, 5.0)]);
+    server.expire_raw(END);
+    server.varve.ship();
+    server.varve.compact(&[]);
+    let counts = server.instant_query("count_over_time(load_total[4h])", END).0;
+    assert_eq!(counts[0]["value"][1], "241");
+}
+
 const DAY: i64 = 24 * 60 * MINUTE;
 /// Length of a quarter: 13 weeks, aligned to the Unix epoch.
 const QUARTER: i64 = 91 * DAY;

@@ -14,7 +14,7 @@ use prometheus::Registry;
 use tokio::sync::{Notify, Semaphore};
 use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
-use varve_model::{Error, TenantId};
+use varve_model::{Error, TenantId, TimeRange};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
@@ -32,12 +32,18 @@ use crate::{Config, MembershipFn, RetentionSource};
 /// a run depends on the pending work, and not on `compactor.interval`.
 const LONGEST_RUN: Duration = Duration::from_secs(6 * 3600);
 
+/// A function that makes the ingesters ship a tenant's samples in a time range. If it succeeds, the
+/// catalog has all acknowledged samples of that range.
+pub type ShipFn =
+    Arc<dyn Fn(TenantId, TimeRange) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
+
 /// Maintains the blocks in the bucket: compaction, rollups, retention and garbage collection.
 pub struct Compactor {
     pub(crate) config: Config,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) retentions: Arc<dyn RetentionSource>,
+    pub(crate) ship: ShipFn,
     pub(crate) scratch: PathBuf,
     pub(crate) metrics: Metrics,
     pub(crate) tenant_locks: TenantLocks,
@@ -79,6 +85,8 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The retention settings of each tenant.
     pub retentions: Arc<dyn RetentionSource>,
+    /// The function that ships late samples before the raw samples of their days expire.
+    pub ship: ShipFn,
     /// A directory for blocks that are being written. [`start`] removes its contents.
     pub scratch: PathBuf,
     /// The registry for the compactor's metrics.
@@ -117,7 +125,7 @@ pub enum StartError {
 /// Creates a compactor and clears its scratch directory. Call [`Compactor::run`] to start the
 /// periodic work.
 pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
-    let Deps { node, membership, catalog, clock, retentions, scratch, registry } = deps;
+    let Deps { node, membership, catalog, clock, retentions, ship, scratch, registry } = deps;
     let metrics = Metrics::new(&registry)?;
     let emptied = match std::fs::remove_dir_all(&scratch) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -146,6 +154,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         catalog,
         clock,
         retentions,
+        ship,
         scratch,
         metrics,
         tenant_locks,

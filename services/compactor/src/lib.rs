@@ -47,7 +47,7 @@ mod weeks;
 mod tests;
 
 pub use agreement::{PublishedRetention, SkippedDelay, published_retentions, skip_retention_delay};
-pub use compactor::{CompactionSummary, Compactor, Deps, StartError, start};
+pub use compactor::{CompactionSummary, Compactor, Deps, ShipFn, StartError, start};
 pub use config::Config;
 pub use health::{Problem, Progress, damage_problems};
 pub use ownership::{Membership, MembershipFn};

@@ -8,7 +8,7 @@ use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
-use super::plan::{Deadlines, whole_days};
+use super::plan::{Days, Deadlines, whole_days};
 use super::{ROLLUPS, days};
 use crate::plan::day_end;
 use crate::tenant_run::TenantRun;
@@ -33,6 +33,9 @@ impl Compactor {
 
     /// Removes raw blocks day by day, oldest first, up to the first day that rollups do not cover.
     /// That day is reported as a failed job if no job is planned to roll it up.
+    ///
+    /// A rollup window cannot take further samples once its raw samples are gone. No block is
+    /// therefore removed unless the ingesters confirm that they have shipped these days.
     async fn expire_raw(
         &self,
         tenant: &TenantId,
@@ -42,10 +45,16 @@ impl Compactor {
         let Some(keep) = retention.raw() else { return Ok(()) };
         let now_ms = self.clock.now_ms();
         let closed = now_ms.saturating_sub(keep).saturating_sub(SHIPPING_GRACE_MS);
-        let newest = self.catalog.refresh(tenant).await?;
-        let deadlines = Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN };
-        let mut days = days(&newest, deadlines).await?;
-        self.postpone_sparse_days(tenant, retention, &mut days).await?;
+        let mut days = self.closed_days(tenant, retention, closed).await?;
+        if days.has_expiring_blocks() {
+            if let Err(cause) = (self.ship)(tenant.clone(), TimeRange::new(i64::MIN, closed)).await
+            {
+                let error = unshipped_error(&cause);
+                self.note_failure(tenant, &error, run);
+                return Err(error);
+            }
+            days = self.closed_days(tenant, retention, closed).await?;
+        }
         let (mut horizon, mut expired, mut rollups) = (i64::MIN, Vec::new(), Vec::new());
         for (end, day) in days.open(TimeRange::ALL).take_while(|(_, day)| day.is_expiring) {
             let mut missing = ROLLUPS.to_vec();
@@ -74,6 +83,20 @@ impl Compactor {
         }
         let change = Change::expire_raw(horizon, &expired).requiring(&rollups);
         self.drop_blocks(tenant, change, &expired, &mut run.summary).await
+    }
+
+    /// Returns the days of the latest catalog version that ended by the time `closed`.
+    async fn closed_days(
+        &self,
+        tenant: &TenantId,
+        retention: &Retention,
+        closed: i64,
+    ) -> Result<Days, Error> {
+        let newest = self.catalog.refresh(tenant).await?;
+        let deadlines = Deadlines { rolled_up: closed, closed, rollups_expired: i64::MIN };
+        let mut days = days(&newest, deadlines).await?;
+        self.postpone_sparse_days(tenant, retention, &mut days).await?;
+        Ok(days)
     }
 
     /// Removes rollups that are past their retention.
@@ -142,5 +165,12 @@ fn blocked_expiry_error(day: TimeRange) -> Error {
         "failed to apply raw_retention to the samples after {start}Z: their rollups are incomplete \
          and cannot be rebuilt, usually because a block is quarantined"
     );
+    Error::new(ErrorKind::Unavailable, text)
+}
+
+/// Returns the error for raw samples that are kept because a request to the ingesters has failed.
+fn unshipped_error(cause: &Error) -> Error {
+    let text =
+        format!("failed to apply raw_retention: ingesters may hold unshipped samples: {cause}");
     Error::new(ErrorKind::Unavailable, text)
 }

@@ -2,6 +2,7 @@
 
 mod early_rollups;
 mod fleet;
+mod late_shipping;
 mod long_runs;
 mod retention_delay;
 mod scrub;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use object_store::memory::InMemory;
 use prometheus::Registry;
 use tempfile::TempDir;
@@ -106,6 +108,7 @@ impl Fixture {
             catalog: Arc::new(self.catalog()),
             clock: self.clock.clone(),
             retentions: Arc::new(retention),
+            ship: Arc::new(|_, _| std::future::ready(Ok(())).boxed()),
             scratch: self.dir.path().join(name),
             registry: Registry::new(),
         };

@@ -20,6 +20,7 @@ mod limits;
 mod listen;
 mod memory;
 mod pacer;
+mod raw_expiry;
 mod roles;
 mod ruler;
 mod store;

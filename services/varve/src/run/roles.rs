@@ -19,6 +19,7 @@ use varve_wire::v1::store_server::StoreServer;
 
 use super::admin::ProcessAdmin;
 use super::limits::TenantLimits;
+use super::raw_expiry::ship_fn;
 use super::ruler::{RulerServices, members};
 use super::store::Stores;
 use super::{STAGE_CACHES, STAGE_ROLES, SharedDeps};
@@ -241,6 +242,7 @@ fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
         catalog: Arc::clone(&shared.catalog),
         clock: Arc::clone(&shared.clock),
         retentions: Arc::new(TenantLimits(shared.overrides.clone())),
+        ship: ship_fn(shared),
         scratch: shared.config.data_dir.join("compactor"),
         registry: shared.registry.clone(),
     };

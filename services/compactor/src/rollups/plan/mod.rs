@@ -174,6 +174,12 @@ impl Days {
         days.filter(|day| day.is_expiring && day.range.end > self.raw_horizon).collect()
     }
 
+    /// Returns whether an [open](Self::open) day has raw blocks that are about to be removed.
+    pub(super) fn has_expiring_blocks(&self) -> bool {
+        let expiring = self.open(TimeRange::ALL).filter(|(_, day)| day.is_expiring);
+        expiring.flat_map(|(_, day)| &day.raw).any(|block| block.quarantine_reason.is_none())
+    }
+
     /// Records that the raw samples after the time `start` are kept, although their retention has
     /// ended.
     pub(super) fn postpone_expiry(&mut self, start: i64) {
