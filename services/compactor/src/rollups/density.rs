@@ -2,9 +2,10 @@
 //!
 //! A rollup stores at least three samples and several aggregates per window. The number of samples
 //! per window, the *density*, therefore determines whether the rollup is smaller. The density of a
-//! day is estimated from its largest raw block.
+//! day is estimated from its largest raw block. If that block compresses well, a `trial` must also
+//! show that the rollup is smaller.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use parking_lot::Mutex;
 use ulid::Ulid;
@@ -32,17 +33,26 @@ const MAX_RELATIVE_SIZE: f64 = 2.0;
 const TINY_BLOCK_SERIES: u64 = 16;
 const TINY_BLOCK_BYTES: u64 = 16 << 10;
 
-/// The densities of raw blocks, by tenant. A skipped day is due again in every run.
+/// The estimates for one raw block.
+#[derive(Clone, Default)]
+struct Estimates {
+    density: Option<Density>,
+    /// The result of the trial of each resolution.
+    trials: BTreeMap<Resolution, Option<f64>>,
+}
+
+/// The estimates for raw blocks, by tenant. A skipped day is due again in every run.
 #[derive(Default)]
-pub(crate) struct Densities(Mutex<HashMap<TenantId, HashMap<Ulid, Density>>>);
+pub(crate) struct Densities(Mutex<HashMap<TenantId, HashMap<Ulid, Estimates>>>);
 
 impl Densities {
-    fn get(&self, tenant: &TenantId, block: Ulid) -> Option<Density> {
-        self.0.lock().get(tenant)?.get(&block).copied()
+    fn get(&self, tenant: &TenantId, block: Ulid) -> Estimates {
+        let tenants = self.0.lock();
+        tenants.get(tenant).and_then(|blocks| blocks.get(&block)).cloned().unwrap_or_default()
     }
 
-    fn insert(&self, tenant: &TenantId, block: Ulid, density: Density) {
-        self.0.lock().entry(tenant.clone()).or_default().insert(block, density);
+    fn update(&self, tenant: &TenantId, block: Ulid, change: impl FnOnce(&mut Estimates)) {
+        change(self.0.lock().entry(tenant.clone()).or_default().entry(block).or_default());
     }
 
     /// Evicts the tenant's blocks that are not `listed`.
@@ -57,10 +67,10 @@ impl Densities {
 }
 
 impl RollupPass<'_> {
-    /// Returns whether `day` has too few samples per window for a rollup of `resolution`.
+    /// Returns whether `day` has too little data per window for a rollup of `resolution`.
     ///
     /// # Errors
-    /// Fails if the bucket is unavailable.
+    /// Fails if the bucket or the disk is unavailable.
     pub(super) async fn is_sparse(&self, day: &Day, resolution: Resolution) -> Result<bool, Error> {
         let min_density = self.retention.min_density;
         let block = day
@@ -68,10 +78,15 @@ impl RollupPass<'_> {
             .filter(|block| min_density > 0 && !(resolution == Resolution::Hour && is_tiny(block)));
         let Some(block) = block else { return Ok(false) };
         let density = self.compactor.density(self.tenant, block).await?;
-        Ok(density.is_some_and(|density| match resolution {
+        let has_few_samples = density.is_some_and(|density| match resolution {
             Resolution::Hour => density.hour < MIN_HOUR_DENSITY,
             _ => density.five_minutes < min_density as f64,
-        }))
+        });
+        if has_few_samples {
+            return Ok(true);
+        }
+        let ratio = self.compactor.measured_ratio(self.tenant, block, resolution).await?;
+        Ok(ratio.is_some_and(|ratio| ratio >= 1.0))
     }
 }
 
@@ -83,7 +98,7 @@ impl Compactor {
     /// day is therefore rolled up if later days compensate for it.
     ///
     /// # Errors
-    /// Fails if the bucket is unavailable.
+    /// Fails if the bucket or the disk is unavailable.
     pub(super) async fn postpone_sparse_days(
         &self,
         tenant: &TenantId,
@@ -122,11 +137,42 @@ impl Compactor {
         let block = day.largest_block().filter(|block| !missing.is_empty() && !is_tiny(block));
         let Some(block) = block else { return Ok(0.0) };
         let Some(density) = self.density(tenant, block).await? else { return Ok(0.0) };
-        let ratios = missing.into_iter().map(|resolution| match resolution {
-            Resolution::Hour => HOUR_WINDOW_SAMPLES / density.hour,
-            _ => FIVE_MINUTE_WINDOW_SAMPLES / density.five_minutes,
+        let (mut estimated, mut measured) = (0.0_f64, 0.0_f64);
+        for &resolution in &missing {
+            let ratio: f64 = match resolution {
+                Resolution::Hour => HOUR_WINDOW_SAMPLES / density.hour,
+                _ => FIVE_MINUTE_WINDOW_SAMPLES / density.five_minutes,
+            };
+            estimated += ratio.min(MAX_RELATIVE_SIZE);
+        }
+        if estimated > 1.0 {
+            return Ok(estimated);
+        }
+        for resolution in missing {
+            measured += self.measured_ratio(tenant, block, resolution).await?.unwrap_or_default();
+        }
+        Ok(estimated.max(measured))
+    }
+
+    /// Returns the size of a rollup of `block` per raw byte, as a trial has measured it. Returns
+    /// `None` if the block needs no trial, or if the trial has no result.
+    async fn measured_ratio(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+        resolution: Resolution,
+    ) -> Result<Option<f64>, Error> {
+        if is_tiny(block) || !compresses_well(block) {
+            return Ok(None);
+        }
+        if let Some(ratio) = self.densities.get(tenant, block.id).trials.get(&resolution) {
+            return Ok(*ratio);
+        }
+        let ratio = Box::pin(self.run_trial(tenant, block, resolution)).await?;
+        self.densities.update(tenant, block.id, |known| {
+            known.trials.insert(resolution, ratio);
         });
-        Ok(ratios.map(|ratio| ratio.min(MAX_RELATIVE_SIZE)).sum())
+        Ok(ratio)
     }
 
     /// Returns the density of a raw block, or `None` if the block is damaged. The rollup job then
@@ -136,12 +182,12 @@ impl Compactor {
         tenant: &TenantId,
         block: &BlockEntry,
     ) -> Result<Option<Density>, Error> {
-        if let Some(density) = self.densities.get(tenant, block.id) {
+        if let Some(density) = self.densities.get(tenant, block.id).density {
             return Ok(Some(density));
         }
         match self.reader(tenant, block).density().await {
             Ok(density) => {
-                self.densities.insert(tenant, block.id, density);
+                self.densities.update(tenant, block.id, |known| known.density = Some(density));
                 Ok(Some(density))
             }
             Err(error) if is_permanent(error.kind()) => Ok(None),
@@ -152,4 +198,9 @@ impl Compactor {
 
 fn is_tiny(block: &BlockEntry) -> bool {
     block.series < TINY_BLOCK_SERIES && block.size() < TINY_BLOCK_BYTES
+}
+
+/// Returns whether a raw block takes less than one byte per sample, apart from its file headers.
+fn compresses_well(block: &BlockEntry) -> bool {
+    block.size().saturating_sub(TINY_BLOCK_BYTES) < block.samples
 }

@@ -19,6 +19,7 @@ mod density;
 mod expire;
 mod overlap;
 mod plan;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

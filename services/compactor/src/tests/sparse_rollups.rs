@@ -139,3 +139,64 @@ async fn five_minute_rollups_depend_on_the_scrape_interval_and_not_on_churn() {
         assert!(fixture.size_of_resolution(HOUR).await > 0);
     }
 }
+
+#[tokio::test]
+async fn series_that_rarely_change_get_no_larger_rollups() {
+    // Each case has the number of series, and the number of samples after which a value increases.
+    // The trial of 600 series reads half of them.
+    for (series, period) in [(100_i64, i64::MAX), (600, i64::MAX), (100, 50)] {
+        let fixture = Fixture::new();
+        fixture.clock.advance(Duration::from_secs(100 * 86_400));
+        for window_end in (1..=4).map(|window| window * WINDOW_MS) {
+            let fill = |writer: &mut BlockWriter| {
+                for number in 0..series {
+                    let mut samples = FloatSamples::default();
+                    for minute in 0..WINDOW_MS / MINUTE {
+                        let time = window_end - WINDOW_MS + SECOND + minute * MINUTE;
+                        samples.push(time, ((time / MINUTE + number) / period) as f64, 0);
+                    }
+                    let labels = up(&format!("{number:04}"));
+                    writer.push(&labels, samples, Default::default(), &[]).unwrap();
+                }
+            };
+            let cut = CutKey { partition: 0, window_end, cut: 0 };
+            fixture.ship_with(cut, HashRange::ALL, fill).await;
+        }
+        let merging = fixture.compactor_with("merging", Retention::default(), without_weeks());
+        merging.compact(None, false).await.unwrap();
+        let raw = fixture.size_of_resolution(0).await;
+
+        let expiring = Retention { raw: DAY_MS, five_minutes: 2 * DAY_MS, ..defaults() };
+        for retention in [defaults(), expiring] {
+            let compactor = fixture.compactor_with("one", retention, without_weeks());
+            compactor.compact(None, false).await.unwrap();
+            assert_eq!(compactor.problems(), []);
+            let rollups = fixture.size_of_resolution(HOUR).await;
+            assert!(rollups < raw, "{series}, {period}: {rollups} bytes for {raw} raw bytes");
+        }
+    }
+}
+
+#[tokio::test]
+async fn constant_series_get_a_rollup_if_it_is_smaller() {
+    // The jitter of the timestamps takes more space than the values.
+    let fixture = Fixture::new();
+    fixture.clock.advance(Duration::from_secs(100 * 86_400));
+    let fill = |writer: &mut BlockWriter| {
+        for number in 0..100_i64 {
+            let (mut samples, mut random) = (FloatSamples::default(), number + 1);
+            for i in 0..WINDOW_MS / (15 * SECOND) {
+                random = random * 48_271 % 2_147_483_647;
+                samples.push(SECOND + i * 15 * SECOND + random % 5, 1.0, 0);
+            }
+            writer.push(&up(&format!("{number:04}")), samples, Default::default(), &[]).unwrap();
+        }
+    };
+    let cut = CutKey { partition: 0, window_end: WINDOW_MS, cut: 0 };
+    fixture.ship_with(cut, HashRange::ALL, fill).await;
+    let compactor = fixture.compactor_with("one", defaults(), without_weeks());
+    compactor.compact(None, false).await.unwrap();
+    let raw = fixture.size_of_resolution(0).await;
+    let rollups = fixture.size_of_resolution(HOUR).await;
+    assert!((1..raw).contains(&rollups), "{rollups} bytes for {raw} raw bytes");
+}
