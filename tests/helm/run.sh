@@ -10,7 +10,7 @@ set -euo pipefail
 VARVE=$(realpath "$1")
 cd "$(dirname "$0")"
 tools=${VARVE_TOOLS:-$HOME/.cache/varve-tools}
-PATH=$tools/kubernetes/bin:$tools/bin:$tools/python/bin:$PATH
+PATH=$tools/kubernetes/bin:$tools/bin:$tools/python/bin:$tools/node/node_modules/.bin:$PATH
 LOGS=${LOGS:-$PWD/../../target/kubernetes} STATE=$(mktemp -d)
 export VARVE LOGS STATE PYTHONDONTWRITEBYTECODE=1
 mkdir -p "$LOGS"

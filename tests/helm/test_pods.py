@@ -22,12 +22,13 @@ class Pods(ChartTestCase):
         request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
         self.assertTrue(cloud.has_blocks(cloud.S3))
 
-        limits = {"defaults": {"retention": "77d"}}
+        # The status would report a shorter retention as a problem until it takes effect.
+        limits = {"defaults": {"retention": "777d"}}
         self.install(limits=limits)
         runtime_info_url = f"{URL}/api/v1/status/runtimeinfo"
         wait_until(
             "the limits are reloaded",
-            lambda: re.search('"(77d|11w)"', request("GET", runtime_info_url).text),
+            lambda: re.search('"(777d|111w)"', request("GET", runtime_info_url).text),
         )
         self.assertEqual(pod_uids(), before, "changing limits must not restart pods")
 

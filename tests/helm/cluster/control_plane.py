@@ -53,11 +53,15 @@ def start_kubernetes():
         "--controllers=*,-node-lifecycle-controller",
         f"--root-ca-file={CA_CERT}",
     )
+    # kube-proxy exits if its node is deleted, so give it a node that runs no pods and never fails.
+    status = {"addresses": [{"type": "InternalIP", "address": HOST}]}
+    node = {"metadata": {"name": "router"}, "spec": {"unschedulable": True}, "status": status}
+    api.call("POST", "nodes", node)
     start(
         "kube-proxy",
         "kube-proxy",
         f"--kubeconfig={_KUBECONFIG}",
-        "--hostname-override=machine-0",
+        "--hostname-override=router",
         "--proxy-mode=nftables",
         f"--cluster-cidr={PODS}",
         # The defaults would change host settings outside the test's namespaces.
