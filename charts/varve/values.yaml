@@ -67,6 +67,11 @@ configCheck:
   # the same upgrade creates, or a file that a sidecar provides.
   enabled: true
 
+readinessCheck:
+  # Whether an upgrade fails if it would restart a stateful pod while another one is not ready.
+  # Disable the check for an upgrade that repairs the unready pods.
+  enabled: true
+
 rbac:
   # Whether to grant the service account the permissions that rules.prometheusRules and zoneFromNode
   # need. Without these values, the chart grants no permissions.

@@ -32,6 +32,11 @@ type Objects map[string]any
 // render renders the chart with the given values, for a cluster that also supports the given kinds.
 func render(t *testing.T, values string, kinds ...string) (Objects, error) {
 	t.Helper()
+	return renderWith(t, engine.Engine{}, values, kinds...)
+}
+
+func renderWith(t *testing.T, renderer engine.Engine, values string, kinds ...string) (Objects, error) {
+	t.Helper()
 	chart, err := loader.Load("../../charts/varve")
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +52,7 @@ func render(t *testing.T, values string, kinds ...string) (Objects, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.Render(chart, all)
+	files, err := renderer.Render(chart, all)
 	if err != nil {
 		return nil, err
 	}

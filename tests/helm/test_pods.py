@@ -90,6 +90,8 @@ class Pods(ChartTestCase):
         self.addCleanup(self.kubelet.add_machine, machine, self.initial_nodes[node]["zone"])
         self.writer.wait_for_progress()
         wait_until("the node is reported as down", lambda: self.nodes()[node]["state"] == "down")
+        with self.assertRaisesRegex(RuntimeError, r"not ready \(varve-1\)"):
+            self.install(image={"tag": "next"})
 
         kubectl("delete", "pvc", "data-varve-1", "--wait=false")
         kubectl("delete", "pod", "varve-1", "--force")

@@ -215,6 +215,15 @@ annotations:
   {{- end }}
 {{- end -}}
 
+{{/* The pod template of the StatefulSet. */}}
+{{- define "varve.statefulPodTemplate" -}}
+metadata:
+  {{- dict "root" . "labels" (include "varve.labels" .) | include "varve.podMetadata" | nindent 2 }}
+spec:
+  {{- $selector := include "varve.selector" . }}
+  {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "defaultMemory" "4Gi" "selector" $selector "isStateful" true | include "varve.pod" | nindent 2 }}
+{{- end -}}
+
 {{- define "varve.image" -}}
 {{- $registry := .Values.global.imageRegistry | default .Values.image.registry -}}
 {{- $name := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}

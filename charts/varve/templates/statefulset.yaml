@@ -1,9 +1,16 @@
+{{- $template := include "varve.statefulPodTemplate" . }}
+{{- $checksum := sha256sum $template }}
+{{- if .Values.readinessCheck.enabled }}
+{{- dict "root" . "checksum" $checksum | include "varve.checkReadiness" }}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "varve.name" . }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
+  annotations:
+    checksum/pod-template: {{ quote $checksum }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "varve.name" . }}-nodes
@@ -15,11 +22,7 @@ spec:
     matchLabels:
       {{- include "varve.selector" . | nindent 6 }}
   template:
-    metadata:
-      {{- dict "root" . "labels" (include "varve.labels" .) | include "varve.podMetadata" | nindent 6 }}
-    spec:
-      {{- $selector := include "varve.selector" . }}
-      {{- dict "root" . "roles" .Values.roles "resources" .Values.resources "defaultMemory" "4Gi" "selector" $selector "isStateful" true | include "varve.pod" | nindent 6 }}
+    {{- $template | nindent 4 }}
   volumeClaimTemplates:
     - metadata:
         name: data
