@@ -367,6 +367,29 @@ fn cluster_status_reports_down_node() {
 }
 
 #[test]
+fn drain_of_the_last_node_of_a_zone_warns_and_shows_in_the_status() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut cluster = Cluster::of_three(dir.path(), "{}").with("d", "all");
+    for (varve, zone) in cluster.all.iter_mut().zip(["east", "east", "north", "west"]) {
+        varve.set_env("VARVE_ZONE", zone);
+    }
+    let cluster = cluster.started();
+    let run = |args: &[&str]| cluster.all[0].cluster(args).expect("run `varve cluster`");
+    wait_for("no zone is essential", TIMEOUT, || {
+        (!run(&["status"]).contains("would stop writes")).then_some(())
+    });
+
+    let number = status(&cluster.all[3]).expect("get the cluster status").node;
+    let output = run(&["drain", &number.to_string()]);
+    assert!(output.contains("add an ingester to zone west"), "{output}");
+    wait_for("the status names the essential zone, but no problem", TIMEOUT, || {
+        let output = run(&["status"]);
+        let is_noted = output.contains("the loss of zone east would stop writes");
+        (is_noted && !output.contains("\n! ")).then_some(())
+    });
+}
+
+#[test]
 fn worker_is_reported_as_down_only_after_a_crash() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let cluster = Cluster::new(dir.path(), "{}").with("a", "all");

@@ -6,6 +6,7 @@ use varve_wire::v1::NodeStatus;
 use crate::format::format_status;
 use crate::query_report::format_queries;
 use crate::resource_report::format_resources;
+use crate::zones::drain_warning;
 use crate::{AdminClient, ClientError};
 
 /// Returns a table of all nodes, followed by the current problems.
@@ -48,7 +49,7 @@ pub async fn cancel_query(client: &AdminClient, id: &str) -> Result<String, Clie
 }
 
 /// Starts or cancels the drain of the node with this name or ID. Warns if too few ingesters will
-/// remain for the replication factor.
+/// remain for the replication factor, or to survive the loss of a zone.
 ///
 /// # Errors
 /// Fails if the node does not exist or a request fails.
@@ -62,9 +63,9 @@ pub async fn drain(client: &AdminClient, node: &str, cancel: bool) -> Result<Str
     }
     let remains =
         |other: &&NodeStatus| other.node != node.node && !other.leaving && is_ingester(other);
-    let (remaining, factor) =
-        (status.nodes.iter().filter(remains).count(), status.replication_factor);
-    let warning = match is_ingester(node) && remaining < factor as usize {
+    let others: Vec<&NodeStatus> = status.nodes.iter().filter(remains).collect();
+    let (remaining, factor) = (others.len(), status.replication_factor as usize);
+    let mut warning = match is_ingester(node) && remaining < factor {
         true => format!(
             "warning: only {remaining} ingester(s) will remain, so partitions will have fewer than \
              {factor} replicas; with fewer than three replicas, a partition is unavailable while any \
@@ -72,6 +73,7 @@ pub async fn drain(client: &AdminClient, node: &str, cancel: bool) -> Result<Str
         ),
         false => String::new(),
     };
+    warning.extend(drain_warning(node, &others, factor));
     Ok(format!(
         "{warning}{label} is draining: it will move its partitions to other nodes, upload its data \
          to the bucket, and stop once no query needs it; run `varve cluster status` to follow the \

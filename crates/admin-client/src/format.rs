@@ -5,6 +5,8 @@ use std::fmt::Write;
 use varve_wire::nodes::node_label;
 use varve_wire::v1::{ClusterProblem, ClusterStatus, NodeStatus, UnreachableNode};
 
+use crate::zones::essential_zone_notes;
+
 /// Maximum number of problems that are listed below the example of a merged entry.
 const MAX_LISTED_MEMBERS: usize = 5;
 
@@ -27,6 +29,9 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
         );
         write_node_table(nodes, &mut out);
         write_pending_format(status, &mut out);
+        for note in essential_zone_notes(nodes) {
+            let _ = writeln!(out, "\n{note}");
+        }
     }
     if status.moving > 0 {
         let moving = status.moving;

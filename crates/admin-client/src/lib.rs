@@ -11,6 +11,7 @@ mod format;
 mod query_report;
 mod resource_report;
 pub mod tenants;
+mod zones;
 
 pub use backfill::{BackfillOptions, backfill};
 pub use client::{AdminClient, ClientOptions};
