@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{check, effective, run_check};
 
 const FLAG: &[&str] = &["--config-expand-env"];
-const ENV: &[(&str, &str)] = &[("SECRET", "hush hush"), ("PARTITIONS", "8")];
+const ENV: &[(&str, &str)] = &[("SECRET", "hush hush"), ("PARTITIONS", "8"), ("EMPTY", "")];
 
 #[test]
 fn variables_are_expanded_with_the_flag() {
@@ -21,6 +21,26 @@ ruler:
     assert_eq!(config["ruler"]["external_labels"], labels);
     let rule = &config["ruler"]["alerting"]["alert_relabel_configs"][0];
     assert_eq!(rule["replacement"], "$1:${1}:${name}");
+}
+
+/// An unset setting falls back to another value, such as a shorter default retention.
+#[test]
+fn empty_variable_unsets_a_setting_only_with_an_empty_default() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    for (yaml, key) in [
+        ("limits: {inline: {tenants: {a: {retention: '${EMPTY}'}}}}", "tenants.a.retention"),
+        ("limits: {file: '${EMPTY}'}", "limits.file"),
+        ("auth: {file: '${EMPTY}'}", "auth.file"),
+    ] {
+        let output = run_check(dir.path(), yaml, FLAG, ENV);
+        let error = String::from_utf8_lossy(&output.stderr);
+        let expected = format!("{key}: ${{EMPTY}} is empty");
+        assert!(!output.status.success() && error.contains(&expected), "{yaml}: {error}");
+
+        let yaml = yaml.replace("EMPTY", "EMPTY:-");
+        let output = run_check(dir.path(), &yaml, FLAG, ENV);
+        assert!(output.status.success(), "{yaml}: {}", String::from_utf8_lossy(&output.stderr));
+    }
 }
 
 #[test]

@@ -86,7 +86,12 @@ impl Variables {
         }
     }
 
-    fn expand(&mut self, text: &str, lookup: fn(&str) -> Option<String>) -> Result<String, String> {
+    /// Returns the expanded text, or `None` if it is empty because of a variable without a default.
+    fn expand(
+        &mut self,
+        text: &str,
+        lookup: fn(&str) -> Option<String>,
+    ) -> Result<Option<String>, String> {
         let (mut expanded, mut rest, mut has_variable) = (String::new(), text, false);
         while let Some((before, after)) = rest.split_once("${") {
             expanded.push_str(before);
@@ -123,7 +128,7 @@ impl Variables {
         if has_variable {
             self.record(&expanded, text);
         }
-        Ok(expanded)
+        Ok(if has_variable && expanded.is_empty() { None } else { Some(expanded) })
     }
 
     fn record(&mut self, value: &str, written: &str) {
@@ -133,12 +138,12 @@ impl Variables {
     }
 }
 
-fn reject_references(key: &str, text: &str) -> Result<String, String> {
+fn reject_references(key: &str, text: &str) -> Result<Option<String>, String> {
     let is_reference = |after| starts_with_name(after) && parse_reference(after).is_some();
     if !TEMPLATE_KEYS.contains(&key) && text.split("${").skip(1).any(is_reference) {
         return Err(format!("--config-expand-env is required for the variable in `{key}`"));
     }
-    Ok(text.to_owned())
+    Ok(Some(text.to_owned()))
 }
 
 fn starts_with_name(text: &str) -> bool {
@@ -191,6 +196,7 @@ mod tests {
     fn only_named_references_in_values_are_expanded() {
         for (written, expected) in [
             ("${SECRET}", SECRET),
+            ("${EMPTY}", ""),
             ("a:${PORT}/${PORT}${EMPTY}", "a:80/80"),
             ("${UNSET:-a b}${EMPTY:-c}${PORT:-1}", "a bc80"),
             (

@@ -76,7 +76,8 @@ pub fn parse_settings<T: DeserializeOwned + Default>(
 /// Parses a settings file like [`parse_settings`], after expanding `variables` in its values.
 ///
 /// # Errors
-/// Also fails if a variable is not set. The message never contains the value of a variable.
+/// Also fails if a variable is not set, or if an empty variable without a default is the whole value
+/// of an `Option`. The message never contains the value of a variable.
 pub fn parse_expanded_settings<T: DeserializeOwned + Default>(
     yaml: &str,
     deprecated_keys: &[DeprecatedKey],

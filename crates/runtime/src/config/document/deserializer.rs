@@ -69,7 +69,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match &self.node.value {
-            Value::Null => visitor.visit_unit(),
+            Value::Null | Value::EmptyVariable(_) => visitor.visit_unit(),
             Value::Text(_) | Value::MergeKey => self.deserialize_str(visitor),
             Value::List(_) => self.deserialize_seq(visitor),
             Value::Mapping(_) => self.deserialize_map(visitor),
@@ -117,7 +117,14 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.node.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+        match &self.node.value {
+            Value::Null => visitor.visit_none(),
+            // The fallback could be a shorter retention period, or no authentication.
+            Value::EmptyVariable(written) => Err(Error::custom(format!(
+                "{written} is empty (write ${{NAME:-}} to let an empty variable unset this setting)"
+            ))),
+            _ => visitor.visit_some(self),
+        }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -131,7 +138,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'_> {
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let items = match &self.node.value {
             Value::List(items) => items.as_slice(),
-            Value::Null => &[],
+            Value::Null | Value::EmptyVariable(_) => &[],
             _ => return Err(Error::custom("expected a list")),
         };
         visitor.visit_seq(Items { parent: self, items: items.iter() })
@@ -140,7 +147,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'_> {
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match &self.node.value {
             Value::Mapping(entries) => visitor.visit_map(self.entries(entries)),
-            Value::Null => visitor.visit_map(self.entries(&[])),
+            Value::Null | Value::EmptyVariable(_) => visitor.visit_map(self.entries(&[])),
             _ => Err(Error::custom("expected a mapping")),
         }
     }

@@ -7,7 +7,8 @@ use super::events::{Event, EventKind, EventParser};
 use super::tree::{Document, Node, Value};
 
 /// A callback that returns the new text of a scalar, given the nearest key and the current text.
-type Rewrite<'a> = &'a mut dyn FnMut(&str, &str) -> Result<String, String>;
+/// Returns `None` if the scalar consists only of empty variables.
+type Rewrite<'a> = &'a mut dyn FnMut(&str, &str) -> Result<Option<String>, String>;
 
 impl Document {
     /// Replaces the text of each scalar value. A value that becomes empty is null.
@@ -25,10 +26,11 @@ fn rewrite_node(
     rewrite: Rewrite<'_>,
 ) -> Result<Rc<Node>, ParseFailure> {
     let value = match &node.value {
-        Value::Null | Value::MergeKey => return Ok(Rc::clone(node)),
+        Value::Null | Value::EmptyVariable(_) | Value::MergeKey => return Ok(Rc::clone(node)),
         Value::Text(text) => match rewrite(key, text) {
-            Ok(new) if new.is_empty() && !text.is_empty() => Value::Null,
-            Ok(new) => Value::Text(new),
+            Ok(Some(new)) if new.is_empty() && !text.is_empty() => Value::Null,
+            Ok(Some(new)) => Value::Text(new),
+            Ok(None) => Value::EmptyVariable(text.clone()),
             Err(cause) => return Err(ParseFailure::new(cause, node.position)),
         },
         Value::List(items) => {

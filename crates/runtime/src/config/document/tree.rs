@@ -32,6 +32,9 @@ pub(super) struct Node {
 
 pub(super) enum Value {
     Null,
+    /// A value that consists only of empty variables, as it was written. It equals null, except that
+    /// it cannot leave an optional setting unset.
+    EmptyVariable(String),
     Text(String),
     /// An unquoted `<<`. As a key, it merges other mappings into its own.
     MergeKey,
@@ -46,7 +49,7 @@ impl Node {
     /// Returns the text of a scalar, which is empty for null.
     pub(super) fn text(&self) -> Option<&str> {
         match &self.value {
-            Value::Null => Some(""),
+            Value::Null | Value::EmptyVariable(_) => Some(""),
             Value::Text(text) => Some(text),
             Value::MergeKey => Some("<<"),
             Value::List(_) | Value::Mapping(_) => None,
@@ -54,7 +57,7 @@ impl Node {
     }
 
     pub(super) fn is_null(&self) -> bool {
-        matches!(self.value, Value::Null)
+        matches!(self.value, Value::Null | Value::EmptyVariable(_))
     }
 }
 
