@@ -35,7 +35,9 @@ fn zone_is_read_from_the_node_and_survives_an_outage_of_the_api_server() {
     std::fs::write(&token_file, token).expect("write the token");
 
     let access = json!({"api_server": api.url, "ca_file": api.ca_file, "token_file": token_file});
-    let config = json!({"ruler": {"kubernetes": access}}).to_string();
+    // The rules may come from another Kubernetes cluster, which does not have this node.
+    let ruler = json!({"kubernetes": {"api_server": "https://rules.invalid"}});
+    let config = json!({"zone_lookup": access, "ruler": ruler}).to_string();
     let varve = Varve::new(BINARY, "varve", dir).config(&config);
     let mut varve = varve.env("VARVE_ZONE_FROM_NODE", "first").started();
     assert_eq!(zone(&varve), "eu-1a");

@@ -125,7 +125,7 @@ pub(crate) struct RunFlags {
     #[arg(long, env = "VARVE_ZONE")]
     zone: Option<String>,
     /// Name of the Kubernetes node whose zone label is used if no zone is set. The label is read at
-    /// startup, from the API server of the ruler.kubernetes settings.
+    /// startup, from the API server of the zone_lookup settings.
     #[arg(long, env = "VARVE_ZONE_FROM_NODE")]
     pub(crate) zone_from_node: Option<String>,
     /// Comma-separated Prometheus feature flags to enable, such as promql-experimental-functions.

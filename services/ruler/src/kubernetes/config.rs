@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
-use reqwest::Url;
 use serde::{Deserialize, Serialize};
+use varve_kubernetes::{ApiServerConfig, Client};
 use varve_model::TenantId;
 use varve_runtime::config::HumanDuration;
+
+const SECTION: &str = "ruler.kubernetes";
 
 /// Rules from the `PrometheusRule` objects of a Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,13 +47,13 @@ pub struct PrometheusRuleSelector {
 
 impl Default for KubernetesConfig {
     fn default() -> Self {
-        let account = PathBuf::from("/var/run/secrets/kubernetes.io/serviceaccount");
+        let ApiServerConfig { api_server, token_file, ca_file } = ApiServerConfig::default();
         Self {
             prometheus_rules: Vec::new(),
             refresh_interval: HumanDuration::from_secs(15),
-            api_server: String::new(),
-            token_file: account.join("token"),
-            ca_file: account.join("ca.crt"),
+            api_server,
+            token_file,
+            ca_file,
         }
     }
 }
@@ -62,16 +64,7 @@ impl KubernetesConfig {
         if self.refresh_interval.as_ms() == 0 {
             return Err("ruler.kubernetes.refresh_interval must be greater than 0".to_owned());
         }
-        let is_valid = |url: Url| {
-            matches!(url.scheme(), "http" | "https")
-                && url.username().is_empty()
-                && url.password().is_none()
-        };
-        if !self.api_server.is_empty() && !Url::parse(&self.api_server).is_ok_and(is_valid) {
-            return Err("ruler.kubernetes.api_server must be an http:// or https:// URL without \
-                        credentials"
-                .to_owned());
-        }
+        self.api_server_config().validate(SECTION)?;
         let setting = "ruler.kubernetes.prometheus_rules";
         for selector in &self.prometheus_rules {
             let tenant = selector.tenant.as_deref().map(TenantId::new).transpose();
@@ -86,6 +79,19 @@ impl KubernetesConfig {
             }
         }
         Ok(())
+    }
+
+    /// Creates a client with the current token and CA certificates.
+    pub(super) fn client(&self) -> Result<Client, String> {
+        Client::new(&self.api_server_config(), SECTION)
+    }
+
+    fn api_server_config(&self) -> ApiServerConfig {
+        ApiServerConfig {
+            api_server: self.api_server.clone(),
+            token_file: self.token_file.clone(),
+            ca_file: self.ca_file.clone(),
+        }
     }
 }
 

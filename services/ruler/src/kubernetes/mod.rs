@@ -3,8 +3,8 @@
 //! Each ruler lists the objects periodically, apart from its main loop, so that a slow API server
 //! delays no other rules. `discovery` then reads the last valid groups of each [`Selection`].
 
-mod client;
 mod config;
+mod listing;
 mod selection;
 mod spec;
 
@@ -15,7 +15,6 @@ use futures::{StreamExt, stream};
 use varve_runtime::Watchdog;
 use varve_wire::v1::ClusterProblem;
 
-use self::client::Client;
 pub use self::config::{KubernetesConfig, PrometheusRuleSelector};
 pub(crate) use self::selection::Selection;
 use crate::Ruler;
@@ -30,17 +29,6 @@ pub(crate) fn selections(config: &KubernetesConfig) -> Vec<Selection> {
     config.prometheus_rules.iter().flat_map(Selection::split).collect()
 }
 
-impl KubernetesConfig {
-    /// Returns the value of a Kubernetes node's label, or `None` if the node lacks the label.
-    ///
-    /// # Errors
-    /// Fails if the node does not exist, or the API server denies the request or does not respond
-    /// within 20 seconds.
-    pub async fn node_label(&self, node: &str, label: &str) -> Result<Option<String>, String> {
-        Client::new(self)?.node_label(node, label).await
-    }
-}
-
 impl Ruler {
     /// Lists the objects periodically. Returns only if no selector is configured.
     pub(crate) async fn poll_kubernetes(&self) {
@@ -50,7 +38,7 @@ impl Ruler {
         let interval = self.config.kubernetes.refresh_interval.0;
         let watchdog = Watchdog::start("kubernetes_rules", interval, LONGEST_ROUND);
         loop {
-            let client = Client::new(&self.config.kubernetes);
+            let client = self.config.kubernetes.client();
             let refresh =
                 |i: usize| self.selections[i].refresh(&client, &self.config, &self.shared);
             let indexes = stream::iter(0..self.selections.len());

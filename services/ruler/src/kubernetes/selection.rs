@@ -15,11 +15,12 @@ use serde_json::Value;
 use tokio::time::timeout;
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
+use varve_kubernetes::Client;
 use varve_model::TenantId;
 use varve_ruler_state::Upload;
 use xxhash_rust::xxh64::xxh64;
 
-use super::client::{Client, MAX_LISTING_BYTES};
+use super::listing::{MAX_LISTING_BYTES, list};
 use super::{PrometheusRuleSelector, spec};
 use crate::Config;
 use crate::group::Shared;
@@ -155,7 +156,7 @@ impl Selection {
         let listed = async {
             // Discovery reports a failure. It must not prevent the listing.
             let _ = self.restore(shared).await;
-            client.as_ref()?.list(self.namespace.as_deref(), &self.label_selector).await
+            list(client.as_ref()?, self.namespace.as_deref(), &self.label_selector).await
         };
         let previous = self.errors();
         let errors = match listed.await {

@@ -75,6 +75,7 @@ impl Config {
         self.reject_zeros()?;
         self.advertise_address()?;
         self.cluster.validate()?;
+        self.zone_lookup.validate("zone_lookup")?;
         self.catalog.validate().map_err(|e| format!("catalog: {e}"))?;
         self.store_gateway.validate()?;
         self.ingester.validate()?;

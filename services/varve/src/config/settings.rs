@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use varve_bucket::{BucketConfig, CatalogConfig, Objstore};
 use varve_cluster::{ClusterConfig, RpcConfig};
 use varve_distributor::OverridesConfig;
+use varve_kubernetes::ApiServerConfig;
 use varve_runtime::LogFormat;
 use varve_runtime::config::{ByteSize, DeprecatedKey, HumanDuration, ListenAddress, Variables};
 
@@ -78,6 +79,9 @@ pub(crate) struct Config {
     pub bucket: BucketSection,
     pub catalog: CatalogConfig,
     pub cluster: ClusterConfig,
+    /// The Kubernetes API server from which `--zone-from-node` reads the zone. The defaults work in
+    /// a pod.
+    pub zone_lookup: ApiServerConfig,
     pub rpc: RpcConfig,
     pub limits: LimitsSection,
     pub tenants: varve_tenants::Config,
@@ -219,6 +223,7 @@ impl Default for Config {
             bucket: BucketSection::default(),
             catalog: CatalogConfig::default(),
             cluster: ClusterConfig::default(),
+            zone_lookup: ApiServerConfig::default(),
             rpc: RpcConfig::default(),
             limits: LimitsSection::default(),
             tenants: Default::default(),

@@ -7,11 +7,15 @@ use std::path::Path;
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use varve_disk::{Disk, RealDisk, write_file_atomic};
+use varve_kubernetes::{ApiServerConfig, Client};
 
 use crate::config::Config;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// Maximum size of a node object.
+const MAX_NODE_BYTES: usize = 16 << 20;
 /// The file in the data directory that holds a [`NodeZone`].
 const CACHE_FILE: &str = "zone.json";
 
@@ -32,10 +36,7 @@ pub(super) async fn of_node(config: &Config, node: &str) -> Result<String, Strin
     if let Some(saved) = saved.filter(|saved| saved.node == node) {
         return Ok(saved.zone);
     }
-    let label = config.ruler.kubernetes.node_label(node, ZONE_LABEL).await;
-    let zone =
-        label.and_then(|zone| zone.ok_or_else(|| format!("the node has no label {ZONE_LABEL}")));
-    let zone = zone.map_err(|cause| {
+    let zone = read_label(&config.zone_lookup, node).await.map_err(|cause| {
         format!("failed to read the zone of Kubernetes node {node} (--zone-from-node): {cause}")
     })?;
     let entry = NodeZone { node: node.to_owned(), zone };
@@ -43,6 +44,16 @@ pub(super) async fn of_node(config: &Config, node: &str) -> Result<String, Strin
         tracing::warn!(%error, ?path, "failed to save the zone, the next start will read it again");
     }
     Ok(entry.zone)
+}
+
+async fn read_label(config: &ApiServerConfig, node: &str) -> Result<String, String> {
+    let client = Client::new(config, "zone_lookup")?;
+    let path = format!("/api/v1/nodes/{node}");
+    let body = client.get(&path, &[], MAX_NODE_BYTES, "the node does not exist").await;
+    let object: Value = serde_json::from_slice(&body.map_err(|e| e.to_string())?)
+        .map_err(|e| format!("{} returned an invalid node: {e}", client.api_server()))?;
+    let zone = object["metadata"]["labels"][ZONE_LABEL].as_str().map(str::to_owned);
+    zone.ok_or_else(|| format!("the node has no label {ZONE_LABEL}"))
 }
 
 fn save(data_dir: &Path, entry: &NodeZone) -> io::Result<()> {
