@@ -16,7 +16,7 @@ use crate::member::Member;
 use crate::{ClusterError, Table};
 
 /// Object name of the record, which is stored next to the table versions.
-const RECORD_OBJECT: &str = "checkpoints.json";
+pub(crate) const RECORD_OBJECT: &str = "checkpoints.json";
 /// Maximum age of the last checkpoint of a node that keeps up, in milliseconds.
 const MAX_CHECKPOINT_AGE_MS: i64 = 15_000;
 /// How long a starting node waits for the record. Its reports pause in that time, so the timeout

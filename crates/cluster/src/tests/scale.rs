@@ -74,6 +74,7 @@ fn large_cluster_starts_and_survives_zone_loss_at_linear_cost() {
         world.start(machine).await;
         let join = cost(&world, "a node joins", sleep(Duration::from_secs(20))).await;
         assert!(join.bytes <= 8000 * nodes, "{join:?}");
+        assert_eq!(world.store.checkpoint_requests.load(Ordering::Relaxed), 0);
 
         // The killed nodes include the controller.
         for machine in (0..world.machines.len()).step_by(3) {
@@ -82,9 +83,12 @@ fn large_cluster_starts_and_survives_zone_loss_at_linear_cost() {
         let loss = cost(&world, "a zone is lost", placed(&world)).await;
         // Replicas are reassigned only after their nodes have been down for five minutes.
         assert!(loss.seconds <= 330 && loss.calls <= loss.seconds * nodes, "{loss:?}");
-        // Until then, the controller reads and writes the record of the checkpoints every five seconds.
-        let periodic = table_checks(nodes, loss.seconds) + 2 * loss.seconds.div_ceil(5);
-        assert!(loss.requests <= 2 * nodes + periodic, "{loss:?}");
+        // Until then, the controller reads and writes the checkpoints every five seconds.
+        let recording = world.store.checkpoint_requests.load(Ordering::Relaxed);
+        let expected = 2 * (loss.seconds / 6)..=2 * loss.seconds.div_ceil(5);
+        assert!(expected.contains(&recording), "{recording} for checkpoints, {loss:?}");
+        let others = loss.requests - recording;
+        assert!(others <= 2 * nodes + table_checks(nodes, loss.seconds), "{loss:?}");
     });
 }
 

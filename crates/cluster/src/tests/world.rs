@@ -21,6 +21,7 @@ use varve_runtime::{Clock, Shutdown, SimScheduler};
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster as _;
 
+use crate::checkpoint_record::RECORD_OBJECT;
 use crate::grpc::Service;
 use crate::member::Member;
 use crate::peers::Peers;
@@ -37,6 +38,8 @@ pub(super) struct MemoryStore {
     /// Whether the next `create` takes effect but loses its response.
     pub(super) lose_next_response: AtomicBool,
     pub(super) requests: AtomicU64,
+    /// Number of the `requests` that read or write the record of the checkpoints.
+    pub(super) checkpoint_requests: AtomicU64,
     /// Whether the bucket has no tenant data.
     pub(super) blank: AtomicBool,
     pub(super) marked: AtomicBool,
@@ -86,6 +89,7 @@ impl TableStore for MemoryStore {
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.checkpoint_requests.fetch_add(u64::from(name == RECORD_OBJECT), Ordering::Relaxed);
         self.request(|objects| objects.get(name).cloned()).await
     }
 
@@ -109,6 +113,7 @@ impl TableStore for MemoryStore {
     }
 
     async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
+        self.checkpoint_requests.fetch_add(u64::from(name == RECORD_OBJECT), Ordering::Relaxed);
         self.request(|objects| drop(objects.insert(name.to_owned(), bytes))).await
     }
 
