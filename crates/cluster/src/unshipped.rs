@@ -45,9 +45,10 @@ impl UnshippedRecord {
         oldest.map_or(bound, |oldest| oldest.min(bound))
     }
 
-    /// Returns whether `self` should replace the record `published`.
-    fn supersedes(&self, published: &Self) -> bool {
-        self.oldest_ms.is_some_and(|oldest| oldest < published.bound())
+    /// Returns whether `self` should replace the record `published`. `highest_ms` is the highest
+    /// bound since that record, which the lease or the controller may have received.
+    fn supersedes(&self, published: &Self, highest_ms: i64) -> bool {
+        self.oldest_ms.is_some_and(|oldest| oldest < highest_ms)
             || (self.oldest_ms != published.oldest_ms
                 && self.written_ms >= published.written_ms + MIN_RAISE_INTERVAL_MS)
     }
@@ -63,6 +64,7 @@ impl Member {
     pub(crate) async fn publish_unshipped(&self) -> ClusterError {
         self.revoke_clean_shutdown().await;
         let mut published: Option<UnshippedRecord> = None;
+        let mut highest_ms = i64::MIN;
         loop {
             sleep(REPORT_INTERVAL).await;
             let is_member = || self.table().is_some_and(|table| self.number(&table).is_some());
@@ -73,12 +75,14 @@ impl Member {
                 oldest_ms,
                 stopped_empty: false,
             };
+            highest_ms = highest_ms.max(record.bound());
+            let is_due = published.is_none_or(|last| record.supersedes(&last, highest_ms));
             let is_verified = self.state.lock().bucket_checked;
-            if !is_verified || published.is_some_and(|published| !record.supersedes(&published)) {
+            if !is_verified || !is_due {
                 continue;
             }
             match self.write_record(record).await {
-                Ok(()) => published = Some(record),
+                Ok(()) => (published, highest_ms) = (Some(record), record.bound()),
                 Err(_) => sleep(bucket_poll_delay()).await,
             }
         }

@@ -81,6 +81,24 @@ fn loss_of_the_only_node_covers_late_samples_since_the_last_lease_renewal() {
 }
 
 #[test]
+fn loss_covers_late_samples_of_a_window_that_was_shipped_before_the_last_lease_renewal() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 1).await;
+        sleep(Duration::from_secs(45)).await;
+        *world.machines[0].oldest_ms.lock() = Some(LATE_MS);
+        sleep(Duration::from_secs(3)).await;
+        // The window is shipped, and the node renews its lease two minutes after its start.
+        *world.machines[0].oldest_ms.lock() = None;
+        sleep(Duration::from_secs(20)).await;
+        kill_after_late_sample(&mut world, 0).await;
+        let machine = world.add(ALL);
+        world.start(machine).await;
+        sleep(5 * MINUTE).await;
+        assert_eq!(loss_starts(&world), [LATE_MS]);
+    });
+}
+
+#[test]
 fn loss_of_an_isolated_node_covers_late_samples_since_its_last_report() {
     simulate(1, |mut world| async move {
         start_unreplicated(&mut world, 2).await;
