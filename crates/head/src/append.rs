@@ -38,6 +38,8 @@ const RETURNING_SERIES_LIMIT_FACTOR: u64 = 2;
 pub struct AppendContext<'a> {
     /// Hash of the sender's replica name, if the sender is a server of an HA pair.
     pub ha_server: Option<u64>,
+    /// Hash of the labels that identify the sender's HA pair, or 0 if they are unknown.
+    pub ha_pair: u64,
     /// The source of stored samples that the head does not have.
     pub shipped: &'a dyn ShippedSamples,
     /// The memory for new series, or `None` if it is unlimited.
@@ -46,7 +48,7 @@ pub struct AppendContext<'a> {
 
 impl Default for AppendContext<'_> {
     fn default() -> Self {
-        Self { ha_server: None, shipped: &NoShippedSamples, memory: None }
+        Self { ha_server: None, ha_pair: 0, shipped: &NoShippedSamples, memory: None }
     }
 }
 
@@ -111,7 +113,7 @@ pub(crate) async fn append(
     inner: &Arc<Inner>,
     bytes: Bytes,
     limits: AppendLimits,
-    AppendContext { ha_server, shipped, memory }: AppendContext<'_>,
+    AppendContext { ha_server, ha_pair, shipped, memory }: AppendContext<'_>,
 ) -> Result<AppendOutcome> {
     let mut batch = WriteBatch::decode(&bytes).map_err(|e| HeadError::Batch(e.to_string()))?;
     let mut checked = count_and_check(inner, &batch, &limits).await?;
@@ -143,7 +145,7 @@ pub(crate) async fn append(
     let skipped = &mut checked.skipped;
     let mut duplicates = None;
     if let Some(server) = ha_server {
-        let sender = HaSender { server, now_ms: inner.clock.now_ms(), shipped };
+        let sender = HaSender { server, pair: ha_pair, now_ms: inner.clock.now_ms(), shipped };
         let removal =
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
         duplicates = Some(removal.await);

@@ -25,7 +25,7 @@ use varve_wire::v1::{AppendRequest, AppendResponse, Refusal, SeriesGroupLimits};
 use crate::cache::{Entry, NO_METADATA, ReferenceCache};
 use crate::plan::{Origin, Pending, Route};
 use crate::refusal::{Reason, Refusals};
-use crate::senders::Identity;
+use crate::senders::{Identity, Senders};
 use crate::series_limits::ReachedLimits;
 use crate::shard::Shards;
 use crate::{AppendFuture, Limits, Metrics, Partitions, WriteError};
@@ -43,6 +43,7 @@ type Attempt<'a> = (AppendRequest, AppendFuture<'a>);
 pub(crate) struct Forwarder<'a> {
     pub(crate) partitions: &'a dyn Partitions,
     pub(crate) references: &'a ReferenceCache,
+    pub(crate) senders: &'a Senders,
     pub(crate) tenant: &'a TenantId,
     pub(crate) limits: &'a Limits,
     pub(crate) metrics: &'a Metrics,
@@ -148,7 +149,9 @@ impl Forwarder<'_> {
         }
     }
 
-    fn encode(&self, Route { partition, server, .. }: Route, pending: &Pending) -> AppendRequest {
+    fn encode(&self, route: Route, pending: &Pending) -> AppendRequest {
+        let Route { partition, server, sender } = route;
+        let ha_pair = sender.filter(|_| server != 0).and_then(|id| self.senders.pair(id));
         let (max_series, range_bits) = self.shards.share(partition, self.max_series);
         let (rule_reserve, _) = self.shards.share(partition, self.rule_reserve);
         let request = AppendRequest {
@@ -166,6 +169,7 @@ impl Forwarder<'_> {
             out_of_order_window_ms: self.out_of_order_window_ms,
             tenant: pending.batch.tenant.to_string(),
             ha_server: server,
+            ha_pair: ha_pair.unwrap_or(0),
             ..AppendRequest::default()
         };
         self.metrics.batch(request.batch.len(), pending.batch.samples());

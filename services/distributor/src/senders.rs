@@ -63,6 +63,11 @@ impl Identity {
     pub(crate) fn server(&self) -> u64 {
         if self.replica.is_empty() { 0 } else { xxh64(self.replica.as_bytes(), 0).max(1) }
     }
+
+    /// Returns a hash that the replicas of an HA pair share. It is never 0.
+    fn pair(&self) -> u64 {
+        xxh64(self.prometheus.as_bytes(), xxh64(self.cluster.as_bytes(), 0)).max(1)
+    }
 }
 
 /// A sender and its statistics since this process started.
@@ -157,6 +162,11 @@ impl Senders {
     /// Returns a snapshot of the registered senders.
     pub(crate) fn all(&self) -> SenderList {
         Arc::clone(&self.registry.read().list)
+    }
+
+    /// Returns the hash that identifies the HA pair of the sender with this ID.
+    pub(crate) fn pair(&self, id: u16) -> Option<u64> {
+        self.registry.read().list.get(usize::from(id)).map(|sender| sender.identity.pair())
     }
 
     /// Returns the ID of a sender, if it is registered.

@@ -205,6 +205,7 @@ impl Distributor {
         let forwarder = Forwarder {
             partitions: &*self.partitions,
             references: &self.references,
+            senders: &senders,
             tenant,
             limits: &limits,
             metrics: &self.metrics,

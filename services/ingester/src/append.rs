@@ -96,7 +96,12 @@ impl Ingester {
         let cpu = CpuShare::of(&request.tenant);
         let task = tokio::spawn(trace::inherit(async move {
             let ha_server = Some(request.ha_server).filter(|server| *server != 0);
-            let context = AppendContext { ha_server, shipped: &shipped, memory: Some(&memory) };
+            let context = AppendContext {
+                ha_server,
+                ha_pair: request.ha_pair,
+                shipped: &shipped,
+                memory: Some(&memory),
+            };
             cpu.turn().await;
             let outcome = cpu.measure(partition.append(request.batch, limits, context)).await;
             drop(admitted);

@@ -49,8 +49,8 @@ pub struct Source {
 /// The wait for another replica, after a stale marker was dropped because that replica was alive.
 #[derive(Clone, Copy, Debug)]
 pub struct MarkerWait {
-    /// The other replica, or `None` if it has sent a stale marker too.
-    pub other: Option<u16>,
+    /// The replica that may continue the series.
+    pub other: u16,
     /// The time within which a running replica sends its next sample.
     pub period: u32,
 }
@@ -163,22 +163,30 @@ impl HaDedup {
         self.source == replica || self.source == 0
     }
 
-    /// Returns the wait for the other replica, if the series ends with a dropped stale marker.
+    /// Returns the wait for another replica, after [`HaDedup::accept`] has dropped a stale marker
+    /// that is newer than all stored samples. Returns `None` if the series has already ended.
     pub fn marker_wait(&self) -> Option<MarkerWait> {
+        let other = match self.end {
+            End::Value => self.source,
+            End::DroppedMarker => self.other.number,
+            End::Marker => return None,
+        };
         let interval = match self.interval.get() {
             UNKNOWN => DEFAULT_INTERVAL,
             known => known.min(LOOKBACK),
         };
-        (self.end == End::DroppedMarker).then(|| MarkerWait {
-            other: self.other.is_scraping.then_some(self.other.number),
-            period: interval + interval.max(MIN_LIVENESS_TIMEOUT),
-        })
+        Some(MarkerWait { other, period: interval + interval.max(MIN_LIVENESS_TIMEOUT) })
     }
 
-    /// Records that the other replica has stopped, so that a dropped stale marker is accepted when
-    /// it is passed again.
-    pub fn time_out_other(&mut self) {
-        self.other.is_scraping = false;
+    /// Returns whether a replica other than the source is known to scrape the series.
+    pub fn is_other_scraping(&self) -> bool {
+        self.other.is_scraping
+    }
+
+    /// Records that a stale marker is stored at `time`, which must be after all stored samples.
+    pub fn end_series(&mut self, time: i64) {
+        self.advance(time, None);
+        self.end = End::Marker;
     }
 
     /// Returns whether the decision on `sample` depends on stored samples that the
@@ -320,8 +328,7 @@ impl HaDedup {
             self.end = End::DroppedMarker;
             return false;
         }
-        self.advance(time, None);
-        self.end = End::Marker;
+        self.end_series(time);
         true
     }
 

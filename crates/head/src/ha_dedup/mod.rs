@@ -7,6 +7,7 @@
 //! The log and the seals record which server wrote the newest sample of each series.
 
 mod in_flight;
+mod last_batches;
 mod markers;
 mod series_end;
 mod shipped;
@@ -22,7 +23,8 @@ use varve_model::{Histogram, TenantId, WINDOW_MS, is_stale};
 use varve_wire::batch::{BatchSeries, Sample, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
-use self::markers::DroppedMarker;
+use self::last_batches::LastBatches;
+use self::markers::DroppedMarkers;
 pub(crate) use self::series_end::SeriesEnd;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
@@ -44,6 +46,8 @@ const PRUNE_SLACK: usize = 1_024;
 pub(crate) struct HaSender<'a> {
     /// Hash of the server's replica name.
     pub(crate) server: u64,
+    /// Hash of the labels that identify the server's pair, or 0 if they are unknown.
+    pub(crate) pair: u64,
     /// The arrival time of the batch, in milliseconds since the Unix epoch.
     pub(crate) now_ms: i64,
     /// The source of stored samples that the head does not have.
@@ -73,10 +77,8 @@ struct HaTenant {
     /// have written samples that the summaries lack.
     term: u64,
     in_flight: InFlight,
-    /// The last dropped stale marker of each series, by label hash.
-    dropped_markers: HashMap<u64, DroppedMarker>,
-    /// The arrival time of each server's last batch, by server number.
-    last_batches: HashMap<u16, i64>,
+    dropped_markers: DroppedMarkers,
+    last_batches: LastBatches,
 }
 
 /// Assigns a small number to each HA server of a tenant, starting at 1.
@@ -109,11 +111,19 @@ impl HaDeduplicator {
         batch: &mut WriteBatch,
         skipped: &mut SkippedSeries,
     ) -> RemovedDuplicates<'_> {
+        self.record_arrival(&batch.tenant, sender);
         let shipped = match self.shipped_query(state, sender, batch, skipped) {
             Some(query) => shipped::by_hash(sender.shipped.read(query).await),
             None => ShippedChunks::new(),
         };
         self.filter(state, (sender, &shipped), batch, skipped)
+    }
+
+    fn record_arrival(&self, tenant: &TenantId, sender: HaSender<'_>) {
+        let mut tenants = self.tenants.lock();
+        let ha = tenants.entry(tenant.clone()).or_default();
+        let number = ha.number(ServerId::of(sender.server));
+        ha.last_batches.record(sender.pair, number, sender.now_ms);
     }
 
     fn filter(
@@ -132,7 +142,6 @@ impl HaDeduplicator {
             ha.summaries.clear();
         }
         (ha.term, ha.failures) = (state.term, ticket.failures());
-        ha.last_batches.insert(server, sender.now_ms);
         ha.prune(tenant);
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
@@ -161,15 +170,14 @@ impl HaDeduplicator {
                 if sample.time.unsigned_abs() >= MAX_TIME.unsigned_abs() {
                     return true;
                 }
-                let is_accepted = summary.accept(server, sample, &stored);
+                let mut is_accepted = summary.accept(server, sample, &stored);
+                if is_stale(sample.value) {
+                    let markers = &mut ha.dropped_markers;
+                    is_accepted |=
+                        markers.record((hash, &mut *summary), (sender, server), sample.time);
+                }
                 if is_accepted {
                     in_flight.push(hash, sample);
-                } else if is_stale(sample.value)
-                    && sample.time > summary.newest()
-                    && let Some(wait) = summary.marker_wait()
-                {
-                    let marker = DroppedMarker::new(sender, sample.time, wait.period);
-                    ha.dropped_markers.insert(hash, marker);
                 }
                 is_accepted
             });
@@ -279,6 +287,7 @@ impl HaTenant {
     fn number(&mut self, server: ServerId) -> u16 {
         self.numbers.assign(server).unwrap_or_else(|| {
             self.summaries.clear();
+            self.dropped_markers = DroppedMarkers::default();
             self.numbers = ServerNumbers(HashMap::from([(server, 1)]));
             1
         })

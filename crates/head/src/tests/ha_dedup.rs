@@ -18,6 +18,7 @@ use crate::{
 const SECOND: i64 = 1_000;
 const A: u64 = 0xa;
 const B: u64 = 0xb;
+const PAIR: u64 = 1;
 
 /// The blocks of a partition that has never moved.
 impl ShippedSamples for Vec<EncodedSeries> {
@@ -32,8 +33,13 @@ impl ShippedSamples for Vec<EncodedSeries> {
 
 impl Fixture {
     async fn send_batch(&self, server: u64, batch: WriteBatch) -> Result<AppendOutcome> {
+        self.send_from(PAIR, server, batch).await
+    }
+
+    async fn send_from(&self, pair: u64, server: u64, batch: WriteBatch) -> Result<AppendOutcome> {
         let context = AppendContext {
             ha_server: Some(server),
+            ha_pair: pair,
             shipped: &Vec::<EncodedSeries>::new(),
             memory: None,
         };
@@ -229,6 +235,68 @@ async fn dropped_marker_is_discarded_if_the_series_continues() {
     }
 }
 
+#[tokio::test]
+async fn marker_is_stored_if_the_server_of_the_newest_sample_has_stopped() {
+    let fixture = Fixture::new(9).await;
+    for (server, seconds) in [(A, 0), (B, 5), (A, 15), (B, 20), (A, 30), (B, 35)] {
+        fixture.send(server, seconds).await.unwrap();
+    }
+    fixture.send_marker(B, 50).await;
+    fixture.pass_periods(4, &[A, B]).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30], "server A is only slow");
+    fixture.pass_periods(3, &[B]).await;
+    assert_eq!(fixture.seconds(), [0, 15, 30, 50]);
+}
+
+/// Returns a batch of a second series.
+fn unrelated_scrape() -> WriteBatch {
+    floats("unrelated", &[(T0, 1.0)])
+}
+
+#[tokio::test]
+async fn dropped_marker_survives_a_failed_write() {
+    for other_marker in [None, Some(25), Some(50)] {
+        let fixture = with_dropped_marker().await;
+        let mut failing = Box::pin(fixture.send_batch(A, unrelated_scrape()));
+        assert!(poll!(&mut failing).is_pending());
+        drop(failing);
+        if let Some(seconds) = other_marker {
+            fixture.send_marker(B, seconds).await;
+        }
+        fixture.pass_periods(if other_marker.is_some() { 1 } else { 3 }, &[A]).await;
+        assert!(fixture.seconds().contains(&45), "marker of server B: {other_marker:?}");
+    }
+}
+
+#[tokio::test]
+async fn due_marker_is_retried_after_its_append_has_failed() {
+    let fixture = with_dropped_marker().await;
+    fixture.send_marker(B, 25).await;
+    fixture.clock.advance(Duration::from_secs(30));
+    let mut failing = Box::pin(fixture.partition.store_dropped_markers());
+    assert!(poll!(&mut failing).is_pending());
+    drop(failing);
+    // The log has not applied the first attempt, because this task has not yielded.
+    fixture.clock.advance(Duration::from_secs(30));
+    fixture.partition.store_dropped_markers().await.unwrap();
+    assert_eq!(fixture.seconds(), [0, 15, 30, 45]);
+}
+
+#[tokio::test]
+async fn server_of_another_pair_does_not_count_as_the_other_server() {
+    // A batch of an unknown pair may be from the other server.
+    for (pair, is_stored) in [(PAIR + 1, true), (PAIR, false), (0, false)] {
+        let fixture = with_dropped_marker().await;
+        for _ in 0..3 {
+            fixture.clock.advance(Duration::from_secs(30));
+            fixture.send(A, 0).await.unwrap();
+            fixture.send_from(pair, B, unrelated_scrape()).await.unwrap();
+            fixture.partition.store_dropped_markers().await.unwrap();
+        }
+        assert_eq!(fixture.seconds().contains(&45), is_stored, "pair {pair}");
+    }
+}
+
 /// A sender does not resend acknowledged samples, so a duplicate is acknowledged only once the
 /// original is durable.
 #[tokio::test]
@@ -283,7 +351,8 @@ async fn released_window_is_read_after_a_backlog_has_released_many_older_ones() 
         fixture.partition.release().await.unwrap();
     }
     let blocks = ReadDetector::default();
-    let context = AppendContext { ha_server: Some(B), shipped: &blocks, memory: None };
+    let context =
+        AppendContext { ha_server: Some(B), ha_pair: PAIR, shipped: &blocks, memory: None };
     fixture.partition.append(scrape(605).encode(), AppendLimits::default(), context).await.unwrap();
     assert!(blocks.was_read.into_inner(), "the sample was not compared with the blocks");
 }
@@ -298,7 +367,12 @@ async fn send_across_handover(before: &[i64], after: &[(u64, i64)]) -> (Vec<i64>
     old.hand_over(&new, HashRange::ALL);
     let earlier = ReadDetector { has_earlier_heads: true, ..ReadDetector::default() };
     for (server, seconds) in after {
-        let context = AppendContext { ha_server: Some(*server), shipped: &earlier, memory: None };
+        let context = AppendContext {
+            ha_server: Some(*server),
+            ha_pair: PAIR,
+            shipped: &earlier,
+            memory: None,
+        };
         let batch = scrape(*seconds).encode();
         new.partition.append(batch, AppendLimits::default(), context).await.unwrap();
     }

@@ -175,6 +175,7 @@ impl Cluster {
     async fn send(&self, server: usize, batch: WriteBatch) {
         let context = AppendContext {
             ha_server: Some(server as u64 + 1),
+            ha_pair: 1,
             shipped: &self.blocks,
             memory: None,
         };

@@ -34,6 +34,8 @@ struct State {
     seen: Vec<WriteBatch>,
     /// The HA replica hash of each received batch.
     servers: Vec<u64>,
+    /// The HA pair hash of each received batch.
+    pairs: Vec<u64>,
 }
 
 /// A fault that affects one append.
@@ -73,6 +75,11 @@ impl FakePartitions {
     /// Returns the HA replica hashes of the batches that a partition received since the last call.
     pub(super) fn servers(&self, partition: usize) -> Vec<u64> {
         std::mem::take(&mut self.0[partition].lock().servers)
+    }
+
+    /// Returns the HA pair hashes of the batches that a partition received since the last call.
+    pub(super) fn pairs(&self, partition: usize) -> Vec<u64> {
+        std::mem::take(&mut self.0[partition].lock().pairs)
     }
 
     /// Returns the data of one series in each partition that has it.
@@ -131,6 +138,7 @@ impl State {
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
         self.seen.push(batch.clone());
         self.servers.push(request.ha_server);
+        self.pairs.push(request.ha_pair);
         let mut out = AppendResponse::default();
         for (i, s) in batch.series.iter().enumerate() {
             if let SeriesId::Known(r) = &s.id

@@ -239,6 +239,17 @@ async fn ha_replicas_write_the_same_series() {
 }
 
 #[tokio::test]
+async fn ha_pairs_with_the_same_replica_names_are_distinguished() {
+    let harness = harness(LimitsPatch::default());
+    for (cluster, server) in [("eu", "a"), ("eu", "b"), ("us", "b")] {
+        let labels = [("__name__", "up"), ("cluster", cluster), ("prometheus_replica", server)];
+        harness.send(Protocol::V2, &Request::default().float(&labels, NOW, 1.0)).await;
+    }
+    let pairs = harness.fake.pairs(0);
+    assert!(matches!(pairs[..], [a, b, other] if a != 0 && a == b && b != other), "{pairs:?}");
+}
+
+#[tokio::test]
 async fn replica_labels_are_kept_when_deduplication_is_disabled() {
     let limits = LimitsPatch { ha_replica_labels: Some(Vec::new()), ..LimitsPatch::default() };
     let harness = harness(limits);

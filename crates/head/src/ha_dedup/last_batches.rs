@@ -1,0 +1,44 @@
+//! The time of each HA server's last batch, which shows whether the server has stopped.
+//!
+//! The pairs of a tenant often use the same replica names, so a server is identified by its pair and
+//! its number.
+
+use std::collections::HashMap;
+
+/// The pair of a server that the distributor has not identified.
+const UNKNOWN_PAIR: u64 = 0;
+/// Time after which a batch is forgotten, in milliseconds. It exceeds the longest period for which a
+/// dropped stale marker waits.
+const RETENTION_MS: i64 = 3_600_000;
+
+/// The arrival times of a tenant's last batches, by server number and pair. Times are in
+/// milliseconds since the Unix epoch.
+#[derive(Default)]
+pub(super) struct LastBatches(HashMap<u16, HashMap<u64, i64>>);
+
+impl LastBatches {
+    pub(super) fn record(&mut self, pair: u64, number: u16, now_ms: i64) {
+        self.0.entry(number).or_default().insert(pair, now_ms);
+    }
+
+    /// Returns whether the server has sent a batch after `since_ms`.
+    pub(super) fn has_sent(&self, pair: u64, number: u16, since_ms: i64) -> bool {
+        self.0.get(&number).and_then(|pairs| pairs.get(&pair)).is_some_and(|at| *at > since_ms)
+    }
+
+    /// Like [`LastBatches::has_sent`], but an unknown pair matches every pair.
+    pub(super) fn may_have_sent(&self, pair: u64, number: u16, since_ms: i64) -> bool {
+        if pair == UNKNOWN_PAIR {
+            return self.0.get(&number).is_some_and(|all| all.values().any(|at| *at > since_ms));
+        }
+        self.has_sent(pair, number, since_ms) || self.has_sent(UNKNOWN_PAIR, number, since_ms)
+    }
+
+    /// Forgets the servers that have been silent for a long time.
+    pub(super) fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|_, pairs| {
+            pairs.retain(|_, at| now_ms.saturating_sub(*at) < RETENTION_MS);
+            !pairs.is_empty()
+        });
+    }
+}
