@@ -59,8 +59,8 @@ impl ShippedSamples for NoShippedSamples {
         i64::MIN
     }
 
-    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
-        Box::pin(async { Vec::new() })
+    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 }
 
@@ -148,7 +148,7 @@ pub(crate) async fn append(
         let sender = HaSender { server, pair: ha_pair, now_ms: inner.clock.now_ms(), shipped };
         let removal =
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
-        duplicates = Some(removal.await);
+        duplicates = Some(removal.await?);
     }
     let is_unmodified = skipped.is_empty()
         && !admitted.has_removed_metadata

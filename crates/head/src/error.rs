@@ -93,6 +93,13 @@ pub enum HeadError {
          retry the request"
     )]
     HaOriginalLost,
+    /// The backlog of an HA server needs more reads of earlier samples than can run at once. The
+    /// sender must retry.
+    #[error(
+        "too many batches of HA backlogs are waiting to be compared with earlier samples; retry \
+         the request"
+    )]
+    HaReadsBusy,
     /// The exemplars that a read selects exceed its memory.
     #[error("the request selects too many exemplars: {0}; select fewer series or a shorter range")]
     TooManyExemplars(PoolExhausted),
@@ -138,9 +145,11 @@ impl HeadError {
             Self::TooManyExemplars(_) | Self::HandoverPending => ErrorKind::Unavailable,
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,
-            Self::HaOriginalLost | Self::MemoryInUse | Self::Ended(_) | Self::Stopped { .. } => {
-                ErrorKind::Unavailable
-            }
+            Self::HaOriginalLost
+            | Self::HaReadsBusy
+            | Self::MemoryInUse
+            | Self::Ended(_)
+            | Self::Stopped { .. } => ErrorKind::Unavailable,
         }
     }
 

@@ -21,8 +21,9 @@ use varve_wire::{convert, v1};
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::hosted::HostedReplica;
+use crate::read_limiter::ReadError;
 use crate::scope::blocking;
-use crate::shipped_reads::{MAX_READ_BYTES, ReadError};
+use crate::shipped_reads::MAX_READ_BYTES;
 
 /// Time after a split during which a sample may be a duplicate of a sample in an earlier head, in
 /// milliseconds. A duplicate follows its original by up to about half of the scrape interval.

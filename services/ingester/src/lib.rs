@@ -36,6 +36,7 @@ mod lookups;
 mod metrics;
 mod quarantine;
 mod reach;
+mod read_limiter;
 mod recovery;
 mod replicas;
 mod scope;

@@ -1,35 +1,21 @@
 //! Reads shipped samples from the bucket, so that the backlog of a lagging HA replica can be
 //! deduplicated after the head has released its time range. Samples that another head has not shipped
 //! yet are read from that head (`earlier_heads.rs`).
-//!
-//! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
-//! batch is appended anyway: a duplicate is better than a lost sample.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
 use futures::{FutureExt, TryStreamExt};
-use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 use varve_block::{BlockEntry, BlockReader, EncodedSeries, ReaderPool};
-use varve_head::{ShippedQuery, ShippedSamples};
-use varve_model::{
-    Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, WINDOW_MS, literal_pattern,
-};
+use varve_head::{HeadError, ShippedQuery, ShippedSamples};
+use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, WINDOW_MS, literal_pattern};
 
 use crate::Ingester;
 use crate::hosted::HostedReplica;
+use crate::read_limiter::{ReadError, ReadLimiter};
 use crate::series_handover::SeriesHandover;
 
-/// Timeout for one read, including its wait for a permit. It bounds the delay of an append.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a tenant's appends skip reads after one has failed.
-const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
-/// Maximum number of concurrent reads of blocks, and separately of earlier heads.
-const READ_CONCURRENCY: usize = 4;
 /// Maximum size of the chunks that one read returns, in bytes.
 pub(crate) const MAX_READ_BYTES: usize = 32 << 20;
 /// Time read before the requested range. It covers the previous sample at intervals of up to an hour.
@@ -37,26 +23,11 @@ const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
 /// Time read after the requested range, so that the head finds shipped samples beyond a gap.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
 
-pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
-
 /// The limits on an ingester's reads for HA deduplication.
 #[derive(Default)]
 pub(crate) struct ShippedReads {
-    blocks: ReadLimits,
-    heads: ReadLimits,
-}
-
-/// The limits on the reads from one kind of source.
-struct ReadLimits {
-    permits: Semaphore,
-    /// The tenants whose last read failed, with the time of the failure.
-    failed: Mutex<HashMap<TenantId, Instant>>,
-}
-
-impl Default for ReadLimits {
-    fn default() -> Self {
-        Self { permits: Semaphore::new(READ_CONCURRENCY), failed: Mutex::default() }
-    }
+    blocks: ReadLimiter,
+    heads: ReadLimiter,
 }
 
 /// The samples of a replica's series that are stored in blocks or in earlier heads.
@@ -73,7 +44,7 @@ impl ShippedSamples for EarlierSamples {
         self.earlier_heads_until
     }
 
-    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
+    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>, HeadError>> {
         self.read_all(query).boxed()
     }
 
@@ -97,61 +68,45 @@ impl EarlierSamples {
         }
     }
 
-    async fn read_all(&self, query: ShippedQuery) -> Vec<EncodedSeries> {
-        let (limits, tenant) = (&self.ingester.shipped_reads, &query.tenant);
+    async fn read_all(&self, query: ShippedQuery) -> Result<Vec<EncodedSeries>, HeadError> {
         let range = TimeRange::new(
             query.range.start.saturating_sub(READ_BEFORE_MS),
             query.range.end.saturating_add(READ_AFTER_MS),
         );
-        let read_blocks =
-            self.read_or_skip(&limits.blocks, tenant, self.read_blocks(&query, range));
+        let blocks = &self.ingester.shipped_reads.blocks;
+        let read_blocks = blocks.run(&query.tenant, self.read_blocks(&query, range).boxed());
         let (in_heads, in_blocks) = join(self.read_heads(&query, range), read_blocks).await;
+        let (in_heads, in_blocks) = (in_heads?, in_blocks?);
         if in_heads.is_none() || in_blocks.is_none() {
             self.ingester.metrics.unchecked_ha_batches.inc();
         }
-        in_heads.into_iter().chain(in_blocks).flatten().collect()
+        Ok(in_heads.into_iter().chain(in_blocks).flatten().collect())
+    }
+
+    /// Returns whether the batch's samples are too old to be current scrapes. The range of `query`
+    /// ends a few minutes after them.
+    fn is_backlog(&self, query: &ShippedQuery) -> bool {
+        query.range.end < self.ingester.clock.now_ms()
     }
 
     async fn read_heads(
         &self,
         query: &ShippedQuery,
         range: TimeRange,
-    ) -> Option<Vec<EncodedSeries>> {
+    ) -> Result<Option<Vec<EncodedSeries>>, HeadError> {
         let mut groups = self.ingester.earlier_groups(&self.hosted, query.tenant.as_str());
         groups.retain(|group| !group.has_shipped);
         if groups.is_empty() {
-            return Some(Vec::new());
+            return Ok(Some(Vec::new()));
         }
-        let limits = &self.ingester.shipped_reads.heads;
+        let limiter = &self.ingester.shipped_reads.heads;
         let read = async {
-            let _permit = limits.permits.acquire().await?;
-            self.ingester.read_heads(&groups, query, range).await
+            let permit = limiter.acquire(self.is_backlog(query)).await?;
+            let found = self.ingester.read_heads(&groups, query, range).await?;
+            permit.succeed();
+            Ok::<_, ReadError>(found)
         };
-        self.read_or_skip(limits, &query.tenant, read).await
-    }
-
-    /// Runs `read` with a timeout. Returns `None` if this read or a recent read has failed.
-    async fn read_or_skip(
-        &self,
-        ReadLimits { failed, .. }: &ReadLimits,
-        tenant: &TenantId,
-        read: impl Future<Output = Result<Vec<EncodedSeries>, ReadError>>,
-    ) -> Option<Vec<EncodedSeries>> {
-        let is_recent = |failure: &Instant| failure.elapsed() < FAILURE_BACKOFF;
-        if failed.lock().get(tenant).is_some_and(is_recent) {
-            return None;
-        }
-        let error = match timeout(READ_TIMEOUT, read).await {
-            Ok(Ok(series)) => return Some(series),
-            Ok(Err(error)) => error,
-            Err(_) => format!("timed out after {READ_TIMEOUT:?}").into(),
-        };
-        let mut failed = failed.lock();
-        failed.retain(|_, failure| is_recent(failure));
-        if failed.insert(tenant.clone(), Instant::now()).is_none() {
-            tracing::warn!(%tenant, partition = self.hosted.id, %error, "failed to read earlier samples; HA duplicates may be stored");
-        }
-        None
+        limiter.run(&query.tenant, read.boxed()).await
     }
 
     async fn read_blocks(
@@ -168,7 +123,7 @@ impl EarlierSamples {
         if !blocks.iter().any(|block| block.max_time > query.range.start) {
             return Ok(Vec::new());
         }
-        let _permit = self.ingester.shipped_reads.blocks.permits.acquire().await?;
+        let permit = self.ingester.shipped_reads.blocks.acquire(self.is_backlog(query)).await?;
         let (hashes, matchers): (Arc<[u64]>, _) = (hashes.into(), name_matchers(&query.series));
         // Each reader is used once, so caching pages would only cost memory.
         let pool = Arc::new(ReaderPool::new(0));
@@ -194,6 +149,7 @@ impl EarlierSamples {
                 found.extend(batch);
             }
         }
+        permit.succeed();
         Ok(found)
     }
 }

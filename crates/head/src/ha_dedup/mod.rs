@@ -104,19 +104,22 @@ struct InFlightGuard<'a> {
 
 impl HaDeduplicator {
     /// Removes duplicates from `batch`, and adds the series that become empty to `skipped`.
+    ///
+    /// # Errors
+    /// Returns the error of [`ShippedSamples::read`]. The batch is then unchanged.
     pub(crate) async fn remove_duplicates(
         &self,
         state: &RwLock<State>,
         sender: HaSender<'_>,
         batch: &mut WriteBatch,
         skipped: &mut SkippedSeries,
-    ) -> RemovedDuplicates<'_> {
+    ) -> Result<RemovedDuplicates<'_>> {
         self.record_arrival(&batch.tenant, sender);
         let shipped = match self.shipped_query(state, sender, batch, skipped) {
-            Some(query) => shipped::by_hash(sender.shipped.read(query).await),
+            Some(query) => shipped::by_hash(sender.shipped.read(query).await?),
             None => ShippedChunks::new(),
         };
-        self.filter(state, (sender, &shipped), batch, skipped)
+        Ok(self.filter(state, (sender, &shipped), batch, skipped))
     }
 
     fn record_arrival(&self, tenant: &TenantId, sender: HaSender<'_>) {

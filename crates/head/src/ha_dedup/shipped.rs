@@ -13,6 +13,7 @@ use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, find, points};
+use crate::Result;
 use crate::buffer::Buffer;
 use crate::kind::Kind;
 use crate::sealed::Files;
@@ -35,7 +36,10 @@ pub trait ShippedSamples: Sync {
 
     /// Returns the chunks of the requested series in and around the requested range. A series may
     /// appear more than once. The result is incomplete if blocks cannot be read in time.
-    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>>;
+    ///
+    /// # Errors
+    /// [`crate::HeadError::HaReadsBusy`] if the samples can be read later.
+    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>>;
 
     /// Returns a future that waits for the handover of the tenant's series, if the handover was
     /// pending when the append started. A series that seems new may then be a moved series. The

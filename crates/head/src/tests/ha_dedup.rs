@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, poll};
 use varve_block::EncodedSeries;
-use varve_model::{HashRange, TimeRange, WINDOW_MS, stale_nan};
+use varve_model::{ErrorKind, HashRange, TimeRange, WINDOW_MS, stale_nan};
 use varve_wire::batch::WriteBatch;
 
 use super::harness::{Fixture, T0, exemplar, floats, push, tenant, unlimited, value};
@@ -26,8 +26,9 @@ impl ShippedSamples for Vec<EncodedSeries> {
         i64::MIN
     }
 
-    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
-        ready(self.iter().filter(|s| query.series.contains(&s.labels)).cloned().collect()).boxed()
+    fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>> {
+        let found = self.iter().filter(|s| query.series.contains(&s.labels));
+        ready(Ok(found.cloned().collect())).boxed()
     }
 }
 
@@ -326,6 +327,7 @@ async fn duplicate_is_acknowledged_only_if_the_original_is_durable() {
 #[derive(Default)]
 struct ReadDetector {
     has_earlier_heads: bool,
+    is_busy: bool,
     was_read: AtomicBool,
 }
 
@@ -334,9 +336,9 @@ impl ShippedSamples for ReadDetector {
         if self.has_earlier_heads { i64::MAX } else { i64::MIN }
     }
 
-    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Vec<EncodedSeries>> {
+    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>> {
         self.was_read.store(true, Ordering::Relaxed);
-        ready(Vec::new()).boxed()
+        ready(if self.is_busy { Err(HeadError::HaReadsBusy) } else { Ok(Vec::new()) }).boxed()
     }
 }
 
@@ -355,6 +357,17 @@ async fn released_window_is_read_after_a_backlog_has_released_many_older_ones() 
         AppendContext { ha_server: Some(B), ha_pair: PAIR, shipped: &blocks, memory: None };
     fixture.partition.append(scrape(605).encode(), AppendLimits::default(), context).await.unwrap();
     assert!(blocks.was_read.into_inner(), "the sample was not compared with the blocks");
+}
+
+#[tokio::test]
+async fn batch_is_not_stored_while_its_source_of_earlier_samples_is_busy() {
+    let fixture = Fixture::new(1).await;
+    let busy = ReadDetector { has_earlier_heads: true, is_busy: true, ..ReadDetector::default() };
+    let context = AppendContext { ha_server: Some(B), ha_pair: PAIR, shipped: &busy, memory: None };
+    let result = fixture.partition.append(scrape(5).encode(), AppendLimits::default(), context);
+    assert_eq!(result.await.unwrap_err().kind(), ErrorKind::Unavailable);
+    fixture.send(B, 20).await.unwrap();
+    assert_eq!(fixture.seconds(), [20]);
 }
 
 /// Sends `before` from server A to one head, hands the series over, and sends `after` to the new

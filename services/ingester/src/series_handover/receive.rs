@@ -21,8 +21,8 @@ use super::HandoverFrames;
 use crate::Ingester;
 use crate::error::Result;
 use crate::hosted::HostedReplica;
+use crate::read_limiter::ReadError;
 use crate::scope::paced;
-use crate::shipped_reads::ReadError;
 
 /// Timeout for a group to start its response, and for each frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

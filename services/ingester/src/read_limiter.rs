@@ -1,0 +1,183 @@
+//! Limits the reads of earlier samples for HA deduplication, and distinguishes a busy source from a
+//! failed one.
+//!
+//! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
+//! batch is appended anyway: a duplicate is better than a lost sample. A backlog can also need more
+//! reads than a healthy source delivers. Its batches are then retried instead.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::{Instant, sleep, timeout};
+use varve_head::HeadError;
+use varve_model::TenantId;
+
+/// Timeout for one read, including its wait for a permit. It bounds the delay of an append.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait of a backlog for a permit while other reads succeed. It leaves most of
+/// [`READ_TIMEOUT`] for the read itself.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a tenant's appends skip reads after one has failed.
+const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
+/// Maximum number of concurrent reads.
+const READ_CONCURRENCY: usize = 4;
+
+pub(crate) type ReadError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The limits on the reads from one kind of source.
+pub(crate) struct ReadLimiter {
+    permits: Semaphore,
+    /// Notified whenever a read with a permit succeeds.
+    successes: watch::Sender<()>,
+    /// The tenants whose last read failed, with the time of the failure.
+    failed: watch::Sender<HashMap<TenantId, Instant>>,
+}
+
+/// The permit of one read.
+pub(crate) struct ReadPermit<'a> {
+    successes: &'a watch::Sender<()>,
+    _permit: SemaphorePermit<'a>,
+}
+
+/// The error of a read that was not started, because its source is healthy but busy.
+#[derive(Debug, thiserror::Error)]
+#[error("too many concurrent reads")]
+struct SourceBusy;
+
+impl Default for ReadLimiter {
+    fn default() -> Self {
+        Self {
+            permits: Semaphore::new(READ_CONCURRENCY),
+            successes: watch::Sender::new(()),
+            failed: watch::Sender::new(HashMap::new()),
+        }
+    }
+}
+
+impl ReadLimiter {
+    /// Runs `read` with a timeout. Returns `None` if the read fails, or as soon as another read of
+    /// the tenant has failed recently.
+    ///
+    /// # Errors
+    /// `HaReadsBusy` if `read` returns the error of [`ReadLimiter::acquire`] for a busy source.
+    pub(crate) async fn run<T>(
+        &self,
+        tenant: &TenantId,
+        read: BoxFuture<'_, Result<T, ReadError>>,
+    ) -> Result<Option<T>, HeadError> {
+        let result = tokio::select! {
+            biased;
+            () = self.wait_for_failure(tenant) => return Ok(None),
+            result = timeout(READ_TIMEOUT, read) => result,
+        };
+        let error: ReadError = match result {
+            Ok(Ok(found)) => return Ok(Some(found)),
+            Ok(Err(error)) if error.is::<SourceBusy>() => return Err(HeadError::HaReadsBusy),
+            Ok(Err(error)) => error,
+            Err(_) => format!("timed out after {READ_TIMEOUT:?}").into(),
+        };
+        self.failed.send_modify(|failed| {
+            failed.retain(|_, failure| is_recent(failure));
+            if failed.insert(tenant.clone(), Instant::now()).is_none() {
+                tracing::warn!(%tenant, %error, "failed to read earlier samples; HA duplicates may be stored");
+            }
+        });
+        Ok(None)
+    }
+
+    /// Waits for a permit. Call this within [`ReadLimiter::run`].
+    ///
+    /// # Errors
+    /// Fails only for a backlog, if the wait exceeds [`QUEUE_TIMEOUT`] while other reads succeed.
+    pub(crate) async fn acquire(&self, is_backlog: bool) -> Result<ReadPermit<'_>, ReadError> {
+        let mut successes = self.successes.subscribe();
+        let busy = async move {
+            sleep(QUEUE_TIMEOUT).await;
+            // The limiter owns the sender, so the channel is never closed.
+            let _ = successes.changed().await;
+        };
+        tokio::select! {
+            biased;
+            () = busy, if is_backlog => Err(SourceBusy.into()),
+            permit = self.permits.acquire() => {
+                Ok(ReadPermit { successes: &self.successes, _permit: permit? })
+            }
+        }
+    }
+
+    async fn wait_for_failure(&self, tenant: &TenantId) {
+        let mut failed = self.failed.subscribe();
+        let _ = failed.wait_for(|failed| failed.get(tenant).is_some_and(is_recent)).await;
+    }
+}
+
+impl ReadPermit<'_> {
+    /// Records that the read has succeeded, and releases the permit.
+    pub(crate) fn succeed(self) {
+        self.successes.send_replace(());
+    }
+}
+
+fn is_recent(failure: &Instant) -> bool {
+    failure.elapsed() < FAILURE_BACKOFF
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::{join, join_all};
+
+    use super::*;
+
+    const FAST: Duration = Duration::from_millis(400);
+    const HANGING: Duration = Duration::from_secs(3_600);
+
+    /// Runs a read that takes `duration`. Returns whether it has succeeded, or `None` if the batch
+    /// must be retried.
+    async fn read(limiter: &ReadLimiter, duration: Duration, is_backlog: bool) -> Option<bool> {
+        let read = async {
+            let permit = limiter.acquire(is_backlog).await?;
+            sleep(duration).await;
+            permit.succeed();
+            Ok::<(), ReadError>(())
+        };
+        let tenant = TenantId::anonymous();
+        let result = limiter.run(&tenant, Box::pin(read)).await;
+        result.ok().map(|found| found.is_some())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_backlog_is_retried_until_all_reads_have_succeeded() {
+        let (limiter, mut remaining) = (ReadLimiter::default(), 60);
+        while remaining > 0 {
+            let results = join_all((0..remaining).map(|_| read(&limiter, FAST, true))).await;
+            assert!(!results.contains(&Some(false)), "a read was skipped: {results:?}");
+            assert!(results.contains(&Some(true)), "the backlog makes no progress");
+            remaining = results.iter().filter(|result| result.is_none()).count();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn current_samples_are_never_refused() {
+        let limiter = ReadLimiter::default();
+        let results = join_all((0..60).map(|_| read(&limiter, FAST, false))).await;
+        assert!(!results.contains(&None), "{results:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hanging_source_delays_all_batches_until_the_first_timeout() {
+        let (limiter, started) = (ReadLimiter::default(), Instant::now());
+        let first = join_all((0..60).map(|_| read(&limiter, HANGING, true)));
+        let later = async {
+            sleep(READ_TIMEOUT / 2).await;
+            read(&limiter, HANGING, true).await
+        };
+        assert_eq!(join(first, later).await, (vec![Some(false); 60], Some(false)));
+        assert!(started.elapsed() < READ_TIMEOUT + FAST);
+
+        assert_eq!(read(&limiter, FAST, true).await, Some(false));
+        sleep(FAILURE_BACKOFF).await;
+        assert_eq!(read(&limiter, FAST, true).await, Some(true));
+    }
+}
