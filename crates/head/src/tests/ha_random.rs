@@ -130,7 +130,7 @@ impl Pair {
     /// Checks that `stored` has each of the `delivered` scrapes once, and no counter reset.
     ///
     /// `guesses` is the number of new leaders that had no data from which to measure the interval.
-    /// As the known limitations state, each may add one sample per server. None may lose a sample.
+    /// As the HA guide states, each may add one sample per server. None may lose a sample.
     fn check(&self, stored: &[Point], delivered: &[Point], guesses: usize) {
         let percent = |percent: i64| self.interval * percent / 100;
         for two in stored.windows(2) {
