@@ -15,7 +15,7 @@ const MAX_INLINE_MESSAGE: usize = 2 << 20;
 const MIN_DEFAULT_SIZE: ByteSize = ByteSize(24 << 20);
 
 /// The memory for the bodies, parameters, syntax trees and matchers of all requests other than
-/// writes. Clones share the memory.
+/// writes, and for the send buffers of responses. Clones share the memory.
 #[derive(Clone, Debug)]
 pub struct RequestPool(MemoryPool);
 
@@ -33,6 +33,16 @@ impl RequestPool {
     /// Returns the maximum memory of one request in bytes. The rest remains for other tenants.
     pub fn request_limit(&self) -> usize {
         usize::try_from(self.0.limit() / 4 * 3).unwrap_or(usize::MAX)
+    }
+
+    /// Reserves `bytes` of the share of `tenant` until the lease is dropped.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if the share is exhausted.
+    pub fn reserve(&self, tenant: &str, bytes: usize) -> Result<Lease, Error> {
+        let lease = self.0.tenant(tenant).lease();
+        resize_lease(&lease, bytes)?;
+        Ok(lease)
     }
 
     /// Returns an empty account for a request of `tenant`. Its charges fail with `Unavailable` while

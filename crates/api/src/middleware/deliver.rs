@@ -5,6 +5,8 @@
 //!
 //! The body holds query memory until it is dropped. The task drops the body and aborts the response
 //! if the client stops reading, or if the client reads slowly while query memory is scarce.
+//!
+//! Encoded chunks count as request memory until they have been sent.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,19 +16,25 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::{Next, map_response_with_state};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use http::Version;
+use http::header::CONTENT_ENCODING;
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-use varve_model::TenantId;
+use varve_model::{Error, TenantId};
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace;
 use varve_service::{RequestPool, ResponseMemory};
 
+use crate::request::peer::Peer;
 use crate::request::scope::RequestScope;
 use crate::response::chunks::{self, Chunk, Chunks};
+use crate::response::envelope::ApiError;
+use crate::response::grpc;
 use crate::response::offload::offload;
+use crate::response::send_buffer::{SendBuffer, hold_small_body};
 use crate::response::streaming::MAX_SMALL_BODY;
 
 /// Read rate below which a client falls behind, in bytes per second.
@@ -76,9 +84,11 @@ impl Delivery {
     /// Returns gRPC routes whose responses are delivered like large HTTP responses.
     ///
     /// This applies to each response with a [`TenantId`] extension. That tenant is charged for the
-    /// CPU time. An optional [`ResponseMemory`] extension describes the memory of the response.
-    pub fn wrap_grpc(self, routes: Router) -> Router {
-        routes.layer(map_response_with_state(Arc::new(self), deliver_grpc))
+    /// CPU time, and for the send buffer in `requests`. The call fails with `UNAVAILABLE` if the
+    /// buffer does not fit. An optional [`ResponseMemory`] extension describes the memory of the
+    /// response.
+    pub fn wrap_grpc(self, routes: Router, requests: RequestPool) -> Router {
+        routes.layer(map_response_with_state((Arc::new(self), requests), deliver_grpc))
     }
 
     fn count_aborted(&self, reason: &str) {
@@ -97,6 +107,9 @@ pub(crate) async fn mark_large(mut response: Response) -> Response {
 /// Moves a large body to a background task. If that task ends before the last chunk, the response
 /// is aborted, so a client cannot mistake a partial response for a complete one.
 ///
+/// Replaces a response with a 503 if its send buffer does not fit into the request pool. A small
+/// HTTP/1 response needs no reservation, because a connection has only one at a time.
+///
 /// Also creates the request's [`RequestScope`], whose memory covers the body until it has been sent.
 pub(crate) async fn deliver(
     State((delivery, requests)): State<(Arc<Delivery>, RequestPool)>,
@@ -104,20 +117,46 @@ pub(crate) async fn deliver(
     next: Next,
 ) -> Response {
     let connection = request.extensions_mut().remove();
-    let scope = RequestScope::new(requests);
+    let client = request.extensions().get::<Peer>().map(|peer| peer.address);
+    let is_multiplexed = request.version() >= Version::HTTP_2;
+    let scope = RequestScope::new(requests.clone());
     request.extensions_mut().insert(Arc::clone(&scope));
     let mut response = scope.run(next.run(request)).await;
-    if response.extensions().get::<LargeBody>().is_none() {
+    let is_large = response.extensions().get::<LargeBody>().is_some();
+    if !is_large && !is_multiplexed {
         return response;
     }
-    let (transfer, body) = Transfer::new(delivery, &mut response, connection);
+    // Without a tenant, each client has its own share, so that no client can block `/metrics`.
+    let share = match (scope.tenant(), client) {
+        ("", Some(address)) => address.to_string(),
+        (tenant, _) => tenant.to_owned(),
+    };
+    let refuse = |error: Error| ApiError::from(error).into_response();
+    if !is_large {
+        let (head, body) = response.into_parts();
+        let body = hold_small_body(body, &requests, &share).await;
+        return body.map_or_else(refuse, |body| Response::from_parts(head, body));
+    }
+    let is_compressed = response.headers().contains_key(CONTENT_ENCODING);
+    let buffer = match SendBuffer::new(&requests, &share, is_compressed) {
+        Ok(buffer) => buffer,
+        Err(error) => return refuse(error),
+    };
+    let (transfer, body) = Transfer::new(delivery, &mut response, buffer, connection);
     tokio::spawn(trace::inherit(async move { transfer.run(body, scope.cpu_share()).await }));
     response
 }
 
-async fn deliver_grpc(State(delivery): State<Arc<Delivery>>, mut response: Response) -> Response {
+async fn deliver_grpc(
+    State((delivery, requests)): State<(Arc<Delivery>, RequestPool)>,
+    mut response: Response,
+) -> Response {
     if let Some(tenant) = response.extensions_mut().remove::<TenantId>() {
-        let (transfer, body) = Transfer::new(delivery, &mut response, None);
+        let buffer = match SendBuffer::new(&requests, tenant.as_str(), false) {
+            Ok(buffer) => buffer,
+            Err(error) => return grpc::error_response(&ApiError::from(error)),
+        };
+        let (transfer, body) = Transfer::new(delivery, &mut response, buffer, None);
         tokio::spawn(trace::inherit(transfer.run(body, CpuShare::of(tenant.as_str()))));
     }
     response
@@ -127,6 +166,7 @@ async fn deliver_grpc(State(delivery): State<Arc<Delivery>>, mut response: Respo
 struct Transfer {
     delivery: Arc<Delivery>,
     client: mpsc::Sender<Chunk>,
+    buffer: SendBuffer,
     connection: Option<CloseConnection>,
     memory: Option<ResponseMemory>,
     /// Time by which the client is behind [`MIN_READ_RATE`].
@@ -139,12 +179,13 @@ impl Transfer {
     fn new(
         delivery: Arc<Delivery>,
         response: &mut Response,
+        buffer: SendBuffer,
         connection: Option<CloseConnection>,
     ) -> (Self, Body) {
         let memory = response.extensions_mut().remove();
         let (client, receiver) = mpsc::channel(1);
         let body = std::mem::replace(response.body_mut(), chunks::join(receiver));
-        (Self { delivery, client, connection, memory, lag: Duration::ZERO }, body)
+        (Self { delivery, client, buffer, connection, memory, lag: Duration::ZERO }, body)
     }
 
     async fn run(mut self, body: Body, share: CpuShare) {
@@ -175,10 +216,14 @@ impl Transfer {
 
     /// Waits until the client accepts a chunk. Returns false if the client disconnected or the
     /// response was aborted.
-    async fn send(&mut self, chunk: Chunk) -> bool {
+    async fn send(&mut self, mut chunk: Chunk) -> bool {
         let allowance = Duration::from_secs_f64(chunk.bytes.len() as f64 / MIN_READ_RATE);
         let started = Instant::now();
-        let mut sending = pin!(self.client.send(chunk));
+        let (buffer, client) = (&self.buffer, &self.client);
+        let mut sending = pin!(async move {
+            chunk.bytes = buffer.hold(chunk.bytes).await;
+            client.send(chunk).await
+        });
         loop {
             let sent = timeout(STALL_POLL_INTERVAL, &mut sending).await;
             let waited = started.elapsed();

@@ -41,7 +41,8 @@ impl RequestScope {
         }
     }
 
-    fn tenant(&self) -> &str {
+    /// Returns the tenant of the request, which is empty for a route without a tenant.
+    pub(crate) fn tenant(&self) -> &str {
         self.tenant.get().map_or("", TenantId::as_str)
     }
 

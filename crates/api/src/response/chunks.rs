@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 
 /// Maximum size of a chunk, in bytes. The allocator serves buffers above 84 KiB from 4 MiB pages per
 /// thread, which would keep much more memory resident.
-const CHUNK_SIZE: usize = 64 << 10;
+pub(super) const CHUNK_SIZE: usize = 64 << 10;
 
 /// A part of a body.
 #[derive(Default)]
 pub(crate) struct Chunk {
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) bytes: Bytes,
     pub(crate) is_last: bool,
     /// The trailers after the last chunk, which hold the status of a gRPC call.
     trailers: Option<HeaderMap>,
@@ -42,9 +42,9 @@ impl Chunks {
     ///
     /// The data is copied, because a slice would keep a large frame allocated after an abort.
     pub(crate) async fn next(&mut self) -> Chunk {
-        let mut chunk = Chunk { bytes: Vec::with_capacity(CHUNK_SIZE), ..Chunk::default() };
-        while chunk.bytes.len() < CHUNK_SIZE && !chunk.is_last && self.error.is_none() {
-            let ready = match (self.rest.is_empty(), chunk.bytes.is_empty()) {
+        let (mut chunk, mut bytes) = (Chunk::default(), Vec::<u8>::with_capacity(CHUNK_SIZE));
+        while bytes.len() < CHUNK_SIZE && !chunk.is_last && self.error.is_none() {
+            let ready = match (self.rest.is_empty(), bytes.is_empty()) {
                 (false, _) => Some(Some(Ok(Frame::data(std::mem::take(&mut self.rest))))),
                 (true, true) => Some(self.body.frame().await),
                 (true, false) => self.body.frame().now_or_never(),
@@ -52,8 +52,8 @@ impl Chunks {
             let Some(frame) = ready else { break };
             match frame.map(|frame| frame.map(Frame::into_data)) {
                 Some(Ok(Ok(mut data))) => {
-                    self.rest = data.split_off(data.len().min(CHUNK_SIZE - chunk.bytes.len()));
-                    chunk.bytes.extend_from_slice(&data);
+                    self.rest = data.split_off(data.len().min(CHUNK_SIZE - bytes.len()));
+                    bytes.extend_from_slice(&data);
                 }
                 Some(Ok(Err(trailers))) => {
                     chunk.trailers = trailers.into_trailers().ok();
@@ -63,7 +63,7 @@ impl Chunks {
                 None => chunk.is_last = true,
             }
         }
-        chunk
+        Chunk { bytes: Bytes::from(bytes), ..chunk }
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn join(receiver: mpsc::Receiver<Chunk>) -> Body {
         let Some(Chunk { bytes, is_last, trailers }) = receiver.recv().await else {
             return Err(io::Error::other("the response was aborted"));
         };
-        let frames = once(Frame::data(Bytes::from(bytes))).chain(trailers.map(Frame::trailers));
+        let frames = once(Frame::data(bytes)).chain(trailers.map(Frame::trailers));
         let frames: Vec<io::Result<Frame<Bytes>>> = frames.map(Ok).collect();
         Ok(Some((stream::iter(frames), (!is_last).then_some(receiver))))
     });

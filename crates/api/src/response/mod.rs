@@ -2,7 +2,9 @@
 
 pub(crate) mod chunks;
 pub(crate) mod envelope;
+pub(crate) mod grpc;
 pub(crate) mod json;
 pub(crate) mod list;
 pub(crate) mod offload;
+pub(crate) mod send_buffer;
 pub(crate) mod streaming;

@@ -128,7 +128,7 @@ async fn grpc_response_is_encoded_off_the_runtime_and_keeps_its_trailers() {
         std::future::ready(response)
     };
     let delivery = Delivery::new(NEVER, &Registry::new()).unwrap();
-    let routes = delivery.wrap_grpc(Router::new().fallback(respond));
+    let routes = delivery.wrap_grpc(Router::new().fallback(respond), RequestPool::default());
     let response = routes.oneshot(Request::new(Body::empty())).await.unwrap();
     let received = BodyExt::collect(response.into_body()).await.unwrap();
     assert_eq!(received.trailers().unwrap()["grpc-status"], "14");

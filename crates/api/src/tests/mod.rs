@@ -16,6 +16,7 @@ mod ops;
 mod query;
 mod read;
 mod reference;
+mod send_buffers;
 mod series;
 mod status;
 mod tenant;

@@ -124,8 +124,9 @@ pub(crate) struct ServerConfig {
     /// `max_request_bytes` may be lower.
     pub max_write_body: ByteSize,
     /// Maximum memory for the bodies, parameters, syntax trees and regular expressions of in-flight
-    /// requests other than writes. The first 128KiB of each request do not count. Requests over the
-    /// limit fail with 503. A request that needs more than three quarters of it fails with 413.
+    /// requests other than writes, and for the send buffers of responses. The first 128KiB of each
+    /// request do not count. Requests over the limit fail with 503. A request that needs more than
+    /// three quarters of it fails with 413.
     pub max_inflight_request_bytes: ByteSize,
     /// Name of the HTTP header that specifies the tenant. `X-Scope-OrgID` and `THANOS-TENANT` are
     /// always accepted too. A request fails with 400 if these headers or its path specify different

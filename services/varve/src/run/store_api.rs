@@ -36,8 +36,9 @@ pub(super) fn start(
     shared: &SharedDeps,
 ) -> Result<(), Failure> {
     let tenants = Arc::clone(&shared.tenants);
-    let endpoint = Endpoint::new(querier, rules, tenants, requests, &shared.config.federation)?;
-    let routes = Routes::from(delivery.wrap_grpc(endpoint.routes().into_axum_router()));
+    let federation = &shared.config.federation;
+    let endpoint = Endpoint::new(querier, rules, tenants, requests.clone(), federation)?;
+    let routes = Routes::from(delivery.wrap_grpc(endpoint.routes().into_axum_router(), requests));
     let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");

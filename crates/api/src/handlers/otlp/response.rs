@@ -8,7 +8,6 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Full};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 use serde::Serialize;
 use varve_model::Error;
@@ -16,9 +15,7 @@ use varve_otlp::{Encoding, messages};
 use varve_service::WriteFailure;
 
 use crate::response::envelope::{ApiError, retry_after};
-
-/// Characters that are percent-encoded in the `grpc-message` header.
-const GRPC_MESSAGE_ESCAPES: &AsciiSet = &CONTROLS.add(b'%');
+use crate::response::grpc::{error_response, status_code};
 
 /// The error of a failed export request, with the suggested retry delay.
 pub(super) struct ExportError {
@@ -50,7 +47,7 @@ pub(super) fn http(result: ExportResult, encoding: Encoding) -> Response {
     match result {
         Ok(response) => message(StatusCode::OK, &response, encoding),
         Err(ExportError { error, retry_after: after }) => {
-            let code = grpc_code(error.status);
+            let code = status_code(error.status);
             let status = messages::Status { code: i32::from(code), message: error.message };
             retry_after(message(error.status, &status, encoding), after)
         }
@@ -74,41 +71,18 @@ fn message(
 
 /// Builds a gRPC response. The status is sent in trailers on success, and in headers on error.
 pub(super) fn grpc(result: ExportResult) -> Response {
-    let mut status = HeaderMap::new();
-    let mut response = match result {
-        Ok(response) => {
-            let mut frame = vec![0; 5];
-            frame.extend(response.encode_to_vec());
-            let length = (frame.len() - 5) as u32;
-            frame[1..5].copy_from_slice(&length.to_be_bytes());
-            status.insert("grpc-status", HeaderValue::from_static("0"));
-            let body = Full::new(Bytes::from(frame));
-            Response::new(Body::new(body.with_trailers(async { Some(Ok(status)) })))
-        }
-        Err(ExportError { error, .. }) => {
-            status.insert("grpc-status", HeaderValue::from(grpc_code(error.status)));
-            let text = utf8_percent_encode(&error.message, GRPC_MESSAGE_ESCAPES).to_string();
-            if let Ok(text) = HeaderValue::from_str(&text) {
-                status.insert("grpc-message", text);
-            }
-            let mut response = Response::new(Body::empty());
-            *response.headers_mut() = status;
-            response
-        }
+    let message = match result {
+        Ok(message) => message,
+        Err(ExportError { error, .. }) => return error_response(&error),
     };
+    let mut frame = vec![0; 5];
+    frame.extend(message.encode_to_vec());
+    let length = (frame.len() - 5) as u32;
+    frame[1..5].copy_from_slice(&length.to_be_bytes());
+    let mut status = HeaderMap::new();
+    status.insert("grpc-status", HeaderValue::from_static("0"));
+    let body = Full::new(Bytes::from(frame)).with_trailers(async { Some(Ok(status)) });
+    let mut response = Response::new(Body::new(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
-}
-
-/// Maps an HTTP status to a gRPC code. Exporters retry code 14 (`UNAVAILABLE`).
-fn grpc_code(status: StatusCode) -> u16 {
-    match status.as_u16() {
-        401 => 16,
-        404 => 5,
-        408 | 503 => 14,
-        415 => 12,
-        429 => 8,
-        400..=499 => 3,
-        _ => 13,
-    }
 }
