@@ -15,6 +15,10 @@ use prost::Message;
 
 use super::sampling::FREQUENCY;
 
+/// The functions to which a signal handler returns. The `pprof` crate removes only one caller of its
+/// handler, which can be the wrapper of that handler.
+const SIGNAL_TRAMPOLINES: &[&str] = &["__restore_rt", "__kernel_rt_sigreturn", "_sigtramp"];
+
 /// A profile. All strings in it are indexes into `string_table`.
 #[derive(Message)]
 struct Profile {
@@ -151,7 +155,7 @@ pub(super) fn encode(report: &Report) -> io::Result<Vec<u8>> {
 /// function in every stack.
 fn is_profiler(symbol: &Symbol) -> bool {
     let name = symbol.name();
-    name.contains("backtrace::") || name.contains("pprof::")
+    name.contains("backtrace::") || name.contains("pprof::") || SIGNAL_TRAMPOLINES.contains(&&*name)
 }
 
 #[cfg(test)]

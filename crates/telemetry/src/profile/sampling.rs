@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::{io, ptr, thread};
 
 use nix::errno::Errno;
-use nix::libc::{ITIMER_PROF, itimerval, setitimer, siginfo_t, suseconds_t, timeval};
+use nix::libc::{ITIMER_PROF, itimerval, setitimer, siginfo_t, timeval};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
 /// Samples per second of CPU time. The rate is not 100, so that it does not align with timers.
@@ -26,7 +26,7 @@ static TAKE_SAMPLE: OnceLock<Handler> = OnceLock::new();
 /// its handler without starting the timer. Dropping the profiler stops the sampling.
 pub(super) fn start() -> io::Result<()> {
     wrap_handler()?;
-    let period = timeval { tv_sec: 0, tv_usec: suseconds_t::from(1_000_000 / FREQUENCY) };
+    let period = timeval { tv_sec: 0, tv_usec: (1_000_000 / FREQUENCY).into() };
     let timer = itimerval { it_interval: period, it_value: period };
     // SAFETY: `timer` is valid during the call, and the pointer for the old value may be null.
     Errno::result(unsafe { setitimer(ITIMER_PROF, &raw const timer, ptr::null_mut()) })?;
