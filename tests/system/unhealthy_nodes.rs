@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::nodes::assert_start_fails;
 use crate::replicas::delete_dir;
 use crate::storage_failures::ProxiedBucket;
-use crate::tenants::{TIMEOUT, assert_sample_count, tenants, try_write, write};
+use crate::tenants::{SERIES, TIMEOUT, assert_sample_count, count, tenants, try_write, write};
 
 /// The time within which a fault must be reported.
 const REPORT_DEADLINE: Duration = Duration::from_secs(60);
@@ -259,6 +259,42 @@ fn node_recovers_from_a_deleted_wal() {
     assert_recovers_from(|varve| {
         fs::remove_dir_all(varve.data_dir().join("ingester/log")).expect("delete the WAL");
     });
+}
+
+#[test]
+fn shipping_and_deletion_fail_while_the_only_replica_cannot_be_opened() {
+    let dir = temp_dir();
+    let config = "server: {admin_api: true}\ningester: {ship_check_interval: 1h}\n";
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    wait_for("the write is accepted", TIMEOUT, || {
+        (try_write(&varve, "anonymous", 0).status == 204).then_some(())
+    });
+    varve.kill();
+    // A directory in the place of a manifest causes an I/O error, which does not count as damage.
+    let (replicas, saved) =
+        (varve.data_dir().join("ingester/partitions"), dir.path().join("saved"));
+    fs::rename(&replicas, &saved).expect("move the replicas");
+    for replica in fs::read_dir(&saved).expect("list the replicas").flatten() {
+        let manifest = replicas.join(replica.file_name()).join("manifest");
+        fs::create_dir_all(manifest).expect("create a directory");
+    }
+    varve.start();
+    let delete_url = varve.url("/api/v1/admin/tsdb/delete_series");
+    let responses = std::thread::scope(|scope| {
+        let deletion = scope.spawn(|| http::post(&delete_url, &[("match[]", "nodes")]));
+        [varve.try_ship(), deletion.join().expect("send the deletion")]
+    });
+    for response in responses {
+        assert_eq!(response.status / 100, 5, "{}", response.body);
+        assert!(response.body.contains("can be opened"), "{}", response.body);
+    }
+
+    varve.kill();
+    fs::remove_dir_all(&replicas).expect("delete the directories");
+    fs::rename(&saved, &replicas).expect("restore the replicas");
+    varve.start();
+    varve.ship();
+    assert_eq!(wait_for("the query succeeds", TIMEOUT, || count(&varve, "anonymous")), SERIES);
 }
 
 /// Returns the paths of a node's WAL segments.

@@ -1,7 +1,8 @@
 //! Sends ship and release requests to the leaders of all replica groups.
 //!
 //! Every ingester receives the request, and applies it to the groups that it leads. The failure of
-//! an ingester is tolerated if the other responses prove that it leads no affected group.
+//! an ingester is tolerated if the other responses prove that it leads no affected group. A request
+//! also fails if an affected group has replicas, but none of them is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,7 +72,8 @@ impl Ingesters {
     /// Returns the new blocks.
     ///
     /// # Errors
-    /// Returns the error of an ingester that may lead one of these groups.
+    /// Returns the error of an ingester that may lead one of these groups. Also fails if no replica
+    /// of such a group can be opened.
     async fn call_leaders<F>(
         &self,
         samples: Option<&v1::Samples>,
@@ -106,13 +108,21 @@ impl Ingesters {
                 }
             }
             let failed = failures.keys().cloned().collect();
-            let Some((coverage, address)) = gap(&self.topology(), tenant, &failed, &responses)
-            else {
+            let topology = self.topology();
+            let (coverage, message) = if let Some((coverage, address)) =
+                gap(&topology, tenant, &failed, &responses)
+            {
+                (coverage, format!("ingester {address}: {}", failures[&address]))
+            } else if let Some(partition) = unopened_partition(&topology, tenant, &responses) {
+                let message = format!(
+                    "no replica of partition {partition} can be opened; see `varve cluster status`"
+                );
+                (Coverage::NoLeader, message)
+            } else {
                 return Ok(blocks);
             };
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + ELECTION_TIMEOUT);
             if coverage == Coverage::NoMajority || Instant::now() >= deadline {
-                let message = format!("ingester {address}: {}", failures[&address]);
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
             sleep(RETRY_INTERVAL).await;
@@ -140,15 +150,46 @@ fn gap(
     if responses.values().any(|response| response.version > topology.version()) {
         return Some((Coverage::NoLeader, first.clone()));
     }
-    let partitions = tenant.and_then(|tenant| topology.partitions_to_read(tenant));
-    let groups = topology
-        .groups()
-        .filter(|group| partitions.as_ref().is_none_or(|all| all.contains(&group.partition)));
-    let affected = groups.filter_map(|group| {
+    let affected = groups_of(topology, tenant).into_iter().filter_map(|group| {
         let member = group.members.iter().find(|member| failed.contains(&member.address))?;
         Some((coverage(group, responses), member.address.clone()))
     });
     affected.min().filter(|(coverage, _)| *coverage != Coverage::Complete)
+}
+
+/// Returns a partition that may have unshipped samples of `tenant` only in unopened replicas. The
+/// ingesters of such a group respond without an error, because none of them leads it.
+fn unopened_partition(
+    topology: &Topology,
+    tenant: Option<&str>,
+    responses: &Responses,
+) -> Option<u32> {
+    let mut groups = groups_of(topology, tenant).into_iter();
+    let found = groups.find(|group| !group.has_shipped && is_unopened(group, responses));
+    found.map(|group| group.partition)
+}
+
+/// Returns whether the responses of all members show that `group` has only unopened replicas.
+fn is_unopened(group: &Group, responses: &Responses) -> bool {
+    let mut has_replica = false;
+    for member in &group.members {
+        let Some(response) = responses.get(&member.address) else { return false };
+        let status = response.replicas.iter().find(|status| status.replica == member.replica);
+        if status.is_some_and(|status| !status.unopened) {
+            return false;
+        }
+        has_replica |= status.is_some();
+    }
+    has_replica
+}
+
+/// Returns the groups that may hold samples of `tenant`, or all groups if it is `None`.
+fn groups_of<'a>(topology: &'a Topology, tenant: Option<&str>) -> Vec<&'a Arc<Group>> {
+    let partitions = tenant.and_then(|tenant| topology.partitions_to_read(tenant));
+    topology
+        .groups()
+        .filter(|group| partitions.as_ref().is_none_or(|all| all.contains(&group.partition)))
+        .collect()
 }
 
 fn coverage(group: &Group, responses: &Responses) -> Coverage {
