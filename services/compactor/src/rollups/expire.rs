@@ -27,8 +27,9 @@ impl Compactor {
         run: &mut TenantRun,
     ) -> Result<(), Error> {
         let retention = self.retention(tenant);
-        self.expire_raw(tenant, &retention, run).await?;
-        self.expire_rollups(tenant, &retention, &mut run.summary).await
+        // Rollups also expire while ingesters are unavailable.
+        let raw = self.expire_raw(tenant, &retention, run).await;
+        raw.and(self.expire_rollups(tenant, &retention, &mut run.summary).await)
     }
 
     /// Removes raw blocks day by day, oldest first, up to the first day that rollups do not cover.

@@ -37,6 +37,20 @@ async fn raw_samples_are_kept_while_an_ingester_cannot_ship() {
 }
 
 #[tokio::test]
+async fn rollups_expire_while_an_ingester_cannot_ship() {
+    let (fixture, compactor) = expired_day().await;
+    compactor.compact(None, false).await.unwrap();
+    fixture.ship(DAY_MS + WINDOW_MS).await;
+    let retention = Retention { raw: DAY_MS, five_minutes: 2 * DAY_MS, ..Retention::default() };
+    let mut compactor = fixture.compactor_with("one", retention, without_weeks());
+    compactor.ship = Arc::new(|_, _| {
+        std::future::ready(Err(Error::new(ErrorKind::Unavailable, "ingester is down"))).boxed()
+    });
+    compactor.compact(None, false).await.unwrap_err();
+    assert!(fixture.blocks().await.iter().all(|block| block.resolution != 300_000));
+}
+
+#[tokio::test]
 async fn late_shipped_samples_are_rolled_up_before_their_day_expires() {
     let (fixture, mut compactor) = expired_day().await;
     let idle = Arc::clone(&compactor.ship);
