@@ -27,6 +27,9 @@ const FIVE_MINUTE_WINDOW_SAMPLES: f64 = 7.5;
 const HOUR_WINDOW_SAMPLES: f64 = 20.0;
 /// Maximum size of a rollup per raw byte. Windows with very few samples are smaller than the others.
 const MAX_RELATIVE_SIZE: f64 = 2.0;
+/// The raw bytes per window above which a rollup needs no trial, because few windows of a rollup are
+/// that large. Typical series exceed this size in one hour, which saves a read of the whole block.
+const MAX_WINDOW_BYTES: f64 = 64.0;
 /// A block below both limits consists mostly of file headers. Its day gets a one-hour rollup and
 /// expires at any density, which costs a few kilobytes. A gap would keep the rollups of other days
 /// from being joined.
@@ -165,6 +168,15 @@ impl Compactor {
         if is_tiny(block) || !compresses_well(block) {
             return Ok(None);
         }
+        let Some(density) = self.density(tenant, block).await? else { return Ok(None) };
+        let window_samples = match resolution {
+            Resolution::Hour => density.hour,
+            _ => density.five_minutes,
+        };
+        let sample_bytes = data_bytes(block) as f64 / block.samples as f64;
+        if window_samples * sample_bytes > MAX_WINDOW_BYTES {
+            return Ok(None);
+        }
         if let Some(ratio) = self.densities.get(tenant, block.id).trials.get(&resolution) {
             return Ok(*ratio);
         }
@@ -200,7 +212,12 @@ fn is_tiny(block: &BlockEntry) -> bool {
     block.series < TINY_BLOCK_SERIES && block.size() < TINY_BLOCK_BYTES
 }
 
-/// Returns whether a raw block takes less than one byte per sample, apart from its file headers.
+/// Returns whether a raw block takes less than one byte per sample.
 fn compresses_well(block: &BlockEntry) -> bool {
-    block.size().saturating_sub(TINY_BLOCK_BYTES) < block.samples
+    data_bytes(block) < block.samples
+}
+
+/// Estimates the size of a block without its file headers.
+fn data_bytes(block: &BlockEntry) -> u64 {
+    block.size().saturating_sub(TINY_BLOCK_BYTES)
 }
