@@ -23,6 +23,7 @@ mod read;
 mod relabel;
 mod stored;
 pub(crate) mod undo;
+mod uploads;
 mod warnings;
 mod write;
 

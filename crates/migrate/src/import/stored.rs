@@ -11,6 +11,7 @@ use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
 use varve_wire::convert;
 
 use super::read::SeriesSet;
+use super::uploads::Uploads;
 use super::{Import, Job};
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorted, Sorter};
@@ -21,13 +22,13 @@ const NAMES_PER_SELECT: usize = 16;
 
 impl Import {
     /// Returns the stored samples of `series` in `range`, in block order and with the part 0.
-    /// `uploaded` holds the blocks that the job has not committed yet. Disk writes block the
+    /// `uploads` holds the blocks that the job has not committed yet. Disk writes block the
     /// calling thread.
     pub(super) async fn stored(
         &self,
         (job, series): (&Job, &SeriesSet),
         range: TimeRange,
-        uploaded: &[BlockEntry],
+        uploads: &Uploads,
         dir: &Path,
     ) -> Result<Sorted> {
         let mut sorter = Sorter::new(dir, block_order);
@@ -51,7 +52,7 @@ impl Import {
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;
         let mut blocks = snapshot.blocks(range).await?;
-        blocks.extend_from_slice(uploaded);
+        blocks.extend(uploads.current().await);
         // The blocks of one server never repeat a scrape, however close their samples are. Blocks
         // from the same source therefore matter only if the source has replicas.
         blocks.retain(|block| {

@@ -8,6 +8,7 @@ use varve_model::TimeRange;
 use super::deleted::PastDeletions;
 use super::gaps::{CONTEXT_MS, new_samples};
 use super::read::JobData;
+use super::uploads::Uploads;
 use super::{Import, Job, Outcome};
 use crate::MigrateError;
 use crate::error::Result;
@@ -23,11 +24,13 @@ impl Import {
             true => PastDeletions::default(),
             false => runtime.block_on(PastDeletions::read(&self.catalog, &job.tenant))?,
         };
-        let (mut blocks, mut missing, mut samples) = (Vec::new(), 0, 0);
+        let scratch = self.scratch.path().to_owned();
+        let uploads = Uploads::start(self.catalog.clone(), job.tenant.clone(), scratch, runtime);
+        let (mut missing, mut samples) = (0, 0);
         for (day, (first, last)) in read.days {
             let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
             let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
-            let stored = self.stored((job, &series), context, &blocks, stored_dir.path());
+            let stored = self.stored((job, &series), context, &uploads, stored_dir.path());
             let mut stored = runtime.block_on(stored)?;
 
             let spec = self.block_spec(job, &base, TimeRange::between(first, last));
@@ -47,11 +50,11 @@ impl Import {
             }
             if samples > samples_before && !self.options.dry_run {
                 let upload = self.catalog.upload_block(&job.tenant, writer.finish()?);
-                blocks.push(runtime.block_on(upload)?);
+                let block = runtime.block_on(upload)?;
+                runtime.block_on(uploads.push(block));
             }
-            let scratch = block_dir.path();
-            runtime.block_on(self.catalog.renew_blocks(&job.tenant, &mut blocks, scratch))?;
         }
+        let blocks = runtime.block_on(uploads.finish())?;
         if !blocks.is_empty() {
             runtime
                 .block_on((self.check_tenant)(job.tenant.clone()))
