@@ -29,6 +29,9 @@ const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 /// Maximum time for which a handover is pending. An unreachable earlier head must not stop the writes
 /// of a tenant at its limit for longer.
 const MAX_PENDING_TIME: Duration = Duration::from_secs(60);
+/// Maximum time for which a repeated handover is pending. The replica usually has all series already,
+/// so a restart must not pause a tenant at its limit.
+const MAX_REPEAT_PENDING_TIME: Duration = Duration::from_secs(2);
 /// Timeout for a handover, including its retries. The series are inactive after this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// Interval at which a replica checks its head for new tenants.
@@ -40,13 +43,14 @@ const TENANT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct SeriesHandover {
     started: Instant,
+    pending_until: Instant,
     /// A token that is canceled when no further series are expected soon.
     settled: CancellationToken,
 }
 
 impl SeriesHandover {
     fn is_pending(&self) -> bool {
-        self.started.elapsed() < MAX_PENDING_TIME && !self.settled.is_cancelled()
+        Instant::now() < self.pending_until && !self.settled.is_cancelled()
     }
 
     fn if_pending(&self) -> Option<Self> {
@@ -66,7 +70,8 @@ impl SeriesHandover {
     /// # Errors
     /// `HandoverPending` if the handover is still pending after [`REFUSAL_WAIT`].
     pub(crate) async fn wait(&self) -> Result<(), HeadError> {
-        let _ = timeout(REFUSAL_WAIT, self.settled.cancelled()).await;
+        let deadline = self.pending_until.min(Instant::now() + REFUSAL_WAIT);
+        let _ = timeout_at(deadline, self.settled.cancelled()).await;
         if self.is_pending() { Err(HeadError::HandoverPending) } else { Ok(()) }
     }
 }
@@ -82,24 +87,31 @@ impl Ingester {
             return handover.if_pending();
         }
         let id = TenantId::new(tenant).ok()?;
-        let has_earlier_heads = !self.earlier_groups(hosted, tenant).is_empty();
-        let start = || {
-            let settled = CancellationToken::new();
-            let guard = settled.clone().drop_guard();
-            if has_earlier_heads {
-                let (ingester, hosted, settled) =
-                    (self.clone(), Arc::clone(hosted), settled.clone());
-                tokio::spawn(async move {
-                    let _guard = guard;
-                    let receive = ingester.receive_series(&hosted, &id, &settled);
-                    let _ =
-                        timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;
-                });
-            }
-            SeriesHandover { started: Instant::now(), settled }
-        };
+        let is_repeated = hosted.initial_tenants.contains(tenant);
+        let pending_time = if is_repeated { MAX_REPEAT_PENDING_TIME } else { MAX_PENDING_TIME };
+        let start = || self.start_handover(hosted, id, Instant::now() + pending_time);
         let mut handovers = hosted.series_handovers.write();
         handovers.entry(tenant.to_owned()).or_insert_with(start).if_pending()
+    }
+
+    fn start_handover(
+        &self,
+        hosted: &Arc<HostedReplica>,
+        tenant: TenantId,
+        pending_until: Instant,
+    ) -> SeriesHandover {
+        let settled = CancellationToken::new();
+        let guard = settled.clone().drop_guard();
+        let handover = SeriesHandover { started: Instant::now(), pending_until, settled };
+        if !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
+            let (ingester, hosted, handover) = (self.clone(), Arc::clone(hosted), handover.clone());
+            tokio::spawn(async move {
+                let _guard = guard;
+                let receive = ingester.receive_series(&hosted, &tenant, &handover);
+                let _ = timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;
+            });
+        }
+        handover
     }
 
     /// Starts the handovers of the tenants that appear in the head, until the partition moves. A

@@ -17,7 +17,7 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::{convert, v1};
 
-use super::HandoverFrames;
+use super::{HandoverFrames, SeriesHandover};
 use crate::Ingester;
 use crate::error::Result;
 use crate::hosted::HostedReplica;
@@ -32,22 +32,24 @@ const MEMBER_RETRY_PERIOD: Duration = Duration::from_secs(3);
 const MIN_MEMBER_BACKOFF: Duration = Duration::from_millis(25);
 /// Maximum pause between requests to a member of a group.
 const MAX_MEMBER_BACKOFF: Duration = Duration::from_millis(400);
-/// Initial pause after a group has failed. It doubles with each failure.
+/// Initial pause after a group has failed. It doubles with each failure, once the handover is no
+/// longer pending.
 const MIN_GROUP_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum pause after a group has failed.
 const MAX_GROUP_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Ingester {
     /// Receives a tenant's series from all earlier heads of `hosted`, and retries until every head
-    /// has responded or the partition has moved. Cancels `settled` if the memory is full, or if only
+    /// has responded or the partition has moved. Settles `handover` if the memory is full, or if only
     /// groups that have shipped are missing.
     pub(super) async fn receive_series(
         &self,
         hosted: &HostedReplica,
         tenant: &TenantId,
-        settled: &CancellationToken,
+        handover: &SeriesHandover,
     ) {
         let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
+        let (settled, mut has_warned) = (&handover.settled, false);
         while self.is_current(hosted) {
             let (mut failure, mut is_pending) = (None, false);
             // The first record of a series is kept, and the latest heads come first.
@@ -68,7 +70,7 @@ impl Ingester {
             if !is_pending {
                 settled.cancel();
             }
-            if backoff == MIN_GROUP_BACKOFF {
+            if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     %tenant, partition = hosted.id, %error,
                     "failed to receive series from an earlier partition, retrying; at a series \
@@ -76,7 +78,9 @@ impl Ingester {
                 );
             }
             sleep(backoff).await;
-            backoff = MAX_GROUP_BACKOFF.min(backoff * 2);
+            if !handover.is_pending() {
+                backoff = MAX_GROUP_BACKOFF.min(backoff * 2);
+            }
         }
     }
 

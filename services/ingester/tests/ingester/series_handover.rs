@@ -139,6 +139,22 @@ async fn unreachable_earlier_partition_delays_only_refusals_and_only_for_a_minut
 }
 
 #[tokio::test]
+async fn unreachable_earlier_partition_does_not_pause_a_tenant_at_its_limit_after_a_restart() {
+    let (_, new) = first_and_fourth_partition();
+    let mut node = Node::new(&[new]);
+    let live = node.start().await;
+    live.append(new, &series(0..5, &[0])).await.unwrap();
+    let live = node.crash(live).await;
+    live.append(new, &series(0..5, &[15])).await.unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(2)).await;
+    tokio::time::resume();
+    let response = live.append_limited(new, 0, 5, &series(0..8, &[30])).await.unwrap();
+    assert_eq!((response.samples, response.refusals.len()), (5, 3));
+    live.stop().await;
+}
+
+#[tokio::test]
 async fn ha_writer_keeps_its_irregular_sample_after_a_split() {
     let (node, (old, new)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
     let live = node.start().await;
