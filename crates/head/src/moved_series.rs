@@ -101,6 +101,19 @@ fn take_item(
 }
 
 impl Tenant {
+    fn add_moved(&mut self, moved: &MovedSeries, keeps_labels: bool) {
+        let Some(reference) = self.find(&moved.labels) else {
+            self.active.add_moved(moved, keeps_labels);
+            return;
+        };
+        // The series has left this head, and now returns.
+        if let Some(age) = moved.age
+            && self.series.get(reference).is_some_and(|series| series.newest < moved.newest)
+        {
+            self.set_age(reference, self.series.age(reference).min(age as usize));
+        }
+    }
+
     /// Returns the state of a series, unless the series is inactive and has no recent sample.
     fn to_moved(&self, series: &Series) -> Option<MovedSeries> {
         let age = self.series.age(series.reference);
@@ -132,7 +145,9 @@ impl Partition {
         }
     }
 
-    /// Records series that another head has handed over, except the series that this head knows.
+    /// Records series that another head has handed over. A series that this head has becomes active
+    /// again if the other head has newer samples.
+    ///
     /// An active series counts toward the series limits of this replica, which do not refuse it. The
     /// records expire after at most 20 minutes, and the next seal stores only their hashes.
     ///
@@ -146,9 +161,7 @@ impl Partition {
                 let receiver = state.tenants.entry(tenant.clone()).or_default();
                 let before = receiver.head_memory();
                 for moved in chunk {
-                    if receiver.find(&moved.labels).is_none() {
-                        receiver.active.add_moved(moved, keeps_labels);
-                    }
+                    receiver.add_moved(moved, keeps_labels);
                 }
                 state.memory.replace(before, receiver.head_memory());
                 shared.leases.follow(state);

@@ -76,9 +76,11 @@ impl Ingester {
         }
         self.take_over(&hosted, &topology).await?;
         let earlier_heads_until = self.admit_tenant(&hosted, &request.tenant, &topology).await?;
-        let handover = self.series_handover(&hosted, &request.tenant);
+        let needs_handover = limits.limits_series() || request.ha_server != 0;
+        let range_bits = needs_handover.then_some(request.range_bits);
+        let handover = self.series_handover(&hosted, &request.tenant, range_bits);
         if let Some(handover) = &handover
-            && (limits.limits_series() || request.ha_server != 0)
+            && needs_handover
         {
             // Boxing keeps the future of every append small.
             Box::pin(handover.wait_briefly()).await;

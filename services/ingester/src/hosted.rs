@@ -22,7 +22,7 @@ use crate::Config;
 use crate::active::InactiveSeries;
 use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
-use crate::series_handover::SeriesHandover;
+use crate::series_handover::TenantHandovers;
 use crate::ship::PendingBlocks;
 
 /// Maximum bytes of unapplied log entries that are checked for samples at shutdown.
@@ -64,7 +64,7 @@ pub(crate) struct HostedReplica {
     /// of [`crate::Ingester::earlier_heads_until`].
     pub admitted_tenants: parking_lot::RwLock<HashMap<String, i64>>,
     /// The handover of each tenant's series from the earlier heads, including ended handovers.
-    pub series_handovers: parking_lot::RwLock<HashMap<String, SeriesHandover>>,
+    pub series_handovers: parking_lot::RwLock<HashMap<String, TenantHandovers>>,
     /// Canceled when a replica that has a Raft group is found to be damaged.
     pub damaged: CancellationToken,
     /// When the replica next compares its shipped cuts with the catalogs. `None` means at once.

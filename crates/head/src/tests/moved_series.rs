@@ -94,6 +94,21 @@ async fn repeated_handover_neither_counts_twice_nor_revives_ended_series() {
 }
 
 #[tokio::test]
+async fn series_that_return_to_their_first_head_count_again() {
+    let (first, second) = heads().await;
+    first.pass_minutes(20).await;
+    let mut batch = WriteBatch::new(tenant("t"));
+    for labels in metric("m", 0..50) {
+        let mut one = BatchSeries::new(SeriesId::New(labels));
+        one.floats.push(T0 + 2, 1.0, 0);
+        batch.series.push(one);
+    }
+    second.append(batch).await;
+    second.hand_over(&first, HashRange::ALL);
+    assert_eq!(first.counted_series(), 50);
+}
+
+#[tokio::test]
 async fn ended_series_do_not_count_but_may_return() {
     let (old, new) = (Fixture::new(1).await, Fixture::new(2).await);
     old.write_all(&metric("m", 0..20), stale_nan(), &AppendLimits::default()).await;

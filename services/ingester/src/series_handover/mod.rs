@@ -2,13 +2,15 @@
 //! (`docs/decisions/0072-series-state-is-handed-over.md`).
 //!
 //! Every replica runs one handover per tenant and process, so the result needs no log entry and
-//! survives a leader change or a restart. The handover runs in the background. This module decides
-//! how long appends wait for it.
+//! survives a leader change or a restart. A leader runs another handover after a [`merge`]. Handovers
+//! run in the background. This module decides when they start, and how long appends wait for them.
 
 mod listing;
+mod merge;
 mod receive;
 mod send;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +18,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use varve_cluster::ReplicaState;
 use varve_head::HeadError;
-use varve_model::TenantId;
+use varve_model::{HashRange, TenantId};
 
+use self::merge::RangeHistory;
 pub(crate) use self::send::HandoverFrames;
 use crate::Ingester;
 use crate::hosted::HostedReplica;
@@ -46,6 +49,12 @@ pub(crate) struct SeriesHandover {
     pending_until: Instant,
     /// A token that is canceled when no further series are expected soon.
     settled: CancellationToken,
+}
+
+/// The state that decides when a replica starts the next handover of one tenant.
+pub(crate) struct TenantHandovers {
+    latest: SeriesHandover,
+    ranges: RangeHistory,
 }
 
 impl SeriesHandover {
@@ -77,44 +86,72 @@ impl SeriesHandover {
 }
 
 impl Ingester {
-    /// Returns the pending handover of a tenant's series to `hosted`. The first call starts it.
+    /// Returns the pending handover of a tenant's series to `hosted`. The first call starts a handover,
+    /// and so does a merge. `range_bits` defines the hash range of an append that needs the handover.
     pub(crate) fn series_handover(
         &self,
         hosted: &Arc<HostedReplica>,
         tenant: &str,
+        range_bits: Option<u32>,
     ) -> Option<SeriesHandover> {
-        if let Some(handover) = hosted.series_handovers.read().get(tenant) {
-            return handover.if_pending();
+        if let Some(known) = hosted.series_handovers.read().get(tenant)
+            && (range_bits.is_none() || range_bits == known.ranges.latest)
+        {
+            return known.latest.if_pending();
         }
         let id = TenantId::new(tenant).ok()?;
-        let is_repeated = hosted.initial_tenants.contains(tenant);
-        let pending_time = if is_repeated { MAX_REPEAT_PENDING_TIME } else { MAX_PENDING_TIME };
-        let start = || self.start_handover(hosted, id, Instant::now() + pending_time);
+        let removed_for = |ranges: &mut RangeHistory| {
+            let merged = range_bits.filter(|bits| ranges.update(*bits));
+            merged.map(|bits| self.removed_partitions(hosted, &id, bits)).unwrap_or_default()
+        };
+        let deadline = |is_repeated: bool| {
+            Instant::now() + if is_repeated { MAX_REPEAT_PENDING_TIME } else { MAX_PENDING_TIME }
+        };
         let mut handovers = hosted.series_handovers.write();
-        handovers.entry(tenant.to_owned()).or_insert_with(start).if_pending()
+        let known = handovers.entry(tenant.to_owned()).or_insert_with(|| {
+            let mut ranges = RangeHistory::default();
+            let removed = removed_for(&mut ranges);
+            let until = deadline(hosted.initial_tenants.contains(tenant));
+            TenantHandovers {
+                latest: self.start_handover(hosted, id.clone(), removed, until),
+                ranges,
+            }
+        });
+        // The first append of a new leader does not show whether the merge is recent.
+        let mut until = deadline(known.ranges.latest.is_none());
+        let removed = removed_for(&mut known.ranges);
+        if !removed.is_empty() {
+            if known.latest.is_pending() {
+                until = until.max(known.latest.pending_until);
+            }
+            known.latest = self.start_handover(hosted, id, removed, until);
+        }
+        known.latest.if_pending()
     }
 
+    /// Starts a handover from the earlier heads and from the partitions in `removed`.
     fn start_handover(
         &self,
         hosted: &Arc<HostedReplica>,
         tenant: TenantId,
+        removed: BTreeSet<u32>,
         pending_until: Instant,
     ) -> SeriesHandover {
         let settled = CancellationToken::new();
         let guard = settled.clone().drop_guard();
         let handover = SeriesHandover { started: Instant::now(), pending_until, settled };
-        if !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
+        if !removed.is_empty() || !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
             let (ingester, hosted, handover) = (self.clone(), Arc::clone(hosted), handover.clone());
             tokio::spawn(async move {
                 let _guard = guard;
-                let receive = ingester.receive_series(&hosted, &tenant, &handover);
+                let receive = ingester.receive_series(&hosted, &tenant, &removed, &handover);
                 let _ = timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;
             });
         }
         handover
     }
 
-    /// Starts the handovers of the tenants that appear in the head, until the partition moves. A
+    /// Starts the handovers of the tenants that become active in the head, until the partition moves. A
     /// follower receives no appends, which start the handovers of a leader.
     pub(crate) async fn start_series_handovers(&self, hosted: &Arc<HostedReplica>) {
         loop {
@@ -123,7 +160,16 @@ impl Ingester {
                 return;
             }
             for tenant in hosted.partition.stats().tenants.into_keys() {
-                self.series_handover(hosted, tenant.as_str());
+                if hosted.partition.series_count(&tenant, HashRange::ALL) > 0 {
+                    self.series_handover(hosted, tenant.as_str(), None);
+                    continue;
+                }
+                // A merge may have removed this partition. The next split then needs a new handover.
+                let mut handovers = hosted.series_handovers.write();
+                let known = handovers.get(tenant.as_str());
+                if known.is_some_and(|known| known.latest.started.elapsed() > HANDOVER_TIMEOUT) {
+                    handovers.remove(tenant.as_str());
+                }
             }
         }
     }

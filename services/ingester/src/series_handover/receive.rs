@@ -39,13 +39,14 @@ const MIN_GROUP_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_GROUP_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Ingester {
-    /// Receives a tenant's series from all earlier heads of `hosted`, and retries until every head
-    /// has responded or the partition has moved. Settles `handover` if the memory is full, or if only
-    /// groups that have shipped are missing.
+    /// Receives a tenant's series from the partitions in `removed` and from all earlier heads of
+    /// `hosted`. Retries until every head has responded or the partition has moved. Settles `handover`
+    /// if the memory is full, or if only groups that have shipped are missing.
     pub(super) async fn receive_series(
         &self,
         hosted: &HostedReplica,
         tenant: &TenantId,
+        removed: &BTreeSet<u32>,
         handover: &SeriesHandover,
     ) {
         let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
@@ -53,7 +54,10 @@ impl Ingester {
         while self.is_current(hosted) {
             let (mut failure, mut is_pending) = (None, false);
             // The first record of a series is kept, and the latest heads come first.
-            for group in self.earlier_groups(hosted, tenant.as_str()) {
+            let mut groups: Vec<Arc<Group>> = self.topology.borrow().groups().cloned().collect();
+            groups.retain(|group| removed.contains(&group.partition));
+            groups.extend(self.earlier_groups(hosted, tenant.as_str()));
+            for group in groups {
                 if received.contains(&group.number()) {
                     continue;
                 }

@@ -195,6 +195,16 @@ impl RunningIngester {
         max_series: u64,
         content: &Content,
     ) -> Result<v1::AppendResponse, Status> {
+        let request = v1::AppendRequest { partition, max_series, ha_server, ..Default::default() };
+        self.append_with(request, content).await
+    }
+
+    /// Appends samples with the partition, the limits and the HA replica of `request`.
+    pub async fn append_with(
+        &self,
+        request: v1::AppendRequest,
+        content: &Content,
+    ) -> Result<v1::AppendResponse, Status> {
         let mut batch = WriteBatch::new(tenant());
         for (name, samples) in content {
             let labels =
@@ -206,13 +216,10 @@ impl RunningIngester {
             batch.series.push(series);
         }
         let request = v1::AppendRequest {
-            partition,
             batch: batch.encode(),
-            max_series,
             out_of_order_window_ms: WINDOW_MS,
             tenant: tenant().to_string(),
-            ha_server,
-            ..Default::default()
+            ..request
         };
         let response = self.ingester.append(Request::new(request)).await?.into_inner();
         if response.not_leader.is_some() {

@@ -9,6 +9,7 @@ use tonic::service::Routes;
 use varve_cluster::{Address, Topology, partition_order, serve_local};
 use varve_model::Labels;
 use varve_runtime::Shutdown;
+use varve_wire::v1::AppendRequest;
 use varve_wire::v1::ingest_server::IngestServer;
 use varve_wire::v1::store_server::StoreServer;
 
@@ -74,6 +75,21 @@ async fn series_keep_their_places_across_a_move() {
     assert_eq!(refused(&live, (partition, 0), 5, 0..8).await, 8, "new series arrive first");
     assert_eq!(live.ingester.series_by_tenant(|_| 1)[&tenant()], 20);
     assert_eq!(refused(&live, (partition, 0), 5, 10..30).await, 0);
+    live.stop().await;
+}
+
+#[tokio::test]
+async fn series_keep_their_places_if_their_partition_is_removed() {
+    let (node, (first, fourth)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+    let live = node.start().await;
+    let quarter =
+        AppendRequest { partition: first, max_series: 5, range_bits: 2, ..Default::default() };
+    let own = Content::from([("own".to_owned(), vec![(MID_WINDOW - 250_000, 1.0)])]);
+    assert_eq!(live.append_with(quarter, &own).await.unwrap().samples, 1);
+    live.append(fourth, &series(10..30, &[0])).await.unwrap();
+    // The first partition now receives all hashes.
+    assert_eq!(refused(&live, (first, 0), 1, 0..8).await, 8);
+    assert_eq!(refused(&live, (first, 0), 1, 10..30).await, 0);
     live.stop().await;
 }
 
