@@ -4,9 +4,11 @@
 //! partition, so it also removes series that are still being written. Such a *released series* keeps
 //! its place in the counts until it is written again or becomes inactive. It also keeps its labels,
 //! which a new grouping and a later deletion need. After a deletion, its whole footprint stays
-//! charged, so that new series cannot take its memory.
+//! charged, so that new series cannot take its memory, and the series files keep its labels.
 //!
 //! A series that another head has handed over is recorded like a released series.
+
+use std::num::NonZeroU64;
 
 use hashbrown::HashMap;
 use varve_model::{HashRange, Labels, Matcher, TimeRange};
@@ -58,11 +60,13 @@ struct ReleasedSeries {
     footprint: u32,
     /// Whether the series may use the reserve of the series memory when it returns.
     is_reserved: bool,
-    /// The labels, unless the series is inactive, was loaded from a manifest, or was handed over
-    /// while memory was scarce.
+    /// The labels, unless the series is inactive, was loaded without them, or was handed over while
+    /// memory was scarce.
     labels: Option<SharedLabels>,
     /// The newest sample, unless the series is inactive or was loaded from a manifest.
     end: SeriesEnd,
+    /// The former reference of the series, if the series files must keep its labels for a restart.
+    reference: Option<NonZeroU64>,
 }
 
 impl ActiveCounts {
@@ -96,10 +100,51 @@ impl ActiveCounts {
     }
 
     /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
-    pub(crate) fn add_released(&mut self, hash: u64, removed: RemovedSeries) {
+    pub(crate) fn add_released(&mut self, hash: u64, reference: u64, removed: RemovedSeries) {
         let (is_reserved, freed) = (self.deletion_periods > 0, removed.footprint);
         let footprint = if is_reserved { freed } else { footprint::of_released(freed) };
         self.add_with_labels(hash, RemovedSeries { footprint, ..removed }, is_reserved);
+        if is_reserved {
+            self.set_reference(hash, reference);
+        }
+    }
+
+    /// Restores the labels of an active released series from a series file, and ignores other series.
+    /// `newest` is an upper bound of its timestamps.
+    pub(crate) fn restore_labels(
+        &mut self,
+        reference: u64,
+        labels: impl FnOnce() -> Labels,
+        newest: i64,
+    ) {
+        if self.released.is_empty() {
+            return;
+        }
+        let labels = labels();
+        let hash = labels.hash64();
+        if self.released.get(&hash).is_some_and(|series| series.is_active) {
+            let series = MovedSeries { labels, age: Some(0), newest, writer: 0, interval: 0 };
+            self.add_moved(&series, true);
+            self.set_reference(hash, reference);
+        }
+    }
+
+    fn set_reference(&mut self, hash: u64, reference: u64) {
+        if let Some(series) = self.released.get_mut(&hash) {
+            series.reference = NonZeroU64::new(reference);
+        }
+    }
+
+    /// Returns the former reference and the hash of each released series whose labels the series files
+    /// must keep, in no particular order.
+    pub(crate) fn released_references(&self) -> Vec<(u64, u64)> {
+        let all = self.released.iter();
+        all.filter_map(|(hash, series)| Some((series.reference?.get(), *hash))).collect()
+    }
+
+    /// Returns the label pairs of a released series, sorted by name, unless they are unknown.
+    pub(crate) fn pairs_of_released(&self, hash: u64) -> Option<Vec<Pair>> {
+        Some(self.released.get(&hash)?.labels.as_ref()?.to_pairs())
     }
 
     /// Records a series that another head has handed over, and that this head lacks. An existing
@@ -146,6 +191,7 @@ impl ActiveCounts {
             is_reserved,
             labels: Some(self.released_pairs.add(pairs)),
             end,
+            reference: None,
         };
         self.replace_released(hash, series);
     }

@@ -18,6 +18,11 @@ impl SharedLabels {
         self.0.iter().find(|pair| &*pair.name == name).map_or("", |pair| &*pair.value)
     }
 
+    /// Returns the pairs, sorted by name.
+    pub(crate) fn to_pairs(&self) -> Vec<Pair> {
+        self.0.iter().map(|pair| Pair::clone(pair)).collect()
+    }
+
     /// Returns a copy of the label set.
     pub(crate) fn to_labels(&self) -> Labels {
         Labels::from_sorted(self.0.iter().map(|pair| (&*pair.name, &*pair.value)))

@@ -81,6 +81,7 @@ impl Job {
             if let Some(Tenant { active, .. }) = state.read().tenants.get(id) {
                 tenant.activity.released_active = active.released(true);
                 tenant.activity.released_inactive = active.released(false);
+                tenant.released = active.released_references();
             }
         }
         let mut state = state.write();

@@ -235,7 +235,11 @@ impl Tenant {
             (Some(hash), Some(pairs)) => {
                 let end = SeriesEnd { newest: series.newest, writer: series.writer, interval: 0 };
                 let footprint = before - self.index.footprint();
-                self.active.add_released(hash, RemovedSeries { pairs, age, end, footprint });
+                self.active.add_released(
+                    hash,
+                    reference,
+                    RemovedSeries { pairs, age, end, footprint },
+                );
             }
             (Some(hash), None) => self.active.add_released_hash(hash, false),
             (None, _) => {}

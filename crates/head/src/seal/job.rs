@@ -49,8 +49,8 @@ pub(crate) struct Job {
     pub(crate) digest: Option<PartialDigest>,
 }
 
-/// One tenant's part of a seal job. The sweep fills in `newest`, `writers`, `activity` and
-/// `series`.
+/// One tenant's part of a seal job. The sweep fills in `newest`, `writers`, `activity`,
+/// `released` and `series`.
 #[derive(Debug)]
 pub(crate) struct TenantJob {
     pub(crate) max_time: i64,
@@ -64,6 +64,8 @@ pub(crate) struct TenantJob {
     pub(crate) newest: Vec<(u64, i64)>,
     pub(crate) writers: WriterRuns,
     pub(crate) activity: SealedActivity,
+    /// The former reference and the hash of each released series whose labels must survive a restart.
+    pub(crate) released: Vec<(u64, u64)>,
     /// Sorted numbers of the tenant's `SeriesMap` pages at the time of the seal.
     pub(crate) pages: Vec<u64>,
     /// Number of series at the time of the seal.
@@ -115,6 +117,7 @@ impl Job {
                 newest: Vec::new(),
                 writers: WriterRuns::default(),
                 activity: SealedActivity::default(),
+                released: Vec::new(),
                 pages: tenant.series.pages(),
                 series: 0,
             };

@@ -18,6 +18,7 @@ use varve_model::format::Data;
 use crate::file::SealFile;
 use crate::kind::Kind;
 use crate::page_activity::INACTIVE;
+use crate::seal::activity::SealedActivity;
 use crate::seal::chunks::{self, IndexRow};
 use crate::seal::manifest::{self, Manifest};
 use crate::seal::names;
@@ -49,6 +50,7 @@ pub(crate) fn load(
         partition,
         chunks: BTreeMap::new(),
         series: Vec::new(),
+        next_reference: 0,
         retired: Vec::new(),
         uncertain_files: Vec::new(),
         low_space: false,
@@ -73,6 +75,7 @@ pub(crate) fn load(
     }
     (state.term, state.applied, state.sealed) = (manifest.term, manifest.index, manifest.index);
     state.next_reference = manifest.next_reference;
+    sealer.next_reference = manifest.next_reference;
     state.windows = manifest.windows;
     state.manifest_len = body.len() as u64 + names::WRAP;
 
@@ -85,7 +88,7 @@ pub(crate) fn load(
         let file = load_chunk_file(&*sealer.disk, &path, *id, verify, &mut state)?;
         sealer.chunks.insert(*id, file);
     }
-    let mut activities = Vec::new();
+    let mut inactive_series = Vec::new();
     // Both maps have the same keys.
     for (tenant, stored) in state.tenants.values_mut().zip(manifest.tenants.into_values()) {
         for (reference, newest) in stored.newest {
@@ -101,7 +104,11 @@ pub(crate) fn load(
         tenant.set_metadata(stored.metadata);
         tenant.released_at = stored.released_at;
         tenant.released_cuts = stored.released_cuts;
-        activities.push(stored.activity);
+        let SealedActivity { inactive, released_active, released_inactive } = stored.activity;
+        for (hashes, is_active) in [(released_active, true), (released_inactive, false)] {
+            hashes.into_iter().for_each(|hash| tenant.active.add_released_hash(hash, is_active));
+        }
+        inactive_series.push(inactive);
     }
     for (id, count) in &manifest.series {
         let file = load_series(&sealer, *id, *count, &mut state)?;
@@ -113,13 +120,8 @@ pub(crate) fn load(
         let detail = format!("{count} series of tenant {id} have chunks but are in no series file");
         return Err(HeadError::corrupt(&path, 8, detail));
     }
-    for (tenant, activity) in state.tenants.values_mut().zip(activities) {
-        activity.inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
-        for (hashes, is_active) in
-            [(activity.released_active, true), (activity.released_inactive, false)]
-        {
-            hashes.into_iter().for_each(|hash| tenant.active.add_released_hash(hash, is_active));
-        }
+    for (tenant, inactive) in state.tenants.values_mut().zip(inactive_series) {
+        inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
     }
     remove_orphans(&sealer)?;
     state.recount_memory();
@@ -207,7 +209,8 @@ fn section_key(files: &Files, windows: &Windows, row: &Row) -> Option<(Kind, i64
     Some((section.kind, section.window, cut))
 }
 
-/// Loads a series file and indexes the series that still have chunks.
+/// Loads a series file, indexes the series that still have chunks, and restores the labels of the
+/// active released series.
 fn load_series(sealer: &Sealer, id: u64, count: u64, state: &mut State) -> Result<SeriesFile> {
     let path = sealer.dir.join(names::series(id));
     let body = names::unwrap(&*sealer.disk, &path, series_file::MAGIC)?
@@ -217,7 +220,10 @@ fn load_series(sealer: &Sealer, id: u64, count: u64, state: &mut State) -> Resul
     let decoded = series_file::decode(&body, *next_reference, |id, reference, mut stored| {
         let Some(tenant) = tenants.get_mut(id) else { return };
         let series = tenant.series.get_mut(reference).filter(|series| !series.labels_sealed);
-        let Some(series) = series else { return };
+        let Some(series) = series else {
+            tenant.active.restore_labels(reference, || stored.labels(), tenant.max_time);
+            return;
+        };
         series.labels_sealed = true;
         sorted &= tenant.index.last() < reference;
         if sorted {

@@ -16,7 +16,7 @@ use varve_model::{Labels, TenantId};
 
 use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
-use crate::dictionary::{Dictionary, PairId};
+use crate::dictionary::{Dictionary, Pair, PairId};
 use crate::entry::take_tenant;
 use crate::index::Index;
 use crate::{HeadError, Result};
@@ -43,6 +43,8 @@ pub(crate) struct SeriesWriter<'a> {
     tenant: Option<TenantId>,
     last: u64,
     numbers: HashMap<PairId, u64>,
+    /// The numbers of the pairs of released series, which have no IDs.
+    released_numbers: HashMap<Pair, u64>,
 }
 
 impl<'a> SeriesWriter<'a> {
@@ -58,6 +60,7 @@ impl<'a> SeriesWriter<'a> {
             tenant: None,
             last: 0,
             numbers: HashMap::new(),
+            released_numbers: HashMap::new(),
         }
     }
 
@@ -74,6 +77,7 @@ impl<'a> SeriesWriter<'a> {
         (self.tenant, self.last) = (None, 0);
         // Each tenant has its own dictionary, so pair numbers restart.
         self.numbers.clear();
+        self.released_numbers.clear();
     }
 
     /// Adds a series. References must be increasing.
@@ -83,13 +87,8 @@ impl<'a> SeriesWriter<'a> {
         pairs: &[PairId],
         dictionary: &Dictionary,
     ) -> Result<()> {
-        if let Some(tenant) = self.tenant.take() {
-            put_bytes(&mut self.pending, tenant.as_str().as_bytes());
-        }
+        self.start_series(reference, pairs.len());
         let out = &mut self.pending;
-        put_u64(out, reference - self.last);
-        self.last = reference;
-        put_u64(out, pairs.len() as u64);
         for id in pairs {
             let next = self.numbers.len() as u64;
             let number = *self.numbers.entry(*id).or_insert(next);
@@ -101,6 +100,36 @@ impl<'a> SeriesWriter<'a> {
                 put_bytes(out, pair.value.as_bytes());
             }
         }
+        self.end_series()
+    }
+
+    /// Adds a released series. References must be increasing, and [`Self::tenant`] must separate these
+    /// series from the series of [`Self::push`].
+    pub(crate) fn push_released(&mut self, reference: u64, pairs: &[Pair]) -> Result<()> {
+        self.start_series(reference, pairs.len());
+        let out = &mut self.pending;
+        for pair in pairs {
+            let next = self.released_numbers.len() as u64;
+            let number = *self.released_numbers.entry(pair.clone()).or_insert(next);
+            put_u64(out, number);
+            if number == next {
+                put_bytes(out, pair.name.as_bytes());
+                put_bytes(out, pair.value.as_bytes());
+            }
+        }
+        self.end_series()
+    }
+
+    fn start_series(&mut self, reference: u64, labels: usize) {
+        if let Some(tenant) = self.tenant.take() {
+            put_bytes(&mut self.pending, tenant.as_str().as_bytes());
+        }
+        put_u64(&mut self.pending, reference - self.last);
+        self.last = reference;
+        put_u64(&mut self.pending, labels as u64);
+    }
+
+    fn end_series(&mut self) -> Result<()> {
         self.count += 1;
         if self.pending.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }

@@ -43,6 +43,8 @@ pub(crate) struct Sealer {
     pub(crate) chunks: BTreeMap<u64, Arc<SealFile>>,
     /// Series files listed in the manifest.
     pub(crate) series: Vec<SeriesFile>,
+    /// The next series reference at the manifest's seal. No series file has a later series.
+    pub(crate) next_reference: u64,
     /// Files that the manifest no longer lists but readers may still hold.
     pub(crate) retired: Vec<Arc<SealFile>>,
     /// Files written by seals that failed while replacing the manifest, so that the manifest may or
@@ -94,7 +96,13 @@ impl Sealer {
     pub(crate) fn write(&mut self, mut job: Job, state: &RwLock<State>) -> Result<u64> {
         job.sweep(state);
         job.low_space = self.low_space;
-        let id = job.index;
+        for tenant in job.tenants.values_mut() {
+            if self.low_space {
+                tenant.released.clear();
+            }
+            tenant.released.sort_unstable();
+        }
+        let (id, next_reference) = (job.index, job.next_reference);
         let new = [self.dir.join(names::chunks(id)), self.dir.join(names::series(id))];
         let manifest_path = self.dir.join(names::MANIFEST);
         let prepared = self.prepare(job, state, (&new[0], &new[1]), &manifest_path);
@@ -109,6 +117,7 @@ impl Sealer {
         let old = std::mem::replace(&mut self.chunks, listed);
         self.retired.extend(old.into_values().filter(|f| !self.chunks.contains_key(&f.id)));
         let old = std::mem::replace(&mut self.series, series);
+        self.next_reference = next_reference;
         failpoint!("seal.after-manifest", |_| Err(self.stopped("failpoint seal.after-manifest")));
         for SeriesFile { id: old, .. } in old {
             if !self.series.iter().any(|file| file.id == old) {
@@ -246,7 +255,7 @@ impl Sealer {
     /// series in them have been removed.
     fn rewrites_series(&self, job: &Job) -> bool {
         let listed: u64 = self.series.iter().map(|file| file.series).sum();
-        let live: u64 = job.tenants.values().map(|t| t.series).sum();
+        let live: u64 = job.tenants.values().map(|t| t.series + t.released.len() as u64).sum();
         listed > 2 * live + if job.low_space { 0 } else { SPARE_SERIES }
     }
 
@@ -285,6 +294,17 @@ impl Sealer {
                     put_chunks(writer, series, &slice, &mut placement, &mut out.retained)?;
                 }
                 out.placements.push((id.clone(), placement));
+            }
+            names.tenant(id);
+            for (reference, hash) in &tenant.released {
+                if !all && *reference < self.next_reference {
+                    continue;
+                }
+                let pairs =
+                    state.read().tenants.get(id).and_then(|t| t.active.pairs_of_released(*hash));
+                if let Some(pairs) = pairs {
+                    names.push_released(*reference, &pairs)?;
+                }
             }
         }
         let (count, len) = names.finish()?;

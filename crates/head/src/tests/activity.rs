@@ -246,6 +246,32 @@ async fn released_series_keep_their_places_after_a_restart() {
 }
 
 #[tokio::test]
+async fn new_series_cannot_take_the_places_of_released_series_after_a_restart() {
+    // Deleting 2,000 sealed series makes the seal rewrite the series files.
+    for (is_sealed, deleted) in [(false, 1_u32), (true, 1), (true, 2000)] {
+        for mut head in limited_heads().await {
+            let limits = std::mem::take(&mut head.limits);
+            head.write(0..7).await;
+            for first in (10_000..10_000 + deleted).step_by(100) {
+                head.write(first..first + deleted.min(100)).await;
+            }
+            if is_sealed {
+                head.fixture.partition.seal().await.unwrap();
+            }
+            head.delete("1....").await;
+            head.limits = limits;
+            head = head.restart().await;
+            assert_eq!(head.write(100..101).await, 1);
+            head.fixture.partition.seal().await.unwrap();
+            head = head.restart().await;
+            assert_eq!(head.write(200..220).await, 2);
+            assert_eq!(head.write(0..7).await, 7);
+            assert_eq!(head.active(), 10);
+        }
+    }
+}
+
+#[tokio::test]
 async fn released_series_that_do_not_return_lose_their_places() {
     for head in limited_heads().await {
         head.write(0..10).await;
