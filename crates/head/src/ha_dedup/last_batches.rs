@@ -21,17 +21,28 @@ impl LastBatches {
         self.0.entry(number).or_default().insert(pair, now_ms);
     }
 
-    /// Returns whether the server has sent a batch after `since_ms`.
-    pub(super) fn has_sent(&self, pair: u64, number: u16, since_ms: i64) -> bool {
-        self.0.get(&number).and_then(|pairs| pairs.get(&pair)).is_some_and(|at| *at > since_ms)
-    }
-
-    /// Like [`LastBatches::has_sent`], but an unknown pair matches every pair.
-    pub(super) fn may_have_sent(&self, pair: u64, number: u16, since_ms: i64) -> bool {
-        if pair == UNKNOWN_PAIR {
-            return self.0.get(&number).is_some_and(|all| all.values().any(|at| *at > since_ms));
+    /// Returns whether the server `sender` of `pair` has sent a batch after `since_ms`, but the
+    /// server `other` has not.
+    pub(super) fn has_sent_alone(
+        &self,
+        pair: u64,
+        (sender, other): (u16, u16),
+        since_ms: i64,
+    ) -> bool {
+        let has_sent_in = |number: u16, pair: u64| {
+            self.0.get(&number).and_then(|pairs| pairs.get(&pair)).is_some_and(|at| *at > since_ms)
+        };
+        let has_sent = |number: u16| {
+            self.0.get(&number).is_some_and(|pairs| pairs.values().any(|at| *at > since_ms))
+        };
+        if !has_sent(other) {
+            // Any pair counts, because one server can write several `cluster` values, and all series
+            // with one value can end.
+            return has_sent(sender);
         }
-        self.has_sent(pair, number, since_ms) || self.has_sent(UNKNOWN_PAIR, number, since_ms)
+        // A batch of an unknown pair may be from the other server.
+        let may_be_running = has_sent_in(other, pair) || has_sent_in(other, UNKNOWN_PAIR);
+        pair != UNKNOWN_PAIR && has_sent_in(sender, pair) && !may_be_running
     }
 
     /// Forgets the servers that have been silent for a long time.

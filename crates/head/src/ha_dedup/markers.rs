@@ -114,8 +114,7 @@ impl DroppedMarker {
     /// Ends the current period of the wait, and decides whether the marker is due.
     fn end_period(&mut self, now_ms: i64, batches: &LastBatches, summary: Option<&HaDedup>) {
         let since_ms = std::mem::replace(&mut self.period_start_ms, now_ms);
-        let is_silent = batches.has_sent(self.pair, self.number, since_ms)
-            && !batches.may_have_sent(self.pair, self.wait.other, since_ms);
+        let is_silent = batches.has_sent_alone(self.pair, (self.number, self.wait.other), since_ms);
         self.periods += 1;
         self.silent_periods = if is_silent { self.silent_periods + 1 } else { 0 };
         self.has_other_ended &= !summary.is_some_and(HaDedup::is_other_scraping);

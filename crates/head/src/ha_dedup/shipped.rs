@@ -44,7 +44,7 @@ pub trait ShippedSamples: Sync {
     /// Returns a future that waits for the handover of the tenant's series, if the handover was
     /// pending when the append started. A series that seems new may then be a moved series. The
     /// future fails with [`crate::HeadError::HandoverPending`] if no series may be refused yet.
-    fn pending_handover(&self) -> Option<BoxFuture<'_, crate::Result<()>>> {
+    fn pending_handover(&self) -> Option<BoxFuture<'_, Result<()>>> {
         None
     }
 }

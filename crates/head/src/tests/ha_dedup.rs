@@ -298,6 +298,22 @@ async fn server_of_another_pair_does_not_count_as_the_other_server() {
     }
 }
 
+#[tokio::test]
+async fn marker_is_stored_if_all_series_of_its_pair_have_ended() {
+    // If both replica names are in use, the marker's own pair may only be disconnected.
+    for (servers, is_stored) in [(vec![A], true), (vec![A, B], false)] {
+        let fixture = with_dropped_marker().await;
+        for _ in 0..3 {
+            fixture.clock.advance(Duration::from_secs(30));
+            for server in &servers {
+                fixture.send_from(PAIR + 1, *server, unrelated_scrape()).await.unwrap();
+            }
+            fixture.partition.store_dropped_markers().await.unwrap();
+        }
+        assert_eq!(fixture.seconds().contains(&45), is_stored, "servers {servers:?}");
+    }
+}
+
 /// A sender does not resend acknowledged samples, so a duplicate is acknowledged only once the
 /// original is durable.
 #[tokio::test]
