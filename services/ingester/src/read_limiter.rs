@@ -4,11 +4,15 @@
 //! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
 //! batch is appended anyway: a duplicate is better than a lost sample. A backlog can also need more
 //! reads than a healthy source delivers. Its batches are then retried instead.
+//!
+//! Such refusals are limited in time. A write request succeeds only if all of its batches do, and a
+//! retry repeats their reads. Under sustained overload, a backlog could otherwise make no progress.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout};
 use varve_head::HeadError;
@@ -19,6 +23,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum wait of a backlog for a permit while other reads succeed. It leaves most of
 /// [`READ_TIMEOUT`] for the read itself.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time for which a tenant's batches are refused in each [`REFUSAL_CYCLE`].
+const MAX_REFUSAL_TIME: Duration = Duration::from_secs(60);
+/// Length of a cycle, which starts with the first refusal of a tenant's batch.
+const REFUSAL_CYCLE: Duration = Duration::from_secs(300);
 /// How long a tenant's appends skip reads after one has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent reads.
@@ -33,6 +41,8 @@ pub(crate) struct ReadLimiter {
     successes: watch::Sender<()>,
     /// The tenants whose last read failed, with the time of the failure.
     failed: watch::Sender<HashMap<TenantId, Instant>>,
+    /// The start of each tenant's current [`REFUSAL_CYCLE`].
+    cycles: Mutex<HashMap<TenantId, Instant>>,
 }
 
 /// The permit of one read.
@@ -52,6 +62,7 @@ impl Default for ReadLimiter {
             permits: Semaphore::new(READ_CONCURRENCY),
             successes: watch::Sender::new(()),
             failed: watch::Sender::new(HashMap::new()),
+            cycles: Mutex::default(),
         }
     }
 }
@@ -91,20 +102,33 @@ impl ReadLimiter {
     ///
     /// # Errors
     /// Fails only for a backlog, if the wait exceeds [`QUEUE_TIMEOUT`] while other reads succeed.
-    pub(crate) async fn acquire(&self, is_backlog: bool) -> Result<ReadPermit<'_>, ReadError> {
+    /// After [`MAX_REFUSAL_TIME`], the tenant's backlog waits like current samples.
+    pub(crate) async fn acquire(
+        &self,
+        tenant: &TenantId,
+        is_backlog: bool,
+    ) -> Result<ReadPermit<'_>, ReadError> {
         let mut successes = self.successes.subscribe();
-        let busy = async move {
+        let is_refused = async move {
             sleep(QUEUE_TIMEOUT).await;
             // The limiter owns the sender, so the channel is never closed.
             let _ = successes.changed().await;
+            self.may_refuse(tenant)
         };
         tokio::select! {
             biased;
-            () = busy, if is_backlog => Err(SourceBusy.into()),
+            true = is_refused, if is_backlog => Err(SourceBusy.into()),
             permit = self.permits.acquire() => {
                 Ok(ReadPermit { successes: &self.successes, _permit: permit? })
             }
         }
+    }
+
+    /// Returns whether a batch of the tenant may be refused now. Starts a cycle if none is running.
+    fn may_refuse(&self, tenant: &TenantId) -> bool {
+        let mut cycles = self.cycles.lock();
+        cycles.retain(|_, start| start.elapsed() < REFUSAL_CYCLE);
+        cycles.entry(tenant.clone()).or_insert_with(Instant::now).elapsed() < MAX_REFUSAL_TIME
     }
 
     async fn wait_for_failure(&self, tenant: &TenantId) {
@@ -136,13 +160,13 @@ mod tests {
     /// Runs a read that takes `duration`. Returns whether it has succeeded, or `None` if the batch
     /// must be retried.
     async fn read(limiter: &ReadLimiter, duration: Duration, is_backlog: bool) -> Option<bool> {
+        let tenant = TenantId::anonymous();
         let read = async {
-            let permit = limiter.acquire(is_backlog).await?;
+            let permit = limiter.acquire(&tenant, is_backlog).await?;
             sleep(duration).await;
             permit.succeed();
             Ok::<(), ReadError>(())
         };
-        let tenant = TenantId::anonymous();
         let result = limiter.run(&tenant, Box::pin(read)).await;
         result.ok().map(|found| found.is_some())
     }
@@ -156,6 +180,20 @@ mod tests {
             assert!(results.contains(&Some(true)), "the backlog makes no progress");
             remaining = results.iter().filter(|result| result.is_none()).count();
         }
+    }
+
+    /// The batches belong to one request, so the sender repeats all of them after any refusal.
+    #[tokio::test(start_paused = true)]
+    async fn request_that_always_overloads_the_source_succeeds_in_bounded_time() {
+        let (limiter, started) = (ReadLimiter::default(), Instant::now());
+        let request = || join_all((0..60).map(|_| read(&limiter, FAST, true)));
+        while request().await.contains(&None) {
+            assert!(started.elapsed() < 2 * MAX_REFUSAL_TIME, "the backlog makes no progress");
+        }
+        assert!(started.elapsed() >= MAX_REFUSAL_TIME, "reads were skipped too early");
+
+        sleep(REFUSAL_CYCLE).await;
+        assert!(request().await.contains(&None), "a later backlog is not slowed down");
     }
 
     #[tokio::test(start_paused = true)]

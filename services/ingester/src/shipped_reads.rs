@@ -48,7 +48,7 @@ impl ShippedSamples for EarlierSamples {
         self.read_all(query).boxed()
     }
 
-    fn pending_handover(&self) -> Option<BoxFuture<'_, varve_head::Result<()>>> {
+    fn pending_handover(&self) -> Option<BoxFuture<'_, Result<(), HeadError>>> {
         Some(self.handover.as_ref()?.wait().boxed())
     }
 }
@@ -101,7 +101,7 @@ impl EarlierSamples {
         }
         let limiter = &self.ingester.shipped_reads.heads;
         let read = async {
-            let permit = limiter.acquire(self.is_backlog(query)).await?;
+            let permit = limiter.acquire(&query.tenant, self.is_backlog(query)).await?;
             let found = self.ingester.read_heads(&groups, query, range).await?;
             permit.succeed();
             Ok::<_, ReadError>(found)
@@ -123,7 +123,8 @@ impl EarlierSamples {
         if !blocks.iter().any(|block| block.max_time > query.range.start) {
             return Ok(Vec::new());
         }
-        let permit = self.ingester.shipped_reads.blocks.acquire(self.is_backlog(query)).await?;
+        let limiter = &self.ingester.shipped_reads.blocks;
+        let permit = limiter.acquire(&query.tenant, self.is_backlog(query)).await?;
         let (hashes, matchers): (Arc<[u64]>, _) = (hashes.into(), name_matchers(&query.series));
         // Each reader is used once, so caching pages would only cost memory.
         let pool = Arc::new(ReaderPool::new(0));
