@@ -73,7 +73,9 @@ pub async fn drain(client: &AdminClient, node: &str, cancel: bool) -> Result<Str
         ),
         false => String::new(),
     };
-    warning.extend(drain_warning(node, &others, factor));
+    if is_ingester(node) {
+        warning.extend(drain_warning(node, &others, factor));
+    }
     Ok(format!(
         "{warning}{label} is draining: it will move its partitions to other nodes, upload its data \
          to the bucket, and stop once no query needs it; run `varve cluster status` to follow the \
