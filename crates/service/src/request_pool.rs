@@ -45,6 +45,11 @@ impl RequestPool {
         Ok(lease)
     }
 
+    /// Returns whether more than half of the pool is in use.
+    pub fn is_scarce(&self) -> bool {
+        self.0.used() > self.0.limit() / 2
+    }
+
     /// Returns an empty account for a request of `tenant`. Its charges fail with `Unavailable` while
     /// the tenant's share of the pool is exhausted.
     pub fn admit(&self, tenant: &str) -> RequestMemory {

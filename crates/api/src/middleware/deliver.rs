@@ -4,7 +4,7 @@
 //! blocking threads, one chunk ahead of the client, so the connection's task only copies bytes.
 //!
 //! The body holds query memory until it is dropped. The task drops the body and aborts the response
-//! if the client stops reading, or if the client reads slowly while query memory is scarce.
+//! if the client stops reading, or if the client reads slowly while memory is scarce.
 //!
 //! Encoded chunks count as request memory until they have been sent.
 
@@ -39,7 +39,7 @@ use crate::response::streaming::MAX_SMALL_BODY;
 
 /// Read rate below which a client falls behind, in bytes per second.
 const MIN_READ_RATE: f64 = 1_048_576.0;
-/// Maximum time by which a client may fall behind [`MIN_READ_RATE`] while query memory is scarce.
+/// Maximum time by which a client may fall behind [`MIN_READ_RATE`] while memory is scarce.
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// Interval between checks of a response that is waiting for its client.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,6 +47,10 @@ const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Request extension with a token that closes the request's connection.
 #[derive(Clone)]
 pub(crate) struct CloseConnection(pub(crate) CancellationToken);
+
+/// Request extension that marks a request of a busy HTTP/2 connection, which can have many responses.
+#[derive(Clone)]
+pub(crate) struct Multiplexed;
 
 /// Response extension that marks a body as large or of unknown size.
 #[derive(Clone)]
@@ -107,8 +111,8 @@ pub(crate) async fn mark_large(mut response: Response) -> Response {
 /// Moves a large body to a background task. If that task ends before the last chunk, the response
 /// is aborted, so a client cannot mistake a partial response for a complete one.
 ///
-/// Replaces a response with a 503 if its send buffer does not fit into the request pool. A small
-/// HTTP/1 response needs no reservation, because a connection has only one at a time.
+/// Replaces an HTTP/2 response with a 503 if its send buffer does not fit into the request pool. A
+/// small HTTP/1 response needs no reservation, because a connection has only one at a time.
 ///
 /// Also creates the request's [`RequestScope`], whose memory covers the body until it has been sent.
 pub(crate) async fn deliver(
@@ -118,12 +122,13 @@ pub(crate) async fn deliver(
 ) -> Response {
     let connection = request.extensions_mut().remove();
     let client = request.extensions().get::<Peer>().map(|peer| peer.address);
-    let is_multiplexed = request.version() >= Version::HTTP_2;
+    let is_http2 = request.version() >= Version::HTTP_2;
+    let is_multiplexed = request.extensions().get::<Multiplexed>().is_some();
     let scope = RequestScope::new(requests.clone());
     request.extensions_mut().insert(Arc::clone(&scope));
     let mut response = scope.run(next.run(request)).await;
     let is_large = response.extensions().get::<LargeBody>().is_some();
-    if !is_large && !is_multiplexed {
+    if !is_large && !is_http2 {
         return response;
     }
     // Without a tenant, each client has its own share, so that no client can block `/metrics`.
@@ -138,7 +143,7 @@ pub(crate) async fn deliver(
         return body.map_or_else(refuse, |body| Response::from_parts(head, body));
     }
     let is_compressed = response.headers().contains_key(CONTENT_ENCODING);
-    let buffer = match SendBuffer::new(&requests, &share, is_compressed) {
+    let buffer = match SendBuffer::new((&requests, &share), is_compressed, is_multiplexed) {
         Ok(buffer) => buffer,
         Err(error) => return refuse(error),
     };
@@ -152,7 +157,7 @@ async fn deliver_grpc(
     mut response: Response,
 ) -> Response {
     if let Some(tenant) = response.extensions_mut().remove::<TenantId>() {
-        let buffer = match SendBuffer::new(&requests, tenant.as_str(), false) {
+        let buffer = match SendBuffer::new((&requests, tenant.as_str()), false, true) {
             Ok(buffer) => buffer,
             Err(error) => return grpc::error_response(&ApiError::from(error)),
         };
@@ -214,6 +219,10 @@ impl Transfer {
         self.send(last).await;
     }
 
+    fn is_memory_scarce(&self) -> bool {
+        self.buffer.is_scarce() || self.memory.as_ref().is_some_and(ResponseMemory::is_scarce)
+    }
+
     /// Waits until the client accepts a chunk. Returns false if the client disconnected or the
     /// response was aborted.
     async fn send(&mut self, mut chunk: Chunk) -> bool {
@@ -230,11 +239,7 @@ impl Transfer {
             let lag = (self.lag + waited).saturating_sub(allowance);
             let reason = match sent {
                 Ok(Err(_)) => return false,
-                _ if lag > MAX_LAG
-                    && self.memory.as_ref().is_some_and(ResponseMemory::is_scarce) =>
-                {
-                    "slow_client"
-                }
+                _ if lag > MAX_LAG && self.is_memory_scarce() => "slow_client",
                 Ok(Ok(())) => {
                     self.lag = lag;
                     return true;

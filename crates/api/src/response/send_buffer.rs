@@ -25,6 +25,7 @@ const MAX_UNRESERVED_HTTP2: usize = 4 << 10;
 ///
 /// The buffer always has room for one chunk, so a response continues while the pool is exhausted.
 pub(crate) struct SendBuffer {
+    pool: RequestPool,
     lease: Arc<Lease>,
     /// One permit for each reserved chunk that is not in use.
     free: Arc<Semaphore>,
@@ -33,18 +34,34 @@ pub(crate) struct SendBuffer {
 impl SendBuffer {
     /// Reserves one unsent chunk, the chunk that is being encoded, and the compressor if there is one.
     ///
+    /// The only response of a connection may exceed the pool, so that a full pool does not affect
+    /// ordinary clients. The connection limit bounds the number of such responses.
+    ///
     /// # Errors
-    /// Returns `Unavailable` if `share` of the pool is exhausted.
-    pub(crate) fn new(pool: &RequestPool, share: &str, is_compressed: bool) -> Result<Self, Error> {
-        let compressor = if is_compressed { COMPRESSOR_BYTES } else { 0 };
-        let lease = pool.reserve(share, 2 * CHUNK_SIZE + compressor)?;
-        Ok(Self { lease: Arc::new(lease), free: Arc::new(Semaphore::new(1)) })
+    /// Returns `Unavailable` if the response `is_multiplexed`, and `share` of the pool is exhausted.
+    pub(crate) fn new(
+        (pool, share): (&RequestPool, &str),
+        is_compressed: bool,
+        is_multiplexed: bool,
+    ) -> Result<Self, Error> {
+        let bytes = 2 * CHUNK_SIZE + if is_compressed { COMPRESSOR_BYTES } else { 0 };
+        let lease = pool.reserve(share, if is_multiplexed { bytes } else { 0 })?;
+        if !is_multiplexed {
+            lease.force(bytes as u64);
+        }
+        Ok(Self { pool: pool.clone(), lease: Arc::new(lease), free: Arc::new(Semaphore::new(1)) })
     }
 
-    /// Returns `chunk` with a reservation. If the buffer is full and cannot grow, waits until an
-    /// earlier chunk has been dropped.
+    /// Returns whether other requests may soon need the memory.
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.pool.is_scarce()
+    }
+
+    /// Returns `chunk` with a reservation. If the buffer is full and memory is scarce, waits until
+    /// an earlier chunk has been dropped.
     pub(crate) async fn hold(&self, chunk: Bytes) -> Bytes {
-        if self.free.available_permits() == 0 && self.lease.grow(CHUNK_SIZE as u64).is_ok() {
+        let should_grow = self.free.available_permits() == 0 && !self.is_scarce();
+        if should_grow && self.lease.grow(CHUNK_SIZE as u64).is_ok() {
             self.free.add_permits(1);
         }
         // Acquiring cannot fail, because the semaphore is never closed.

@@ -40,7 +40,7 @@ use self::connection::{Connection, ConnectionAcceptor};
 use self::head_memory::HeadCharge;
 use self::http2_buffers::Http2Buffers;
 use self::response_body::ResponseBody;
-use crate::middleware::deliver::CloseConnection;
+use crate::middleware::deliver::{CloseConnection, Multiplexed};
 use crate::request::form::REST_OF_QUERY;
 use crate::request::peer::Peer;
 use crate::response::envelope::ApiError;
@@ -116,6 +116,9 @@ async fn serve_connection(
                 }
             }
         };
+        if slot.as_ref().is_some_and(|slot| slot.get().is_some()) {
+            request.extensions_mut().insert(Multiplexed);
+        }
         // Closing the connection frees the buffer that a very long query string has grown.
         let is_last = expires_at.is_some_and(|at| at <= Instant::now())
             || request.headers().contains_key(&*REST_OF_QUERY);

@@ -21,7 +21,7 @@ use varve_runtime::config::ByteSize;
 use varve_runtime::memory::Lease;
 use varve_service::RequestPool;
 
-use crate::middleware::deliver::{Delivery, deliver, mark_large};
+use crate::middleware::deliver::{Delivery, Multiplexed, deliver, mark_large};
 
 const POOL_BYTES: usize = 1 << 20;
 const SMALL_BODY_BYTES: usize = 60_000;
@@ -54,19 +54,24 @@ async fn request(pool: &RequestPool, path: &str, version: Version, encoding: &st
         .layer(map_response(mark_large))
         .layer(CompressionLayer::new())
         .layer(from_fn_with_state((Arc::new(delivery()), pool.clone()), deliver));
-    let request = Request::get(path).version(version).header(ACCEPT_ENCODING, encoding);
+    let mut request = Request::get(path).version(version).header(ACCEPT_ENCODING, encoding);
+    if version == Version::HTTP_2 {
+        request = request.extension(Multiplexed);
+    }
     router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
 }
 
 async fn request_endless(pool: &RequestPool) -> Response {
-    request(pool, "/endless", Version::HTTP_11, "identity").await
+    request(pool, "/endless", Version::HTTP_2, "identity").await
 }
 
 #[tokio::test]
 async fn chunks_stay_reserved_until_the_connection_drops_them() {
     let pool = new_pool();
     let chunks = request_endless(&pool).await.into_body().into_data_stream();
-    let unsent: Vec<_> = chunks.take(14).collect().await;
+    let unsent: Vec<_> = chunks.take(6).collect().await;
+    let other = pool.reserve("other", 0).unwrap();
+    other.force(POOL_BYTES as u64 / 2);
 
     let refused = request_endless(&pool).await;
     assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
@@ -91,8 +96,9 @@ async fn response_continues_chunk_by_chunk_while_the_pool_is_exhausted() {
     for _ in 0..20 {
         timeout(WAIT_TIMEOUT, chunks.next()).await.unwrap().unwrap().unwrap();
     }
-    let unsent = chunks.take(4).collect::<Vec<_>>();
-    assert!(timeout(Duration::from_millis(200), unsent).await.is_err());
+    // The buffer does not grow for a client that keeps its chunks, so the response is aborted.
+    let unsent = timeout(WAIT_TIMEOUT, chunks.take(10).collect::<Vec<_>>()).await.unwrap();
+    assert!(unsent.iter().any(Result::is_err));
 }
 
 #[tokio::test]
@@ -112,11 +118,12 @@ async fn unread_small_http2_responses_fit_into_the_pool() {
 }
 
 #[tokio::test]
-async fn responses_within_the_estimate_of_their_connection_need_no_reservation() {
+async fn exhausted_pool_refuses_neither_http1_responses_nor_tiny_ones() {
     let pool = new_pool();
     let _other = exhaust(&pool);
     for (path, version, encoding) in [
         ("/small", Version::HTTP_11, "identity"),
+        ("/endless", Version::HTTP_11, "gzip"),
         ("/small", Version::HTTP_2, "gzip"),
         ("/tiny", Version::HTTP_2, "identity"),
     ] {
