@@ -286,7 +286,7 @@ fn shipping_and_deletion_fail_while_the_only_replica_cannot_be_opened() {
     });
     for response in responses {
         assert_eq!(response.status / 100, 5, "{}", response.body);
-        assert!(response.body.contains("can be opened"), "{}", response.body);
+        assert!(response.body.contains("has no leader"), "{}", response.body);
     }
 
     varve.kill();

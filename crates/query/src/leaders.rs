@@ -79,7 +79,7 @@ impl LeaderPoll {
     fn add(&mut self, address: &Address, response: v1::ReplicasResponse, topology: &Topology) {
         self.responded.insert(address.clone());
         self.version = self.version.max(response.version);
-        for v1::ReplicaStatus { replica, group, up_to_date, .. } in response.replicas {
+        for v1::ReplicaStatus { replica, group, up_to_date } in response.replicas {
             // Prefer the group from the reader's topology. The ingester may not know about the
             // group yet, or may not know that the group was dissolved.
             let group = topology.group_of(replica).map_or(group, |group| group.number());
@@ -254,7 +254,6 @@ mod tests {
             replica: *replica,
             group: *group,
             up_to_date: *up_to_date,
-            unopened: false,
         };
         v1::ReplicasResponse { version, replicas: replicas.iter().map(status).collect() }
     }

@@ -43,20 +43,10 @@ impl Ingester {
             let up_to_date =
                 timeout(READ_BARRIER_TIMEOUT, may_serve_reads(hosted)).await.unwrap_or(false);
             hosted.is_readable.fetch_or(up_to_date, Ordering::SeqCst);
-            v1::ReplicaStatus {
-                replica: hosted.replica,
-                group: hosted.group_number,
-                up_to_date,
-                unopened: false,
-            }
+            v1::ReplicaStatus { replica: hosted.replica, group: hosted.group_number, up_to_date }
         });
         let mut replicas = join_all(replicas).await;
-        let status = |replica| v1::ReplicaStatus {
-            replica,
-            group: replica,
-            up_to_date: false,
-            unopened: true,
-        };
+        let status = |replica| v1::ReplicaStatus { replica, group: replica, up_to_date: false };
         replicas.extend(unopened.into_iter().map(status));
         // A partition that has stopped accepting batches has moved, even if this ingester has not
         // seen the new topology yet. Report a newer topology version, so that the reader refreshes

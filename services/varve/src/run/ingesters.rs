@@ -2,7 +2,7 @@
 //!
 //! Every ingester receives the request, and applies it to the groups that it leads. The failure of
 //! an ingester is tolerated if the other responses prove that it leads no affected group. A request
-//! also fails if an affected group has replicas, but none of them is open.
+//! is repeated if an affected group had no leader, or changed its leader during the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::ingest_client::IngestClient;
 
-/// How long a request waits for the groups of a failed ingester to elect other leaders.
+/// How long a request waits for a group to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two attempts during an election.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -72,8 +72,8 @@ impl Ingesters {
     /// Returns the new blocks.
     ///
     /// # Errors
-    /// Returns the error of an ingester that may lead one of these groups. Also fails if no replica
-    /// of such a group can be opened.
+    /// Returns the error of an ingester that may lead one of these groups. Also fails if such a
+    /// group has no stable leader.
     async fn call_leaders<F>(
         &self,
         samples: Option<&v1::Samples>,
@@ -109,18 +109,16 @@ impl Ingesters {
             }
             let failed = failures.keys().cloned().collect();
             let topology = self.topology();
-            let (coverage, message) = if let Some((coverage, address)) =
-                gap(&topology, tenant, &failed, &responses)
-            {
-                (coverage, format!("ingester {address}: {}", failures[&address]))
-            } else if let Some(partition) = unopened_partition(&topology, tenant, &responses) {
-                let message = format!(
-                    "no replica of partition {partition} can be opened; see `varve cluster status`"
-                );
-                (Coverage::NoLeader, message)
-            } else {
-                return Ok(blocks);
-            };
+            let (coverage, message) =
+                if let Some((coverage, address)) = gap(&topology, tenant, &failed, &responses) {
+                    (coverage, format!("ingester {address}: {}", failures[&address]))
+                } else if let Some(partition) = skipped_partition(&topology, tenant, &responses) {
+                    let message =
+                        format!("partition {partition} has no leader; see `varve cluster status`");
+                    (Coverage::NoLeader, message)
+                } else {
+                    return Ok(blocks);
+                };
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + ELECTION_TIMEOUT);
             if coverage == Coverage::NoMajority || Instant::now() >= deadline {
                 return Err(Error::new(ErrorKind::Unavailable, message));
@@ -157,30 +155,20 @@ fn gap(
     affected.min().filter(|(coverage, _)| *coverage != Coverage::Complete)
 }
 
-/// Returns a partition that may have unshipped samples of `tenant` only in unopened replicas. The
-/// ingesters of such a group respond without an error, because none of them leads it.
-fn unopened_partition(
+/// Returns a partition that may have unshipped samples of `tenant`, and that all of its ingesters have
+/// skipped without an error. An ingester of release 0.1.0 does not report its groups, so they are
+/// assumed to be covered.
+fn skipped_partition(
     topology: &Topology,
     tenant: Option<&str>,
     responses: &Responses,
 ) -> Option<u32> {
-    let mut groups = groups_of(topology, tenant).into_iter();
-    let found = groups.find(|group| !group.has_shipped && is_unopened(group, responses));
-    found.map(|group| group.partition)
-}
-
-/// Returns whether the responses of all members show that `group` has only unopened replicas.
-fn is_unopened(group: &Group, responses: &Responses) -> bool {
-    let mut has_replica = false;
-    for member in &group.members {
-        let Some(response) = responses.get(&member.address) else { return false };
-        let status = response.replicas.iter().find(|status| status.replica == member.replica);
-        if status.is_some_and(|status| !status.unopened) {
-            return false;
-        }
-        has_replica |= status.is_some();
-    }
-    has_replica
+    let is_skipped = |group: &&Arc<Group>| {
+        !group.has_shipped
+            && group.members.iter().all(|member| responses.contains_key(&member.address))
+            && coverage(group, responses) == Coverage::NoLeader
+    };
+    groups_of(topology, tenant).into_iter().find(is_skipped).map(|group| group.partition)
 }
 
 /// Returns the groups that may hold samples of `tenant`, or all groups if it is `None`.
