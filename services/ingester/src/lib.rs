@@ -19,6 +19,7 @@ mod cardinality;
 mod config;
 mod confirm;
 mod consensus;
+mod coverage;
 mod delete;
 mod disk;
 mod disk_pressure;
@@ -52,5 +53,6 @@ mod unopened;
 mod usage;
 
 pub use config::Config;
+pub use coverage::{RequestCoverage, UncoveredGroup};
 pub use error::IngesterError;
 pub use ingester::{Deps, Ingester, StartedIngester, start};
