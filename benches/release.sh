@@ -16,7 +16,7 @@ all=(
   recent recent-shipped recent-million queries history rules alerts clusters bucket labels
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series
-  tenants large-bucket dashboard containers
+  tenants large-bucket idle dashboard containers
   chunk rollup head large-cluster
 )
 

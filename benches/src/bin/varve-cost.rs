@@ -10,8 +10,8 @@ use varve_benches::cost::bench::Bench;
 use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
     alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
-    history, labels, large_bucket, memory, outage, queries, recent, refresh, replicas, restart,
-    rules, tenants, write,
+    history, idle, labels, large_bucket, memory, outage, queries, recent, refresh, replicas,
+    restart, rules, tenants, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -60,6 +60,8 @@ enum Benchmark {
     Bucket(bucket::Params),
     /// Measure starting and shipping with a large bucket.
     LargeBucket(large_bucket::Params),
+    /// Measure the price of the bucket requests of three idle nodes.
+    Idle(idle::Params),
     /// Measure label and series requests over many blocks.
     Labels(labels::Params),
     /// Measure the cost of many small tenants.
@@ -106,6 +108,7 @@ fn main() -> io::Result<()> {
         Benchmark::Consensus(params) => consensus::run(builds, &params),
         Benchmark::Bucket(params) => bucket::run(builds, params),
         Benchmark::LargeBucket(params) => large_bucket::run(builds, params),
+        Benchmark::Idle(params) => idle::run(builds, params),
         Benchmark::Labels(params) => labels::run(builds, params),
         Benchmark::Tenants(params) => tenants::run(builds, params),
         Benchmark::Dashboard(params) => refresh::run(builds, params),

@@ -26,6 +26,7 @@ pub mod figures;
 pub mod fleet;
 pub mod freshness;
 pub mod history;
+pub mod idle;
 pub mod labels;
 pub mod large_bucket;
 pub mod machine;
