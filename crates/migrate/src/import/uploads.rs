@@ -11,8 +11,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use varve_block::BlockEntry;
-use varve_bucket::{Catalog, CatalogError};
+use varve_block::{BLOCK_JSON, BlockEntry, FinishedBlock};
+use varve_bucket::{Catalog, CatalogError, paths};
 use varve_model::TenantId;
 
 use crate::error::Result;
@@ -22,6 +22,8 @@ const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The blocks that a job has uploaded but not committed. Dropping them stops their renewal.
 pub(super) struct Uploads {
+    catalog: Catalog,
+    tenant: TenantId,
     blocks: Arc<Mutex<Vec<BlockEntry>>>,
     /// Requests the last renewal.
     last: oneshot::Sender<()>,
@@ -38,8 +40,9 @@ impl Uploads {
     ) -> Self {
         let blocks = Arc::new(Mutex::new(Vec::<BlockEntry>::new()));
         let (last, mut requested) = oneshot::channel::<()>();
-        let shared = Arc::clone(&blocks);
+        let shared = (catalog.clone(), tenant.clone(), Arc::clone(&blocks));
         let renewals = runtime.spawn(async move {
+            let (catalog, tenant, shared) = shared;
             loop {
                 let is_last = match timeout(RENEWAL_CHECK_INTERVAL, &mut requested).await {
                     Ok(Err(_)) => break,
@@ -53,12 +56,21 @@ impl Uploads {
             }
             Ok::<(), CatalogError>(())
         });
-        Self { blocks, last, renewals }
+        Self { catalog, tenant, blocks, last, renewals }
     }
 
-    /// Adds a block whose upload is complete.
-    pub(super) async fn push(&self, block: BlockEntry) {
-        self.blocks.lock().await.push(block);
+    /// Uploads a block under a new ID, so that the time spent writing it does not count toward its
+    /// age.
+    pub(super) async fn upload(&self, mut block: FinishedBlock) -> Result<()> {
+        let id = self.catalog.new_block_id();
+        (block.meta.id, block.entry.id) = (id, id);
+        block.files.retain(|(name, _)| name != BLOCK_JSON);
+        let json = block.meta.to_json()?;
+        let entry = self.catalog.upload_block(&self.tenant, block).await?;
+        let path = paths::block_file(&self.tenant, id, BLOCK_JSON);
+        self.catalog.bucket().put(&path, json.into()).await?;
+        self.blocks.lock().await.push(entry);
+        Ok(())
     }
 
     /// Returns the blocks with their current IDs. A renewal does not delete the data of these IDs.
@@ -71,7 +83,7 @@ impl Uploads {
     /// # Errors
     /// Fails if any renewal has failed. The blocks must then be abandoned.
     pub(super) async fn finish(self) -> Result<Vec<BlockEntry>> {
-        let Self { blocks, last, renewals } = self;
+        let Self { blocks, last, renewals, .. } = self;
         // The task has already ended if a renewal has failed.
         let _ = last.send(());
         renewals.await??;
@@ -86,7 +98,7 @@ mod tests {
     use varve_block::BlockWriter;
     use varve_bucket::{Bucket, BucketConfig, CatalogConfig, Change, CutKey};
     use varve_model::{DAY_MS, FloatSamples, Labels, TimeRange, WINDOW_MS};
-    use varve_runtime::ManualClock;
+    use varve_runtime::{Clock, ManualClock};
 
     use super::*;
 
@@ -104,12 +116,13 @@ mod tests {
             (Labels::from_pairs([("__name__", "up")]).unwrap(), FloatSamples::default());
         samples.push(1000, 1.0, 0);
         writer.push(&labels, samples, Default::default(), &[]).unwrap();
-        let block = catalog.upload_block(&tenant, writer.finish().unwrap()).await.unwrap();
-        let first_id = block.id;
+        clock.advance(Duration::from_secs(20 * 3600));
 
         let scratch = dir.path().to_owned();
         let uploads = Uploads::start(catalog.clone(), tenant.clone(), scratch, &Handle::current());
-        uploads.push(block).await;
+        uploads.upload(writer.finish().unwrap()).await.unwrap();
+        let first_id = uploads.current().await[0].id;
+        assert_eq!(first_id.timestamp_ms(), clock.now_ms().unsigned_abs());
         clock.advance(Duration::from_secs(20 * 3600));
         let renewed = async {
             while uploads.current().await[0].id == first_id {

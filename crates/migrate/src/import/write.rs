@@ -49,9 +49,7 @@ impl Import {
                 }
             }
             if samples > samples_before && !self.options.dry_run {
-                let upload = self.catalog.upload_block(&job.tenant, writer.finish()?);
-                let block = runtime.block_on(upload)?;
-                runtime.block_on(uploads.push(block));
+                runtime.block_on(uploads.upload(writer.finish()?))?;
             }
         }
         let blocks = runtime.block_on(uploads.finish())?;
