@@ -9,7 +9,7 @@ use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
 use crate::cluster::Cluster;
-use crate::tenants::{T0, TIMEOUT, assert_sample_count, write};
+use crate::tenants::{T0, TIMEOUT, assert_sample_count, count, tenants, write};
 
 /// Creates a cluster of nodes that run all roles and have explicit names.
 fn named_nodes(dir: &std::path::Path, config: &str, names: &[&str]) -> Cluster {
@@ -43,14 +43,20 @@ fn wait_for_unshipped(varve: &Varve, expected: bool) {
 }
 
 /// Returns the warning of a query at `T0 + seconds`, which is empty if the result is complete.
-fn warning_at(varve: &Varve, seconds: i64) -> String {
+fn tenant_warning_at(varve: &Varve, tenant: &str, seconds: i64) -> String {
     let time = (T0 / 1000 + seconds).to_string();
     let params = [("query", "nodes"), ("time", &*time)];
     let response = wait_for("the query succeeds", TIMEOUT, || {
-        let client = Client::new("tenant-0", TIMEOUT);
+        let client = Client::new(tenant, TIMEOUT);
         Some(client.get(&varve.url("/api/v1/query"), &params)).filter(|r| r.status == 200)
     });
     response.json()["warnings"][0].as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns the first warning that any tenant receives, or an empty string.
+fn warning_at(varve: &Varve, seconds: i64) -> String {
+    let mut warnings = tenants().map(|tenant| tenant_warning_at(varve, &tenant, seconds));
+    warnings.find(|warning| !warning.is_empty()).unwrap_or_default()
 }
 
 /// A rolling update waits only for readiness before it replaces the next node.
@@ -92,7 +98,14 @@ fn replacement_that_would_lose_samples_waits_for_forget() {
     cluster.all[2].wait_for_not_ready_reason("cannot replace node");
     cluster.all[0].cluster(&["forget", "c", "--yes"]).expect("forget the node by name");
     cluster.all[2].wait_until_ready();
-    assert!(warning_at(&cluster.all[2], 60).ends_with("(c) was lost"));
+    let varve = &cluster.all[2];
+    let affected: Vec<String> = tenants()
+        .filter(|tenant| wait_for("the query succeeds", TIMEOUT, || count(varve, tenant)) == 0)
+        .collect();
+    assert!(!affected.is_empty(), "the lost node must have stored some tenants");
+    for tenant in affected {
+        assert!(tenant_warning_at(varve, &tenant, 60).ends_with("(c) was lost"), "{tenant}");
+    }
 }
 
 #[test]
