@@ -1,5 +1,7 @@
 //! Tests manual shipping and series deletion while ingesters are down.
 
+use std::time::{Duration, Instant};
+
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
 
@@ -37,4 +39,24 @@ fn shipping_and_deletion_need_only_a_majority_of_replicas() {
     cluster.all[1].kill();
     cluster.all[2].kill();
     assert_eq!(cluster.all[0].try_ship().status, 503);
+}
+
+#[test]
+fn deletion_does_not_wait_for_a_hanging_follower() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "{cluster: {partitions: 4}, server: {admin_api: true}}";
+    let mut cluster = Cluster::of_three(dir.path(), config).started();
+    write(&cluster.all[0], 0);
+    cluster.all[2].process().signal("STOP");
+    let tenant = tenants().next().expect("a tenant");
+    let url = cluster.all[0].url("/api/v1/admin/tsdb/delete_series");
+    // A deletion makes two calls, and a call to a hanging node takes at least 15 s to fail.
+    wait_for("a deletion succeeds without a timeout", 2 * TIMEOUT, || {
+        write(&cluster.all[0], 1);
+        let started_at = Instant::now();
+        let response = Client::new(&tenant, TIMEOUT).post_form(&url, &[("match[]", "{id='0'}")]);
+        (response.status == 204 && started_at.elapsed() < Duration::from_secs(12)).then_some(())
+    });
+    let found = wait_for("the query succeeds", TIMEOUT, || count(&cluster.all[0], &tenant));
+    assert_eq!(found, 2 * (SERIES - 1));
 }

@@ -73,9 +73,13 @@ impl Ingesters {
         let tenant = samples.and_then(|samples| Some(samples.scope.as_ref()?.tenant.as_str()));
         let (mut blocks, mut failures, mut deadline) = (Vec::new(), BTreeMap::new(), None);
         let mut coverage = RequestCoverage::new(tenant);
+        // A hanging ingester would delay the request, so it is called only if the others do not suffice.
+        let mut skipped = self.topology().ingesters().clone();
+        skipped.retain(|address| self.pool.is_suspect(address));
         loop {
             let mut addresses = self.topology().ingesters().clone();
-            addresses.retain(|address| !failures.contains_key(address));
+            addresses
+                .retain(|address| !failures.contains_key(address) && !skipped.contains(address));
             let mut calls = Vec::new();
             for address in &addresses {
                 let response = self.pool.channel(address).map(|to| call(IngestClient::new(to)));
@@ -96,9 +100,15 @@ impl Ingesters {
                     }
                 }
             }
-            let Some(uncovered) = coverage.record(&self.topology(), &failures, &responses) else {
+            let mut missing = failures.clone();
+            missing
+                .extend(skipped.iter().map(|address| (address.clone(), "not called".to_owned())));
+            let Some(uncovered) = coverage.record(&self.topology(), &missing, &responses) else {
                 return Ok(blocks);
             };
+            if !std::mem::take(&mut skipped).is_empty() {
+                continue;
+            }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + ELECTION_TIMEOUT);
             if !uncovered.may_elect_leader || Instant::now() >= deadline {
                 return Err(Error::new(ErrorKind::Unavailable, uncovered.message));
