@@ -34,8 +34,8 @@ pub(crate) struct SendBuffer {
 impl SendBuffer {
     /// Reserves one unsent chunk, the chunk that is being encoded, and the compressor if there is one.
     ///
-    /// The only response of a connection may exceed the pool, so that a full pool does not affect
-    /// ordinary clients. The connection limit bounds the number of such responses.
+    /// The only response of a connection starts without a reservation if it does not fit, so that a
+    /// full pool does not affect ordinary clients. It is aborted soon if its client is slow.
     ///
     /// # Errors
     /// Returns `Unavailable` if the response `is_multiplexed`, and `share` of the pool is exhausted.
@@ -45,10 +45,10 @@ impl SendBuffer {
         is_multiplexed: bool,
     ) -> Result<Self, Error> {
         let bytes = 2 * CHUNK_SIZE + if is_compressed { COMPRESSOR_BYTES } else { 0 };
-        let lease = pool.reserve(share, if is_multiplexed { bytes } else { 0 })?;
-        if !is_multiplexed {
-            lease.force(bytes as u64);
-        }
+        let lease = match pool.reserve(share, bytes) {
+            Err(_) if !is_multiplexed => pool.reserve(share, 0)?,
+            reserved => reserved?,
+        };
         Ok(Self { pool: pool.clone(), lease: Arc::new(lease), free: Arc::new(Semaphore::new(1)) })
     }
 

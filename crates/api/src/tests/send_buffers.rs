@@ -102,6 +102,16 @@ async fn response_continues_chunk_by_chunk_while_the_pool_is_exhausted() {
 }
 
 #[tokio::test]
+async fn stalled_http1_responses_leave_memory_for_other_tenants() {
+    let (pool, mut unread) = (new_pool(), Vec::new());
+    for _ in 0..20 {
+        unread.push(request(&pool, "/endless", Version::HTTP_11, "identity").await);
+    }
+    assert!(unread.iter().all(|response| response.status() == StatusCode::OK));
+    pool.reserve("other", POOL_BYTES / 16).unwrap();
+}
+
+#[tokio::test]
 async fn unread_small_http2_responses_fit_into_the_pool() {
     let (pool, mut unread) = (new_pool(), Vec::new());
     for _ in 0..30 {
