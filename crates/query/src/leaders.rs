@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use varve_cluster::{Address, Group, Topology};
+use varve_cluster::{Address, Group, GroupMember, Topology};
 use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 
@@ -110,8 +110,11 @@ impl LeaderPoll {
                 continue;
             }
             let unreachable = group.members.iter().filter(|m| !self.responded.contains(&m.address));
-            let unreachable: Vec<String> =
-                unreachable.map(|member| member.address.to_string()).collect();
+            let name = |member: &GroupMember| match member.is_removed() {
+                true => "a removed replica".to_owned(),
+                false => member.address.to_string(),
+            };
+            let unreachable: Vec<String> = unreachable.map(name).collect();
             // A majority of the group must respond. If none of the responding ingesters has a
             // replica of the group, no leader is needed: the group's writes were either never
             // acknowledged or have shipped.
