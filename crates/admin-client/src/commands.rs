@@ -1,6 +1,7 @@
 //! The subcommands of `varve cluster`. Each returns the text to print.
 
 use varve_model::TenantId;
+use varve_model::date::CivilTime;
 use varve_wire::v1::NodeStatus;
 
 use crate::format::format_status;
@@ -162,11 +163,16 @@ fn is_ingester(node: &NodeStatus) -> bool {
 /// Describes the data that is lost if the node is removed.
 fn describe_loss(node: &NodeStatus) -> String {
     let (label, address) = (node.label(), &node.address);
-    match node.at_risk.len() {
-        0 => format!("removing {label} at {address} loses no data: other nodes have all of it"),
-        partitions => format!(
-            "removing {label} at {address} loses the unshipped samples of {partitions} partitions, \
-             if there are any: at most the last few hours before the node went down"
-        ),
+    let partitions = node.at_risk.len();
+    if partitions == 0 {
+        return format!("removing {label} at {address} loses no data: other nodes have all of it");
     }
+    let start = match node.oldest_ms {
+        i64::MIN => "an unknown time".to_owned(),
+        ms => format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000))),
+    };
+    format!(
+        "removing {label} at {address} loses the unshipped samples of {partitions} partition(s), if \
+         there are any: usually the last few hours, and at most those since {start}"
+    )
 }
