@@ -40,7 +40,7 @@ impl UnshippedRecord {
 
     /// Lowers `bound`, which was known at `known_ms`, if this record is newer and has older samples.
     pub(crate) fn lower(&self, bound: i64, known_ms: i64) -> i64 {
-        // The minimum stands for replicas that were not open yet, which `bound` already covers.
+        // `i64::MIN` means that some replicas were not open yet. `bound` already covers them.
         let oldest = self.oldest_ms.filter(|ms| *ms > i64::MIN && self.written_ms > known_ms);
         oldest.map_or(bound, |oldest| oldest.min(bound))
     }

@@ -23,7 +23,7 @@ const MAX_UNRESERVED_HTTP2: usize = 4 << 10;
 
 /// The memory for the unsent chunks of one large response.
 ///
-/// The buffer always has room for one chunk, so a response continues while the pool is exhausted.
+/// The buffer can always hold one chunk, so a response continues while the pool is exhausted.
 pub(crate) struct SendBuffer {
     pool: RequestPool,
     lease: Arc<Lease>,

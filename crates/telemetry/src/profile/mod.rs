@@ -39,8 +39,8 @@ static RECORDING: Mutex<()> = Mutex::new(());
 /// The profiler keeps a file in `scratch_dir`. `free_memory` is the number
 /// of bytes that the process may still allocate.
 ///
-/// The process must not capture backtraces other than those of panics during the recording, because
-/// the unwinder is not reentrant.
+/// During the recording, only a panic may capture a backtrace, because the unwinder is not
+/// reentrant.
 ///
 /// # Errors
 /// Fails with `Conflict` if another profile is being recorded, and with `Unavailable` if too little
