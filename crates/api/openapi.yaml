@@ -1422,7 +1422,7 @@ components:
     max_source_resolution:
       name: "max_source_resolution"
       in: query
-      description: "Coarsest rollup resolution to read where finer data exists: `0s`, `5m` or `1h`. The default, `auto`, uses any rollup that gives the same result as raw samples."
+      description: "Coarsest rollup resolution to read where finer data exists: `0s`, `5m` or `1h`. These rollups are read at any step, and an approximate result has an annotation. The default, `auto`, uses only rollups that give the same result as raw samples."
       schema: {type: string}
     explain:
       name: "explain"

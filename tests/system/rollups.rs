@@ -26,9 +26,11 @@ const END: i64 = T0 + HOURS * 60 * MINUTE;
 const ROLLUP_LIMITS: &str = "rollups_after: 1d, rollups_5m_min_samples: 0";
 
 /// Queries, each with the resolutions that it reads when evaluated at [`END`].
-const QUERIES: [(&str, &str); 6] = [
+const QUERIES: [(&str, &str); 8] = [
     ("count_over_time(load_total[4h])", "1h"),
     ("increase(load_total[3h])", "1h"),
+    ("increase(load_total[2h1m])", "1h"),
+    ("count_over_time(load_total[10m30s])", "5m"),
     ("sum by (i) (load_total)", "1h"),
     ("sum_over_time(load_total[10m])", "5m"),
     ("increase(load_total[303m])", "raw,1h"),
@@ -144,6 +146,16 @@ fn rollups_return_same_results_as_raw_samples() {
         let read = format!("\"resolutions\":[\"{resolution}\"]");
         let coverage = &response.headers["x-varve-coverage"];
         assert!(coverage.contains(&read), "{query}: {coverage}");
+    }
+
+    // Only an explicit resolution permits estimates.
+    for (limit, read) in [("auto", "raw"), ("5m", "5m"), ("1h", "1h")] {
+        let (query, time) = ("rate(load_total[7m])", (off_grid / 1000).to_string());
+        let params = [("query", query), ("time", &time), ("max_source_resolution", limit)];
+        let response = get(&server.varve.url("/api/v1/query"), &params);
+        let coverage = &response.headers["x-varve-coverage"];
+        assert!(coverage.contains(&format!("[\"{read}\"]")), "{limit}: {coverage}");
+        assert_eq!(response.body.contains("approximated"), read != "raw", "{}", response.body);
     }
 
     // A late sample is visible immediately, both before and after it is shipped.

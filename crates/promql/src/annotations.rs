@@ -280,12 +280,11 @@ impl Annotation {
         annotation
     }
 
-    /// Creates the info for a result that was approximated from rollups because the required raw
-    /// samples have expired.
+    /// Creates the info for a result that was approximated from rollups.
     pub fn approximate(resolution: Resolution, metric: &str, span: Span) -> Self {
         let text = format!(
-            "raw samples have expired, so the result is approximated from the nearest \
-             {resolution} rollup windows"
+            "raw samples have expired or max_source_resolution is set, so the result is \
+             approximated from the nearest {resolution} rollup windows"
         );
         Self::info(span, with_metric_name(&text, metric))
     }

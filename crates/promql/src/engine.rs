@@ -106,8 +106,8 @@ pub struct Query {
     /// Overrides [`EngineOptions::start_timestamps`].
     pub start_timestamps: Option<bool>,
     /// The coarsest resolution of rollups (downsampled data) that the query may read when finer
-    /// data is also available. `None` allows any resolution that gives the same result as raw
-    /// samples.
+    /// data is also available, even if the result is then approximate. `None` allows any resolution
+    /// that gives the same result as raw samples.
     pub max_source_resolution: Option<Resolution>,
     /// Limits on the data read.
     pub limits: ReadLimits,

@@ -1,9 +1,9 @@
 //! Tracks the series with late samples. A late sample arrived after the rollup for its time range
 //! was built. Until the rollup is rebuilt, these series are read from raw blocks in that range,
-//! while all other series use the rollup.
+//! while all other series use the rollup. Series with dense tails are read in the same way.
 
 use varve_block::EncodedSeries;
-use varve_model::{TimeRange, TimeRanges};
+use varve_model::{Labels, TimeRange, TimeRanges, WINDOW_MS};
 
 use crate::resolution_plan::{ResolutionPlan, whole_rows};
 
@@ -11,14 +11,11 @@ use crate::resolution_plan::{ResolutionPlan, whole_rows};
 /// series are read instead.
 const MAX_HASHES: usize = 1 << 14;
 
-/// The series that have late samples.
+/// The series that are read from raw blocks at times for which the plan uses rollups.
 #[derive(Debug, Default)]
 pub(crate) struct LateSeries {
-    /// The series hashes, sorted.
-    hashes: Vec<u64>,
-    /// The time ranges in which these series are read from raw blocks: every two-hour window in
-    /// which any of them has a late sample.
-    pub(crate) times: TimeRanges,
+    /// The read for late samples, and the reads for [dense tails](crate::tails).
+    pub(crate) reads: Vec<RawRead>,
 }
 
 impl LateSeries {
@@ -44,19 +41,48 @@ impl LateSeries {
                 }
             }
         }
-        hashes.sort_unstable();
+        let times = times.into_iter().collect::<TimeRanges>().intersection(replaced);
+        Self { reads: Vec::from_iter((!hashes.is_empty()).then(|| RawRead::new(hashes, times))) }
+    }
+
+    /// Returns the time ranges in which a series is read from raw blocks.
+    pub(crate) fn times_of(&self, labels: &Labels) -> TimeRanges {
+        if self.reads.is_empty() {
+            return TimeRanges::EMPTY;
+        }
+        let hash = labels.hash64();
+        let reads = self.reads.iter().filter(|read| read.hashes.binary_search(&hash).is_ok());
+        reads.flat_map(|read| read.times.as_slice()).copied().collect()
+    }
+}
+
+/// A request for the raw samples that replace the rollups of some series.
+#[derive(Debug)]
+pub(crate) struct RawRead {
+    /// The series hashes, sorted.
+    hashes: Vec<u64>,
+    /// The two-hour periods in which any of the series needs raw samples.
+    pub(crate) times: TimeRanges,
+}
+
+impl RawRead {
+    pub(crate) fn new(mut hashes: Vec<u64>, times: TimeRanges) -> Self {
+        // A stable sort merges the two sorted lists of a union in linear time.
+        hashes.sort();
         hashes.dedup();
-        Self { hashes, times: times.into_iter().collect::<TimeRanges>().intersection(replaced) }
+        hashes.shrink_to_fit();
+        Self { hashes, times }
     }
 
-    /// Returns whether no series has late samples.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.hashes.is_empty()
+    /// Returns a read for the series of both reads at the times of both reads.
+    pub(crate) fn union(&self, other: &Self) -> Self {
+        Self::new([&self.hashes[..], &other.hashes].concat(), self.times.union(&other.times))
     }
 
-    /// Returns whether the series with this hash has late samples.
-    pub(crate) fn has(&self, hash: u64) -> bool {
-        self.hashes.binary_search(&hash).is_ok()
+    /// Returns the number of series multiplied by the number of two-hour periods.
+    pub(crate) fn rows(&self) -> u64 {
+        let length: u64 = self.times.as_slice().iter().map(|t| t.end.abs_diff(t.start)).sum();
+        self.hashes.len() as u64 * length.div_ceil(WINDOW_MS as u64)
     }
 
     /// Returns the hashes to send in the request for raw samples. An empty slice selects all

@@ -40,6 +40,7 @@ mod shards;
 mod shared_reads;
 mod source;
 mod stores;
+mod tails;
 mod usage;
 
 pub use varve_block::{BlockEntry, Estimate};

@@ -4,20 +4,26 @@
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use varve_model::rollup::RollupNeeds;
+use varve_block::EncodedRollup;
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Error, LabelRewriter, Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Rollups, Selection, SeriesBatch};
 use varve_runtime::trace::Span;
 use varve_store_rpc::in_process::SelectPart;
 use varve_wire::{convert, v1};
 
+use crate::block_request::Purpose;
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
 use crate::select_result::{Extent, Order, SelectResponses, SelectResult};
+use crate::stores::BlockPlan;
+use crate::tails::DenseTails;
 use crate::{Meter, Session, error};
 
 /// Maximum number of attempts when blocks are garbage collected during a select.
 const MAX_ATTEMPTS: usize = 3;
+/// Maximum number of concurrent reads of the raw samples that replace rollups.
+const MAX_CONCURRENT_RAW_READS: usize = 8;
 
 /// The memory budget and the read statistics to which a select is charged.
 #[derive(Clone)]
@@ -82,7 +88,7 @@ impl Session {
     }
 
     /// Fetches the responses of all sources and reserves memory for them. Also fetches the raw
-    /// samples of series with late samples.
+    /// samples of series with late samples or dense tails.
     async fn fetch(
         self: &Arc<Self>,
         selection: &Selection,
@@ -100,13 +106,9 @@ impl Session {
                 break responses;
             }
             let late = LateSeries::find(responses.raw(), &blocks.resolutions);
-            if late.is_empty() {
-                break responses;
-            }
-            let call = select_call(selection, late.hashes(), account, &self.reader.meter);
-            match self.query_planned(blocks.replaced(&late.times), &call).await {
-                Ok(read) => {
-                    responses.add_late(read.parts.into_iter().map(|part| part.value), late);
+            match self.read_raw(selection, account, (&blocks, &responses.rollups), late).await {
+                Ok((parts, late)) => {
+                    responses.add_late(parts, late);
                     break responses;
                 }
                 Err(e) if error::is_gone(&e) && attempt < MAX_ATTEMPTS => attempt += 1,
@@ -118,6 +120,52 @@ impl Session {
         metrics.series.inc_by(responses.series());
         metrics.chunk_bytes.inc_by(responses.value_bytes());
         Ok(responses)
+    }
+
+    /// Adds the series with dense tails to `late`, and reads the raw samples of all its series.
+    async fn read_raw(
+        self: &Arc<Self>,
+        selection: &Selection,
+        account: &Account,
+        (blocks, rollups): (&BlockPlan, &[Vec<EncodedRollup>]),
+        mut late: LateSeries,
+    ) -> Result<(Vec<(Vec<SelectPart>, Reservation)>, LateSeries), Error> {
+        let dense = DenseTails::find(rollups, &blocks.resolutions, &account.budget).await?;
+        let (reads, reserved) = dense.into_reads(&blocks.resolutions);
+        if !reads.is_empty() {
+            self.update_coverage(|c| c.resolutions = c.resolutions.union(Resolution::Raw.into()));
+        }
+        late.reads.extend(reads);
+        let mut calls = Vec::new();
+        for read in &late.reads {
+            let call = select_call(selection, read.hashes(), account, &self.reader.meter);
+            calls.push(self.query_replaced(blocks, &read.times, call));
+        }
+        let parts = stream::iter(calls).buffered(MAX_CONCURRENT_RAW_READS).try_concat().await?;
+        let parts = parts.into_iter().map(|part| part.value);
+        Ok((parts.chain([(Vec::new(), reserved)]).collect(), late))
+    }
+
+    /// Reads the rollups of a selection, and returns the share of its raw samples that dense tails
+    /// require, from 0 to 1.
+    pub(crate) async fn dense_share(self: &Arc<Self>, selection: &Selection) -> Result<f64, Error> {
+        let Selection { matchers, range, rollups, .. } = selection;
+        if !rollups.has_tails() {
+            return Ok(0.0);
+        }
+        let snapshot = self.pin().await?;
+        let plan = self.plan_blocks(&snapshot, *range, matchers, rollups).await?;
+        if plan.resolutions.tails.is_empty() {
+            return Ok(0.0);
+        }
+        let account = Account::new(self.budget());
+        let call = select_call(selection, &[], &account, &self.reader.meter);
+        let plan = plan.for_request(Purpose::Samples, matchers).without_raw_blocks();
+        let FanOutResult { parts, blocks, .. } = self.query_planned(plan, &call).await?;
+        let parts = parts.into_iter().map(|part| part.value);
+        let responses = SelectResponses::new(parts, blocks.resolutions.clone());
+        let dense = DenseTails::find(&responses.rollups, &blocks.resolutions, &account.budget);
+        Ok(dense.await?.share())
     }
 }
 

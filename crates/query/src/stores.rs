@@ -46,6 +46,8 @@ pub(crate) struct BlockPlan {
     pub(crate) resolutions: ResolutionPlan,
     /// The active deletions that may affect the requested series.
     deletions: Vec<Deletion>,
+    /// The quarantined blocks that may hold the requested series, and that the plan does not need.
+    quarantined: Vec<BlockEntry>,
 }
 
 impl BlockPlan {
@@ -66,7 +68,15 @@ impl BlockPlan {
             blocks.retain(|b| b.matches_names(matchers));
             times.extend(blocks.iter().map(|b| resolutions.times(b, range)));
         }
-        Self { range, blocks, times, skipped: Vec::new(), resolutions, deletions }
+        Self {
+            range,
+            blocks,
+            times,
+            skipped: Vec::new(),
+            resolutions,
+            deletions,
+            quarantined: Vec::new(),
+        }
     }
 
     /// Marks the blocks that a request does not need, and prepares the entries for store-gateways.
@@ -79,6 +89,14 @@ impl BlockPlan {
         self
     }
 
+    /// Skips the raw blocks of a plan that [`Self::for_request`] has returned.
+    pub(crate) fn without_raw_blocks(mut self) -> Self {
+        for (skipped, block) in self.skipped.iter_mut().zip(&self.blocks) {
+            *skipped |= block.resolution == 0;
+        }
+        self
+    }
+
     /// Returns whether the block at index `at` can add to the response.
     fn is_needed(&self, at: usize) -> bool {
         self.skipped.get(at) != Some(&true)
@@ -86,13 +104,21 @@ impl BlockPlan {
 
     /// Returns a plan that reads the raw blocks that this plan skips in favor of rollups. The new
     /// plan is restricted to the time ranges in `at`.
-    pub(crate) fn replaced(&self, at: &TimeRanges) -> Self {
+    fn replaced(&self, at: &TimeRanges) -> Self {
         let wanted = |b: &&BlockEntry| self.resolutions.is_replaced(b) && at.overlaps(b.span());
         let needed = (0..self.blocks.len()).filter(|i| self.is_needed(*i)).map(|i| &self.blocks[i]);
         let blocks: Vec<BlockEntry> = needed.filter(wanted).cloned().collect();
         let times = vec![at.clone(); blocks.len()];
         let (resolutions, deletions) = (ResolutionPlan::default(), self.deletions.clone());
-        Self { range: self.range, blocks, times, skipped: Vec::new(), resolutions, deletions }
+        Self {
+            range: self.range,
+            blocks,
+            times,
+            skipped: Vec::new(),
+            resolutions,
+            deletions,
+            quarantined: Vec::new(),
+        }
     }
 
     /// Returns the indexes of the blocks to read, including the blocks that are not needed.
@@ -152,23 +178,37 @@ impl Session {
         let deletions = deletions.filter(|d| d.may_match(matchers)).cloned().collect();
         let horizon = snapshot.raw_horizon();
         let selected = (range, matchers, self.hash_range());
-        let plan = BlockPlan::new(blocks, deletions, horizon, selected, allowed);
+        let mut plan = BlockPlan::new(blocks, deletions, horizon, selected, allowed);
         // Report only the quarantined blocks whose data is really missing. Raw samples can
         // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
         // block.
-        quarantined.retain(|b| {
-            let is_missing = match b.resolution {
+        quarantined.retain(|b| b.may_match(matchers, &range));
+        let (missing, unneeded): (Vec<_>, _) =
+            quarantined.into_iter().partition(|b| match b.resolution {
                 0 => !plan.resolutions.times(b, range).is_empty(),
                 _ => b.min_time <= horizon,
-            };
-            is_missing && b.may_match(matchers, &range)
-        });
-        self.note_quarantined(&quarantined);
+            });
+        self.note_quarantined(&missing);
+        plan.quarantined = unneeded;
         self.update_coverage(|c| {
             c.blocks = c.blocks.max(plan.selected().count() as u64);
             c.resolutions = c.resolutions.union(plan.resolutions());
         });
         Ok(plan)
+    }
+
+    /// Reads the raw blocks that `plan` replaces with rollups, within `times`. Records the
+    /// quarantined raw blocks of these times in the coverage.
+    pub(crate) async fn query_replaced<T>(
+        self: &Arc<Self>,
+        plan: &BlockPlan,
+        times: &TimeRanges,
+        call: SourceCall<T>,
+    ) -> Result<Vec<SourceResponse<T>>, Error> {
+        let is_missing = |b: &&BlockEntry| b.resolution == 0 && times.overlaps(b.span());
+        let missing: Vec<_> = plan.quarantined.iter().filter(is_missing).cloned().collect();
+        self.note_quarantined(&missing);
+        Ok(self.query_planned(plan.replaced(times), &call).await?.parts)
     }
 
     /// Records the quarantined blocks among `blocks` in the coverage.

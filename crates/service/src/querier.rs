@@ -36,8 +36,8 @@ pub struct Query {
     pub lookback: Option<Duration>,
     /// Override of whether start timestamps count as counter resets.
     pub start_timestamps: Option<bool>,
-    /// Coarsest rollup resolution that the query may read. `None` allows any rollup that gives the
-    /// same result as raw samples.
+    /// Coarsest rollup resolution that the query may read, even if the result is then approximate.
+    /// `None` allows any rollup that gives the same result as raw samples.
     pub max_source_resolution: Option<Resolution>,
     /// Overrides of the federation settings.
     pub clusters: ClusterOptions,

@@ -70,6 +70,11 @@ impl Merger {
         self.merge_overlapping(chunks, &wanted, range)
     }
 
+    /// Appends the timestamps of a stored chunk to `out`, without decoding its values.
+    pub fn append_times(&mut self, chunk: &EncodedChunk, out: &mut Vec<i64>) -> Result<()> {
+        self.times.append(chunk, out)
+    }
+
     /// Merges the `wanted` chunks sample by sample. This is the general path for any input.
     fn merge_overlapping<'a>(
         &mut self,

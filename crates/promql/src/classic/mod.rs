@@ -81,8 +81,7 @@ impl Conversion {
     /// samples for an instant query, because the newest sample may lack a bucket.
     pub(crate) fn native_selection(&self, stored: &Selection) -> Selection {
         let needs = RollupNeeds { samples: true, sum: true, ..RollupNeeds::default() };
-        let rollups =
-            Rollups { coarsest: Resolution::Raw, needs, ranges: stored.rollups.ranges.clone() };
+        let rollups = Rollups { coarsest: Resolution::Raw, needs, ..stored.rollups.clone() };
         Selection::new(Arc::clone(&self.native_matchers), stored.range, rollups)
     }
 }

@@ -9,6 +9,8 @@ use std::ops::Range;
 use varve_model::rollup::Windows;
 use varve_model::{FloatSamples, HistogramSamples, ResetHint, TimeRange, nan_max, nan_min};
 
+use crate::source::MAX_TAIL_MS;
+
 /// Memory size of one derived window, in bytes.
 pub(super) const WINDOW_BYTES: usize = 60;
 
@@ -49,6 +51,7 @@ impl NativeRollup<'_> {
             let own_ms = self.duration_of_runs(&sums.times, *range);
             let all_ms = self.duration_of_runs(&self.windows.histogram_sums.times, *range);
             is_exact &= own_ms == 0 || own_ms == all_ms;
+            is_exact &= !hides_dense_tail(&kept.times, &sums.times, *range);
             let count = values.len() as u32 + (omitted * own_ms / all_ms.max(1)) as u32;
             let sum: f64 = values.iter().chain(&sums.values[within(&sums.times, *range)]).sum();
             out.ranges.push(*range);
@@ -71,6 +74,15 @@ impl NativeRollup<'_> {
         };
         ends[within(ends, range)].iter().map(duration).sum()
     }
+}
+
+/// Returns whether a series ends in the tail of `window` with only one kept sample after its last
+/// run of omitted samples. The check for dense tails relies on two such samples.
+fn hides_dense_tail(kept: &[i64], run_ends: &[i64], window: TimeRange) -> bool {
+    run_ends[within(run_ends, window)].last().is_some_and(|end| {
+        let later = &kept[within(kept, TimeRange::new(*end, window.end))];
+        matches!(later, [only] if window.end - only < MAX_TAIL_MS)
+    })
 }
 
 /// Returns the indexes of the sorted `times` that are in `range`.

@@ -119,7 +119,7 @@ async fn fetch(
         fetch_lookback: call.lookback,
         smoothed: false,
         stats_only: false,
-        coarsest: call.coarsest,
+        max_resolution: call.max_resolution,
     };
     let Node { id, scope, span, grid, .. } = *node;
     let selector = Node { id, scope, span, value_type: ValueType::Vector, grid, op: Op::Empty };

@@ -39,7 +39,7 @@ pub(crate) fn plan(options: &EngineOptions, query: &Query, expr: &Expr) -> Resul
     let whole = Scope { parent: 0, grid, kind: ScopeKind::Query };
     let planner = Planner {
         options,
-        coarsest: query.max_source_resolution.unwrap_or(Resolution::Hour),
+        max_resolution: query.max_source_resolution,
         lookback,
         times,
         depth: Cell::new(0),
@@ -94,8 +94,8 @@ fn operator(expr: &Expr) -> &'static str {
 /// The state used to build the plan of one query.
 pub(super) struct Planner<'a> {
     pub(super) options: &'a EngineOptions,
-    /// The coarsest rollup resolution that may be read.
-    pub(super) coarsest: Resolution,
+    /// The query's `max_source_resolution`.
+    pub(super) max_resolution: Option<Resolution>,
     pub(super) lookback: i64,
     pub(super) times: QueryTimes,
     /// Nesting depth of the expression being planned.
@@ -256,7 +256,7 @@ impl Planner<'_> {
             fetch_lookback: self.lookback.max(later.into()),
             smoothed,
             stats_only: needs.stats_only(),
-            coarsest: self.coarsest,
+            max_resolution: self.max_resolution,
         })
     }
 
@@ -283,7 +283,7 @@ impl Planner<'_> {
                     from: RangeFrom::Series {
                         matchers: matchers.as_slice().into(),
                         stats_only: needs.stats_only(),
-                        rollups: access.up_to(self.coarsest),
+                        rollups: access.up_to(self.max_resolution),
                     },
                 })
             }

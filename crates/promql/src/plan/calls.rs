@@ -251,6 +251,6 @@ fn info(
         _ => Vec::new(),
     };
     let arg = planner.node(first, grid, needs)?;
-    let (lookback, coarsest) = (planner.lookback, planner.coarsest);
-    Ok(Info { arg, matchers, lookup, lookback, coarsest })
+    let (lookback, max_resolution) = (planner.lookback, planner.max_resolution);
+    Ok(Info { arg, matchers, lookup, lookback, max_resolution })
 }

@@ -236,8 +236,8 @@ pub(crate) struct Select {
     pub(crate) smoothed: bool,
     /// Whether only the count and sum of histograms are needed.
     pub(crate) stats_only: bool,
-    /// The coarsest rollup resolution that may be read.
-    pub(crate) coarsest: Resolution,
+    /// The query's `max_source_resolution`.
+    pub(crate) max_resolution: Option<Resolution>,
 }
 
 /// The input of a range function: a range selector or a subquery.
@@ -368,8 +368,8 @@ pub(crate) struct Info {
     /// The `offset` and `@` modifiers used to select the info series.
     pub(crate) lookup: Lookup,
     pub(crate) lookback: i64,
-    /// The coarsest rollup resolution that may be read for the info series.
-    pub(crate) coarsest: Resolution,
+    /// The query's `max_source_resolution`, which also applies to the info series.
+    pub(crate) max_resolution: Option<Resolution>,
 }
 
 /// A binary operation between a vector and a scalar.
@@ -421,7 +421,7 @@ impl Select {
     /// Returns the selection to request from storage.
     pub(crate) fn selection(&self, grid: &Grid) -> Selection {
         let ranges = vec![self.ranges(grid)];
-        let rollups = Rollups { ranges, ..RollupAccess::SAMPLES.up_to(self.coarsest) };
+        let rollups = Rollups { ranges, ..RollupAccess::SAMPLES.up_to(self.max_resolution) };
         let newest_only = grid.steps == 1 && !self.smoothed;
         Selection { matchers: self.matchers.clone(), range: self.fetch(grid), rollups, newest_only }
     }

@@ -75,13 +75,18 @@ impl RollupAccess {
     }
 
     /// Returns the rollup requirements of a selector that is read with this access. `limit` is the
-    /// coarsest resolution that the query allows.
+    /// query's `max_source_resolution`.
     ///
     /// The `ranges` field of the result is empty. The caller fills it in once the evaluation times
     /// are known.
-    pub(crate) fn up_to(self, limit: Resolution) -> Rollups {
-        let coarsest = if self.exact { limit } else { Resolution::Raw };
-        Rollups { coarsest, needs: self.needs, ranges: Vec::new() }
+    pub(crate) fn up_to(self, limit: Option<Resolution>) -> Rollups {
+        let coarsest = if self.exact { limit.unwrap_or(Resolution::Hour) } else { Resolution::Raw };
+        Rollups {
+            coarsest,
+            allows_estimates: limit.is_some(),
+            needs: self.needs,
+            ranges: Vec::new(),
+        }
     }
 }
 

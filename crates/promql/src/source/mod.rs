@@ -5,6 +5,7 @@
 mod delegates;
 mod rollups;
 mod shards;
+mod tails;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use varve_model::{Error, ErrorKind, Matcher, Series, TimeRange};
 pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
 pub use self::rollups::{Ranges, Rollups};
 pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
+pub(crate) use self::tails::MAX_TAIL_MS;
+pub use self::tails::dense_tails;
 
 /// The samples that a selector needs.
 ///
@@ -131,6 +134,7 @@ impl Estimate {
 /// For parts of the time range, a series may contain whole rollup windows (downsampled data)
 /// instead of raw samples. A source may return rollups outside the ranges that
 /// `Rollups::unusable_ranges` returns, and wherever the raw samples have expired.
+/// `Rollups::with_checked_tails` and `Rollups::allows_estimates` permit more rollups.
 pub trait SeriesSource: Send + Sync {
     /// Streams the matching series in batches.
     ///

@@ -9,6 +9,9 @@ pub struct Rollups {
     /// The coarsest resolution whose complete windows give the same result as raw samples. `Raw` if
     /// no resolution does, or if the query does not allow rollups.
     pub coarsest: Resolution,
+    /// Whether rollups up to `coarsest` may replace raw samples even if ranges split their windows.
+    /// Such rollups must include their kept samples.
+    pub allows_estimates: bool,
     /// The rollup columns to read.
     pub needs: RollupNeeds,
     /// The time ranges over which the data is evaluated, with one entry for each selector that
@@ -61,6 +64,7 @@ impl Rollups {
     /// Extends these requirements so that the same read also satisfies `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.coarsest = self.coarsest.min(other.coarsest);
+        self.allows_estimates &= other.allows_estimates;
         self.needs = self.needs.union(other.needs);
         for ranges in &other.ranges {
             if !self.ranges.contains(ranges) {
@@ -97,7 +101,7 @@ impl Ranges {
     /// Returns the rollup windows within `time` that a range boundary falls inside. The boundaries
     /// are `back` milliseconds before the end of each range: pass 0 for the ends, or the range
     /// length for the starts.
-    fn split_windows(
+    pub(super) fn split_windows(
         &self,
         back: i64,
         resolution: Resolution,

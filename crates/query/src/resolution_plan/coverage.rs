@@ -1,7 +1,7 @@
 //! Computes the time ranges that the rollups of one resolution cover.
 
 use varve_block::BlockEntry;
-use varve_model::rollup::Resolution;
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Deletion, TimeRange, TimeRanges};
 
 use super::whole_rows;
@@ -15,7 +15,7 @@ pub(super) struct Coverage {
     /// The time ranges in which the rollups include at least some series.
     pub(super) partial: TimeRanges,
     /// The time ranges in which a rollup omits the second moments.
-    pub(super) without_moments: TimeRanges,
+    without_moments: TimeRanges,
     /// The time ranges of the rollups in time order, each with the catalog version that its rollups
     /// were built from. Raw samples that were committed after that version are missing from the
     /// rollups.
@@ -73,6 +73,14 @@ impl Coverage {
         let partial = of.iter().map(|b| b.range).collect();
         let without_moments = of.iter().filter(|b| b.lacks_moments).map(|b| b.range).collect();
         Self { complete, partial, without_moments, source_versions }
+    }
+
+    /// Returns the complete time ranges, except where `needs` requests missing second moments.
+    pub(super) fn providing(&self, needs: RollupNeeds) -> TimeRanges {
+        match needs.squares || needs.products {
+            true => self.complete.without(&self.without_moments),
+            false => self.complete.clone(),
+        }
     }
 }
 

@@ -7,6 +7,10 @@
 //! rollup is usable. Where raw samples have expired, the finest rollup with the needed columns is
 //! used. A window that the query only partly covers is then read whole.
 //!
+//! A range may also start in the last minute of a window. The `tails` module then checks each
+//! series. If the query allows estimates, periods without a usable rollup use the coarsest allowed
+//! rollup, and no series is checked.
+//!
 //! The one-hour rollups of release 0.1.0 may lack the second moments. Until the compactor has
 //! rebuilt them, the functions that need the moments read raw samples.
 //!
@@ -38,6 +42,10 @@ pub(crate) struct ResolutionPlan {
     /// The time ranges of the chosen rollups, each with the catalog version that its rollups were
     /// built from. Raw samples that were committed after that version are missing from the rollups.
     source_versions: Vec<(TimeRange, u64)>,
+    /// The window tails in `replaced` that must be checked for each series.
+    pub(crate) tails: TimeRanges,
+    /// The time ranges of the raw week blocks.
+    weeks: TimeRanges,
     /// The rollup columns to read.
     pub(crate) needs: RollupNeeds,
 }
@@ -47,6 +55,12 @@ pub(crate) struct ResolutionPlan {
 pub(crate) fn whole_rows(range: TimeRange) -> TimeRange {
     let first = TimeRange::aligned(range.start.saturating_add(1), WINDOW_MS);
     TimeRange::new(first.start, window_end(range.end))
+}
+
+/// Returns the two-hour periods of `times` in which `allowed` permits rollups of `resolution`.
+fn usable(allowed: &Rollups, resolution: Resolution, times: &TimeRanges) -> TimeRanges {
+    let unusable = times.as_slice().iter().flat_map(|t| allowed.unusable_ranges(resolution, *t));
+    times.without(&unusable.map(whole_rows).collect())
 }
 
 impl ResolutionPlan {
@@ -82,20 +96,27 @@ impl ResolutionPlan {
             _ => &five_minutes,
         };
         let mut left = TimeRanges::from(whole_rows(range));
+        let available = |resolution| coverage(resolution).providing(allowed.needs);
         for resolution in ROLLUPS {
-            let mut available = left.intersection(&coverage(resolution).complete);
-            if allowed.needs.squares || allowed.needs.products {
-                available = available.without(&coverage(resolution).without_moments);
+            let times = left.intersection(&available(resolution));
+            // Without raw samples, a dense tail must be estimated, so prefer the finest rollup.
+            let unchecked = usable(allowed, resolution, &times.intersection(&expired));
+            let relaxed = allowed.with_checked_tails(resolution);
+            let checked = usable(&relaxed, resolution, &times.without(&expired));
+            plan.assign(resolution, &checked.union(&unchecked), &mut left);
+        }
+        if allowed.allows_estimates {
+            let any_ranges = Rollups { ranges: Vec::new(), ..*allowed };
+            for resolution in ROLLUPS {
+                let times = left.intersection(&available(resolution)).without(&expired);
+                let times = usable(&any_ranges, resolution, &times);
+                plan.needs.samples |= !times.is_empty();
+                plan.assign(resolution, &times, &mut left);
             }
-            let cut =
-                available.as_slice().iter().flat_map(|t| allowed.unusable_ranges(resolution, *t));
-            let fits = available.without(&cut.map(whole_rows).collect());
-            plan.assign(resolution, &fits, &mut left);
         }
         // A row of a week block covers a day. Once that row is decoded, rollups only add work.
-        let weeks: TimeRanges =
-            blocks.iter().filter(|b| b.is_raw_week()).map(|b| b.range).collect();
-        let rows = left.intersection(&weeks).without(&expired);
+        plan.weeks = blocks.iter().filter(|b| b.is_raw_week()).map(|b| b.range).collect();
+        let rows = left.intersection(&plan.weeks).without(&expired);
         let days: TimeRanges = rows.as_slice().iter().map(|time| time.whole(DAY_MS)).collect();
         plan.hour = plan.hour.without(&days);
         plan.five_minutes = plan.five_minutes.without(&days);
@@ -127,7 +148,22 @@ impl ResolutionPlan {
             plan.source_versions.extend(used);
         }
         plan.replaced = plan.hour.union(&plan.five_minutes).without(&expired);
+        for resolution in ROLLUPS {
+            let tails = allowed.tails(resolution, &plan.of(resolution).without(&expired));
+            plan.needs.samples |= !tails.is_empty();
+            if !allowed.allows_estimates {
+                plan.tails = plan.tails.union(&tails);
+            }
+        }
         plan
+    }
+
+    /// Expands two-hour `periods` to the raw rows that contain them, as far as rollups replace these
+    /// rows.
+    pub(crate) fn replaced_rows(&self, periods: &TimeRanges) -> TimeRanges {
+        let in_weeks = periods.intersection(&self.weeks);
+        let days = in_weeks.as_slice().iter().map(|time| time.whole(DAY_MS)).collect();
+        periods.union(&days).intersection(&self.replaced)
     }
 
     fn assign(&mut self, resolution: Resolution, times: &TimeRanges, left: &mut TimeRanges) {

@@ -84,7 +84,7 @@ fn ranges(end: i64, step: i64, count: usize, length: i64) -> (TimeRange, Rollups
     let range = TimeRange::new((end - length.max(5)) * MINUTE - 1, last * MINUTE);
     let (end, step, length) = (end * MINUTE, step * MINUTE, length * MINUTE);
     let ranges = vec![Ranges { end, step, count, length }];
-    (range, Rollups { coarsest: Resolution::Hour, ranges, needs: RollupNeeds::default() })
+    (range, Rollups { coarsest: Resolution::Hour, ranges, ..Rollups::default() })
 }
 
 /// Converts time ranges to pairs of hours.
@@ -261,6 +261,7 @@ proptest! {
                     prop_assert_eq!(of(chosen).count(), 1);
                     prop_assert!(late.clone().all(|b| b.level == 0));
                     let window = chosen.window(t);
+                    let allowed = allowed.with_checked_tails(chosen);
                     prop_assert!(allowed.unusable_ranges(chosen, window).is_empty(), "{window:?} is split by the query");
                     let older = |d: &Deletion| d.range.contains(t) && known.is_none_or(|source_version| source_version < d.version);
                     prop_assert!(!deletions.iter().any(older), "a rollup with deleted samples is used at {t}");

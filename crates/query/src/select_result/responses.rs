@@ -18,7 +18,7 @@ pub(crate) struct SelectResponses {
     /// Series with raw samples.
     pub(super) raw: Parts,
     /// Series with rollups.
-    pub(super) rollups: Parts<EncodedRollup>,
+    pub(crate) rollups: Parts<EncodedRollup>,
     /// The resolution chosen for each time range.
     pub(super) resolutions: ResolutionPlan,
     /// The series with late samples, which arrived after the rollups were built. These series are

@@ -39,9 +39,6 @@ pub(super) struct RollupSeries {
 struct ResolutionTimes {
     resolution: Resolution,
     times: TimeRanges,
-    /// The time ranges to use instead of `times` for series with late samples, which arrived after
-    /// the rollups were built. The periods with late samples are excluded.
-    late: TimeRanges,
 }
 
 impl RollupSeries {
@@ -59,8 +56,7 @@ impl RollupSeries {
                     times.intersection(&whole_windows(times, resolution, range).into())
                 }
             };
-            let late = times.without(&late.times);
-            (!times.is_empty()).then_some(ResolutionTimes { resolution, times, late })
+            (!times.is_empty()).then_some(ResolutionTimes { resolution, times })
         };
         let times = Resolution::ALL.into_iter().filter_map(times_of).collect();
         Self { series, times, late }
@@ -87,15 +83,19 @@ impl RollupSeries {
         if self.series.of(series).next().is_none() {
             return Ok(Windows::default());
         }
-        let is_late = !self.late.is_empty() && self.late.has(labels.hash64());
+        let raw_times = self.late.times_of(labels);
         let mut parts = Vec::new();
-        for ResolutionTimes { resolution, times, late } in &self.times {
-            let times = if is_late { late } else { times };
+        for ResolutionTimes { resolution, times } in &self.times {
+            let remaining = (!raw_times.is_empty()).then(|| times.without(&raw_times));
+            let times = remaining.as_ref().unwrap_or(times);
             let Some((first, last)) = times.as_slice().first().zip(times.as_slice().last()) else {
                 continue;
             };
             let hull = TimeRange::new(first.start, last.end);
             for one in self.series.of(series).filter(|one| one.resolution == *resolution) {
+                if remaining.is_some() && is_outside(one, times) {
+                    continue;
+                }
                 reserved.grow(decoded_bytes(one))?;
                 let Rollup { floats, histograms, mut windows } = one.decode_with(merger, hull)?;
                 reserved.grow(histograms.memory() + windows.histogram_sums.memory())?;
@@ -118,6 +118,12 @@ impl RollupSeries {
             (kept.0.merge(outside(floats, &windows)), kept.1.merge(outside(histograms, &windows)));
         Ok(windows)
     }
+}
+
+/// Returns whether the kept samples show that a rollup has no window in `times`.
+fn is_outside(rollup: &EncodedRollup, times: &TimeRanges) -> bool {
+    let mut spans = rollup.chunks.iter().map(|c| TimeRange::between(c.min_time, c.max_time));
+    rollup.needs.samples && !spans.any(|span| times.overlaps(span))
 }
 
 /// Returns the samples that are in none of the windows.

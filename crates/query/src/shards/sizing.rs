@@ -6,15 +6,17 @@
 //! therefore share a block or partition.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::try_join_all;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, HashRange, TimeRange, TimeRanges};
-use varve_promql::source::{Estimate, SelectRequest, Selection, ShardPlan};
+use varve_promql::source::{Estimate, Rollups, SelectRequest, Selection, ShardPlan};
 
 use super::config::MAX_SHARDS;
 use super::{ShardService, ShardedQuery};
+use crate::Session;
 use crate::select::with_start;
 use crate::source::SERIES_BYTES;
 
@@ -128,15 +130,28 @@ impl ShardedQuery {
         }
         let sample = session.restricted(HashRange::of(0, SAMPLE_BITS)).await;
         let estimates: Vec<_> =
-            requests.iter().map(|one| sample.estimate(&one.selection)).collect();
-        let sampled =
-            try_join_all(estimates).await?.iter().map(memory).fold(0, u64::saturating_add);
+            requests.iter().map(|one| select_memory(&sample, &one.selection)).collect();
+        let sampled = try_join_all(estimates).await?.into_iter().fold(0, u64::saturating_add);
         let size = sampled.saturating_mul(1 << SAMPLE_BITS);
         Ok((size >= threshold).then_some(size))
     }
 }
 
-/// Returns the approximate memory that a select needs, in bytes.
+/// Returns the approximate memory that a select needs, in bytes. The result includes the raw samples
+/// for dense tails, which the indexes do not reveal.
+async fn select_memory(session: &Arc<Session>, selection: &Selection) -> Result<u64, Error> {
+    let planned = memory(&session.estimate(selection).await?);
+    // The rollups may exceed the memory limit. Assume the worst case if they cannot be checked.
+    let share = session.dense_share(selection).await.unwrap_or(1.0);
+    if share == 0.0 {
+        return Ok(planned);
+    }
+    let raw = Selection { rollups: Rollups::default(), ..selection.clone() };
+    let raw = memory(&session.estimate(&raw).await?);
+    Ok(planned.saturating_add((raw as f64 * share) as u64))
+}
+
+/// Returns the approximate memory for the data of an estimate, in bytes.
 fn memory(estimate: &Estimate) -> u64 {
     let series = estimate.series.saturating_mul(SERIES_BYTES);
     let samples = estimate.samples.saturating_mul(SAMPLE_OVERHEAD_BYTES);

@@ -3,6 +3,7 @@
 
 mod block_filters;
 mod shard_requests;
+mod tails;
 mod world;
 
 use std::collections::BTreeMap;

@@ -157,8 +157,10 @@ impl Generator {
 
     /// Generates the duration of a range selector or subquery.
     fn range(&mut self) -> String {
-        if let Some(range) = self.aligned_duration() {
-            return range;
+        if let Some(grid) = self.grid {
+            // Grafana adds the scrape interval to a range.
+            let tail = self.random.choose(&[0, 0, 0, 0, 0, 0, 15_000, 30_000]);
+            return format!("{}ms", grid * self.random.choose(&[1, 1, 2, 4]) + tail);
         }
         let plain = self.random.pick(&["1m", "2m", "5m", "5m", "10m", "90s", "3m30s", "250", "1h"]);
         self.duration_expr(plain)

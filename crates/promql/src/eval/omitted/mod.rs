@@ -1,11 +1,14 @@
 //! Estimates of the samples that rollups omitted.
 //!
-//! After raw samples expire, a step or a range boundary can fall inside a rollup window. The
-//! omitted samples next to each such boundary are then estimated and inserted into the series.
+//! A step or a range boundary can fall inside a rollup window if raw samples have expired or the
+//! query sets `max_source_resolution`.
+//!
+//! The omitted samples next to each such boundary are then estimated and inserted into the series.
 //! Selectors and range functions evaluate the requested times as they do for raw samples. A series
 //! therefore has a result only while it existed, and only the values are approximate.
 
 mod runs;
+mod tails;
 
 use std::mem::take;
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use varve_model::rollup::{Resolution, Windows};
 use varve_model::{Column, Error, FloatSamples, Histogram, HistogramSamples, ResetHint};
 
 use self::runs::{Kind, Run};
+use self::tails::TailCheck;
 use super::context::{Context, MemoryGuard};
 use super::histogram::interpolate::interpolate as interpolate_histogram;
 use super::histogram::scaled;
@@ -67,7 +71,8 @@ impl Split {
     }
 }
 
-/// The boundaries that fall inside the rollup windows of a series, in time order.
+/// The boundaries that fall inside the rollup windows of a series, in time order. The starts of
+/// exact tails are not listed (see [`Split::before_tail`]).
 #[derive(Debug, Default)]
 pub(crate) struct Splits {
     all: Vec<Split>,
@@ -76,7 +81,7 @@ pub(crate) struct Splits {
 }
 
 impl Splits {
-    /// Returns whether no boundary is inside a window, so that no sample was estimated.
+    /// Returns whether no boundary is listed, so that no sample was estimated.
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -182,7 +187,11 @@ impl Estimator {
         {
             return (splits, estimates);
         }
+        let mut tails = TailCheck::new(&self.ranges, [&samples.0.times, &samples.1.times]);
         for (window, range) in windows.ranges.iter().enumerate() {
+            if tails.is_exact(*range) {
+                continue;
+            }
             let boundaries = self.ranges.boundaries_inside(*range);
             if boundaries.is_empty() {
                 continue;

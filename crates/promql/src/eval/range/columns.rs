@@ -119,19 +119,19 @@ impl<'a> Columns<'a> {
         let value = match &mut self.mixed {
             // A window without floats has NaN as its minimum and maximum, which `extreme` skips.
             None if func == ColumnFn::Min => {
-                Some(extreme(whole(&windows.min).chain(parts.map(|p| p.min)), |v, best| v < best))
+                Some(extreme(parts.map(|p| p.min).chain(whole(&windows.min)), |v, best| v < best))
             }
             None if func == ColumnFn::Max => {
-                Some(extreme(whole(&windows.max).chain(parts.map(|p| p.max)), |v, best| v > best))
+                Some(extreme(parts.map(|p| p.max).chain(whole(&windows.max)), |v, best| v > best))
             }
             None => {
                 let cells = (first..end).map(|i| Summary::of_window(windows, i));
-                value(func, cells.filter(|cell| cell.count > 0.0).chain(parts), window, duration)
+                value(func, parts.chain(cells.filter(|cell| cell.count > 0.0)), window, duration)
             }
             Some((cells, bounds)) => {
                 let from = head.map_or(window.start, |head| windows.ranges[head.window].end);
                 let (lo, hi) = bounds.advance_by(cells, |cell| cell.end, from, window.end);
-                value(func, cells[lo..hi.max(lo)].iter().copied().chain(parts), window, duration)
+                value(func, parts.chain(cells[lo..hi.max(lo)].iter().copied()), window, duration)
             }
         };
         Ok(value.map_or(Output::Empty, Output::Float))

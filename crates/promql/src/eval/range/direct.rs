@@ -19,7 +19,7 @@ use crate::plan::{Grid, RangeCall, RangeFn, RollupAccess};
 /// Returns the number of omitted floats before each index of `times`, and after the last index.
 ///
 /// The omitted floats of a window count as following its first kept sample. The difference between
-/// two entries is therefore exact for a range of whole windows.
+/// two entries is therefore exact for a range of whole windows, which may follow an exact tail.
 pub(super) fn omitted_before(windows: &Windows, times: &[i64]) -> Vec<usize> {
     let (mut before, mut omitted, mut next) = (Vec::with_capacity(times.len() + 1), 0, 0);
     let mut up_to = |time: i64| {

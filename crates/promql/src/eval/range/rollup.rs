@@ -11,7 +11,8 @@
 //!
 //! A range may start or end inside a rollup window, or a function may need data that rollups do not
 //! store. The result is then approximate, and an annotation is added. The `omitted` module
-//! estimates the samples around a boundary that splits a window.
+//! estimates the samples around a boundary that splits a window. A range that starts after all
+//! omitted samples of a window is exact.
 
 use std::ops::Range;
 
@@ -23,7 +24,7 @@ use super::window::Bounds;
 use super::{Output, RangeSeries, Scope, Window, WindowCursor, changes, direct, fast_rate, rate};
 use crate::annotations::Annotation;
 use crate::ast::Span;
-use crate::eval::omitted::{Interpolation, Split, Splits};
+use crate::eval::omitted::{Interpolation, Split};
 use crate::eval::row::Row;
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall, RangeFn, RangeSource, RollupAccess};
@@ -50,7 +51,7 @@ pub(super) struct RollupCursor<'a> {
     hidden_events: Vec<usize>,
     bounds: Bounds,
     slide: WindowCursor<'a>,
-    splits: &'a Splits,
+    series: &'a RangeSeries,
 }
 
 /// A running count of the samples that rollups omitted from the current range. One instance counts
@@ -113,7 +114,7 @@ impl<'a> RollupCursor<'a> {
             hidden_events: Vec::new(),
             bounds: Bounds::default(),
             slide: WindowCursor::new(s),
-            splits: &s.splits,
+            series: s,
         }
     }
 
@@ -138,7 +139,7 @@ impl<'a> RollupCursor<'a> {
         let range = (window.start, window.end);
         let (moved, splits) = (self.advance(range), self.splits(range));
         let hidden_events = self.hidden_events.get(moved.1.0..moved.1.1).unwrap_or_default();
-        let [head, tail] = splits.map(|split| split.map_or(0, |s| self.hidden_events_up_to(s)));
+        let [head, tail] = splits.map(|split| split.map_or(0, |s| self.hidden_events_up_to(&s)));
         window.omitted.events = hidden_events.iter().sum::<usize>() + tail - head;
         // Functions over anchored and smoothed ranges do not use the sample counts.
         if source.extended.is_none() {
@@ -153,9 +154,12 @@ impl<'a> RollupCursor<'a> {
         window
     }
 
-    /// Returns the splits at the start and the end of a range.
-    fn splits(&self, (start, end): (i64, i64)) -> [Option<&'a Split>; 2] {
-        [self.splits.at(start), self.splits.at(end)]
+    /// Returns the splits at the start and the end of the range that the cursor last advanced to.
+    fn splits(&self, (start, end): (i64, i64)) -> [Option<Split>; 2] {
+        let RangeSeries { floats, histograms, splits, .. } = self.series;
+        let (first, kept) = (self.bounds.last().0, [&floats.times[..], &histograms.times[..]]);
+        let exact = || Split::before_tail(self.windows, first, start, kept);
+        [splits.at(start).copied().or_else(exact), splits.at(end).copied()]
     }
 
     /// Returns the estimated number of hidden events between the start of a window and its `split`.
@@ -202,7 +206,7 @@ pub(super) fn cells(
     (counts, scratch): (&mut Counts, &mut Vec<f64>),
     row: &mut Row,
 ) -> Result<(), Error> {
-    if direct::supports(call, s, windows) {
+    if direct::supports(call, s, windows) && !call.source.ranges(&grid).has_tails() {
         return direct::evaluate(scope, (call, grid), (s, windows), counts, &mut row.floats);
     }
     let is_fast_rate = fast_rate::supports(call, s, resets);
@@ -220,8 +224,8 @@ pub(super) fn cells(
     }
     if is_fast_rate {
         let omitted = |range, indexes| {
-            let floats = rollup.splits(range).map(|split| split.map_or(0, |s| s.floats));
             let moved = rollup.advance(range);
+            let floats = rollup.splits(range).map(|split| split.map_or(0, |s| s.floats));
             rollup.floats.omitted(&windows.floats, moved, floats, indexes)
         };
         fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
@@ -252,6 +256,7 @@ pub(super) fn cells(
         let output = match &mut columns {
             Some(columns) => {
                 let splits = rollup.splits((window.start, window.end));
+                let splits = splits.each_ref().map(Option::as_ref);
                 columns.apply(scope, &window, rollup.bounds.last(), splits, param(0, step))?
             }
             None => super::apply(scope, call, &window, resets, |i| param(i, step), scratch)?,

@@ -159,15 +159,18 @@ pub(crate) fn case() -> impl Strategy<Value = Case> {
         1 => (1i64..9).prop_map(|n| Some(("@", n))),
     ];
     let grid = (0i64..12, 1i64..4, prop_oneof![1 => Just(1i64), 2 => 2i64..9]);
-    let query = (text, alignment(), shift, 1i64..5, grid).prop_map(
-        |(text, alignment, shift, length, grid)| {
+    // Grafana adds the scrape interval to a range.
+    let tail =
+        prop_oneof![3 => Just(0), 1 => proptest::sample::select(&[15_000, 30_000, MINUTE][..])];
+    let query = (text, alignment(), shift, (1i64..5, tail), grid).prop_map(
+        |(text, alignment, shift, (length, tail), grid)| {
             let Alignment { unit, offset_ms } = alignment;
             let shift = match shift {
                 None => String::new(),
                 Some(("@", n)) => format!(" @ {}", (n * unit * MINUTE + offset_ms) as f64 / 1000.0),
                 Some((word, n)) => format!(" {word} {}m", n * unit),
             };
-            let text = expand(text, length * unit * MINUTE, &shift);
+            let text = expand(text, length * unit * MINUTE + tail, &shift);
             let (start, step, steps) = grid;
             let start = start * unit * MINUTE + offset_ms;
             match steps {

@@ -12,6 +12,7 @@ mod direct;
 mod lifetimes;
 mod series;
 mod source;
+mod tails;
 
 use std::sync::Arc;
 

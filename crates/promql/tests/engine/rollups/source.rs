@@ -6,10 +6,10 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use varve_model::rollup::{Resolution, Rollup, RollupNeeds, Windows};
-use varve_model::{Error, FloatSamples, HistogramSamples, Series, TimeRange};
+use varve_model::{Error, FloatSamples, HistogramSamples, Series, TimeRange, TimeRanges};
 use varve_promql::source::{
     DecodedBatch, Estimate, Reservation, Rollups, SelectRequest, Selection, SeriesBatch,
-    SeriesSource,
+    SeriesSource, dense_tails,
 };
 
 /// A source of series that mixes resolutions according to `choice`.
@@ -80,7 +80,7 @@ impl ResolutionChoice {
                     let number = seed ^ (31 * number + i as u64);
                     match number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60 {
                         0..3 => Resolution::Raw,
-                        9.. if rollups.unusable_ranges(Resolution::Hour, time).is_empty() => {
+                        9.. if unusable(s, rollups, Resolution::Hour, time).is_empty() => {
                             Resolution::Hour
                         }
                         _ => Resolution::FiveMinutes,
@@ -91,7 +91,9 @@ impl ResolutionChoice {
         }
         let Rollup { mut floats, mut histograms, mut windows } = read;
         if let Self::Allowed(_) = self {
-            strip_unneeded(rollups.needs, &mut windows, (&mut floats, &mut histograms));
+            let samples = rollups.needs.samples || rollups.has_tails();
+            let needs = RollupNeeds { samples, ..rollups.needs };
+            strip_unneeded(needs, &mut windows, (&mut floats, &mut histograms));
         }
         (Series { labels: s.labels.clone(), floats, histograms }, windows)
     }
@@ -107,7 +109,7 @@ fn read_hour(
 ) {
     let unusable = match resolution {
         Resolution::Raw => vec![time],
-        _ => rollups.unusable_ranges(resolution, time),
+        _ => unusable(s, rollups, resolution, time),
     };
     let mut at = time.start;
     for raw in unusable.iter().copied().chain([TimeRange::new(time.end, time.end)]) {
@@ -123,6 +125,23 @@ fn read_hour(
         }
         at = raw.end;
     }
+}
+
+/// Returns the windows in `time` for which a series needs raw samples.
+fn unusable(
+    s: &Series,
+    rollups: &Rollups,
+    resolution: Resolution,
+    time: TimeRange,
+) -> Vec<TimeRange> {
+    let (mut rollup, (floats, histograms)) = (Rollup::default(), samples(s, time));
+    rollup.extend(resolution, &floats, &histograms);
+    let mut kept = [rollup.floats.times, rollup.histograms.times].concat();
+    kept.sort_unstable();
+    let tails = rollups.tails(resolution, &time.into());
+    let dense = dense_tails(&tails, &kept).map(|tail| resolution.window(tail.end));
+    let split = rollups.with_checked_tails(resolution).unusable_ranges(resolution, time);
+    dense.chain(split).collect::<TimeRanges>().as_slice().to_vec()
 }
 
 /// Returns the samples in a time range.
