@@ -82,6 +82,7 @@ mod seam;
 mod self_monitoring;
 mod senders;
 mod series_balance;
+mod series_cache;
 mod series_limits;
 mod series_memory;
 mod sharding;

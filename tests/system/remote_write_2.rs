@@ -149,8 +149,10 @@ fn assert_start_timestamps(varve: &Varve, start: i64, end: i64) {
         let mut frames = client.select(request).await.expect("select").into_inner();
         let mut starts = Vec::new();
         while let Some(frame) = frames.message().await.expect("receive a frame") {
-            for series in
-                varve_store_rpc::frames::read_frame(frame).expect("decode the frame").series
+            for series in varve_store_rpc::frames::read_frame(frame)
+                .expect("decode the frame")
+                .batch
+                .to_series()
             {
                 let (floats, _) = series.decode(TimeRange::ALL).expect("decode the series");
                 starts.push((0..floats.len()).map(|i| floats.start(i)).collect::<Vec<_>>());

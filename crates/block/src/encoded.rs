@@ -5,9 +5,9 @@
 //! series in one two-hour window. Only the floats of a week block may cover a day.
 
 use bytes::Bytes;
-use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange, window_end};
+use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
 
-use crate::{BlockError, Result, chunk};
+use crate::{ChunkRef, Result, chunk};
 
 /// The value encoding of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -20,8 +20,8 @@ pub enum ChunkKind {
     /// Floats and their timestamps in the in-memory `FloatStream` encoding. The chunk's `times` and
     /// `starts` are empty.
     ///
-    /// Convert such a chunk with `EncodedChunk::into_stored` before storing it or sending it to
-    /// another process.
+    /// Convert such a chunk with `EncodedChunk::into_stored` before storing it. Only a
+    /// [`ChunkBatch`](crate::ChunkBatch) carries the encoding to another process.
     Stream = 2,
 }
 
@@ -92,7 +92,7 @@ impl EncodedChunk {
         Some(Self { kind, min_time, max_time, count, times, time_mask, values, starts })
     }
 
-    /// Re-encodes a [`ChunkKind::Stream`] chunk in the format used by blocks and between processes.
+    /// Re-encodes a [`ChunkKind::Stream`] chunk in the format used by blocks.
     /// Other chunks are returned unchanged.
     #[must_use]
     pub fn into_stored(self) -> Self {
@@ -100,73 +100,16 @@ impl EncodedChunk {
             return self;
         }
         let mut floats = FloatSamples::default();
-        self.decode_stream(&mut floats);
+        self.view().decode_stream(&mut floats);
         Self::from_floats(&floats).unwrap_or(self)
     }
 
-    /// Decodes a [`ChunkKind::Stream`] chunk and appends its samples to `out`.
-    pub(crate) fn decode_stream(&self, out: &mut FloatSamples) {
-        for (time, value, _) in chunk::Samples::new(&self.values, self.min_time, self.count) {
-            out.times.push(time);
-            out.values.push(value);
-        }
-    }
-
-    /// Returns whether the chunk's time span overlaps `range`.
-    pub fn overlaps(&self, range: &TimeRange) -> bool {
-        range.start < self.max_time && self.min_time <= range.end
-    }
-
-    /// Returns whether the chunk has samples in more than one two-hour window.
-    pub fn spans_windows(&self) -> bool {
-        window_end(self.min_time) != window_end(self.max_time)
-    }
-
-    /// Appends the timestamps of this chunk's samples to `out`.
-    pub(crate) fn decode_times(&self, out: &mut Vec<i64>) -> Result<()> {
-        let old_len = out.len();
-        if self.time_mask.is_empty() {
-            self.decode_all_times(out)?;
-        } else {
-            let mut all = Vec::new();
-            self.decode_all_times(&mut all)?;
-            self.apply_mask(&all, out);
-        }
-        self.check_len("times", out.len() - old_len)
-    }
-
-    /// Appends all entries of the timestamp vector from `min_time` to `max_time` to `out`, ignoring
-    /// `time_mask`. The result includes the timestamps of samples that a rollup omitted.
-    pub(crate) fn decode_all_times(&self, out: &mut Vec<i64>) -> Result<()> {
-        let old_len = out.len();
-        chunk::decode_increasing_times(&self.times, out)?;
-        if out.len() - old_len > self.count as usize {
-            let end = out[old_len..].partition_point(|t| *t <= self.max_time);
-            out.truncate(old_len + end);
-            let start = out[old_len..].partition_point(|t| *t < self.min_time);
-            out.drain(old_len..old_len + start);
-        }
-        Ok(())
-    }
-
-    /// Appends the entries of `all` whose bit is set in `time_mask`.
-    pub(crate) fn apply_mask(&self, all: &[i64], out: &mut Vec<i64>) {
-        for (times, byte) in all.chunks(8).zip(&self.time_mask[..]) {
-            let mut bits = *byte;
-            while let Some(time) = times.get(bits.trailing_zeros() as usize) {
-                out.push(*time);
-                bits &= bits - 1;
-            }
-        }
-    }
-
-    /// Checks that a decoded column has one entry per sample.
-    pub(crate) fn check_len(&self, column: &str, found: usize) -> Result<()> {
-        if found == self.count as usize {
-            return Ok(());
-        }
-        let detail = format!("decoded {found} {column} for {} samples", self.count);
-        Err(BlockError::corrupt("chunk", detail))
+    /// Returns a borrowed view of the chunk.
+    #[inline]
+    pub fn view(&self) -> ChunkRef<'_> {
+        let Self { kind, min_time, max_time, count, .. } = *self;
+        let Self { times, time_mask, values, starts, .. } = self;
+        ChunkRef { kind, min_time, max_time, count, times, time_mask, values, starts }
     }
 
     /// Returns the memory usage in bytes, counting shared timestamps in full.
@@ -184,14 +127,6 @@ impl EncodedSeries {
             .chain(EncodedChunk::from_histograms(histograms))
             .collect();
         Self { labels, chunks }
-    }
-
-    /// Re-encodes any in-memory (`ChunkKind::Stream`) chunks, so that the series can be stored or
-    /// sent to another process.
-    #[must_use]
-    pub fn into_stored(self) -> Self {
-        let Self { labels, chunks } = self;
-        Self { labels, chunks: chunks.into_iter().map(EncodedChunk::into_stored).collect() }
     }
 
     /// Decodes and merges the samples in `range`. See [`crate::merge::merge_chunks`].

@@ -9,7 +9,9 @@
 //! * [`compact()`] merges blocks and builds rollups from raw blocks.
 //! * [`ha`] decides which samples of HA replicas are stored.
 
+mod batch;
 pub mod chunk;
+mod chunk_ref;
 mod compact;
 mod digests;
 mod encoded;
@@ -30,6 +32,8 @@ mod rollup;
 mod schema;
 mod write;
 
+pub use batch::{BatchBuilder, BatchColumns, ChunkBatch, ChunkHeader, IdCursor, SourceId};
+pub use chunk_ref::ChunkRef;
 pub use compact::{
     CompactError, CompactSpec, CompactTarget, LabelLimits, MAX_OUTPUTS_PER_PASS, MAX_SOURCES,
     compact,

@@ -19,7 +19,7 @@ use crate::codec::{DecodeError, Reader, put_u64};
 use crate::exemplars::{self, ExemplarBuffer};
 use crate::file::SealFile;
 use crate::kind::Kind;
-use crate::read_ahead::ReadAhead;
+
 use crate::{HeadError, Result};
 
 /// An immutable run of samples of one series. Only its storage location ever changes.
@@ -120,18 +120,6 @@ impl Chunk {
     /// Returns whether the chunk's time span overlaps `range`.
     pub(crate) fn overlaps(&self, range: &TimeRange) -> bool {
         range.start < self.max && self.min <= range.end
-    }
-
-    /// Loads a sealed chunk into memory, using read-ahead. Other chunks are returned unchanged.
-    pub(crate) fn loaded(mut self, read_ahead: &mut ReadAhead) -> Result<Self> {
-        if let Data::Sealed(at) = &self.data {
-            self.data = Data::Encoded(at.payload(read_ahead.read(
-                &at.file,
-                at.offset,
-                at.len as usize,
-            )?)?);
-        }
-        Ok(self)
     }
 
     /// Returns the encoded contents, reading them from the file if the chunk is sealed.
@@ -248,7 +236,15 @@ impl ChunkPayload {
     /// Parses a frame written by [`ChunkPayload::framed`]. The error describes the corruption.
     pub(crate) fn unframe(bytes: impl Into<Bytes>) -> std::result::Result<Self, String> {
         let mut bytes: Bytes = bytes.into();
-        let mut r = Reader::new(&bytes);
+        let (content, times, values) = Self::verify_frame(&bytes)?;
+        bytes.advance(content);
+        Ok(Self { bytes, times, values })
+    }
+
+    /// Verifies a frame. Returns the position of its contents, and the lengths of the timestamps and the values.
+    #[inline]
+    pub(crate) fn verify_frame(bytes: &[u8]) -> std::result::Result<(usize, u32, u32), String> {
+        let mut r = Reader::new(bytes);
         let describe = |e: DecodeError| e.to_string();
         let crc = r.fixed_u32().map_err(describe)?;
         let actual = crc32c::crc32c(&bytes[4..]);
@@ -262,16 +258,14 @@ impl ChunkPayload {
         if u64::from(times) + u64::from(values) > r.remaining() as u64 {
             return Err("timestamp and value lengths exceed the chunk length".to_owned());
         }
-        bytes.advance(content);
-        Ok(Self { bytes, times, values })
+        Ok((content, times, values))
     }
 }
 
 impl SealedLocation {
     /// Parses the frame bytes read from this location.
     fn payload(&self, bytes: impl Into<Bytes>) -> Result<ChunkPayload> {
-        let corrupt = |detail| HeadError::corrupt(&self.file.path, self.offset, detail);
-        ChunkPayload::unframe(bytes).map_err(|detail| self.file.damaged(corrupt(detail)))
+        ChunkPayload::unframe(bytes).map_err(|detail| self.file.corrupt(self.offset, detail))
     }
 }
 

@@ -49,9 +49,14 @@ impl SealFile {
         let read = read.map_err(|error| self.damaged(HeadError::io("read", &self.path)(error)))?;
         if read < len {
             let detail = format!("expected {len} bytes, but the file ends after {read}");
-            return Err(self.damaged(HeadError::corrupt(&self.path, offset, detail)));
+            return Err(self.corrupt(offset, detail));
         }
         Ok(bytes)
+    }
+
+    /// Records and returns the error for corrupt data at `offset`.
+    pub(crate) fn corrupt(&self, offset: u64, detail: String) -> HeadError {
+        self.damaged(HeadError::corrupt(&self.path, offset, detail))
     }
 
     /// Records `error` as damage to this file, and returns it.

@@ -262,6 +262,8 @@ impl Index {
         let narrowing = matchers.iter().filter(|m| !m.matches_empty());
         let mut candidates: Vec<MatcherPostings<'_>> =
             narrowing.map(|m| self.matching(m)).collect();
+        // A matcher that all series satisfy removes none.
+        candidates.retain(|f| f.size < self.all.len());
         candidates.sort_by_key(|f| f.size);
         let mut narrow = candidates.into_iter();
         let mut refs = match narrow.next() {
@@ -269,19 +271,15 @@ impl Index {
             None => self.all.iter().collect(),
         };
         for next in narrow {
-            if refs.is_empty() {
-                return refs;
-            }
-            if next.size / PAIR_CHECK_RATIO > refs.len() {
-                let ids: HashSet<PairId> = next.ids.iter().copied().collect();
-                refs.retain(|r| pairs(*r).is_some_and(|p| p.iter().any(|id| ids.contains(id))));
-            } else {
-                next.intersect(&mut refs);
-            }
+            next.filter(&mut refs, true, &pairs);
         }
-        // Matchers that match the empty string are checked against each remaining series.
+        // Matchers that match the empty string remove the series whose value does not match.
         for matcher in matchers.iter().filter(|m| m.matches_empty()) {
-            if !self.names.contains_key(matcher.name()) {
+            let Some(values) = self.names.get(matcher.name()) else { continue };
+            if values.len() <= refs.len() {
+                let rejected = values.iter().filter(|(value, _)| !matcher.matches(value));
+                self.postings_of(rejected.map(|(_, id)| *id).collect())
+                    .filter(&mut refs, false, &pairs);
                 continue;
             }
             let mut verdicts: HashMap<PairId, bool> = HashMap::new();
@@ -314,6 +312,10 @@ impl Index {
                 matched.map(|(_, id)| *id).collect()
             }
         };
+        self.postings_of(ids)
+    }
+
+    fn postings_of(&self, ids: Vec<PairId>) -> MatcherPostings<'_> {
         let lists: Vec<&Postings> =
             ids.iter().filter_map(|id| self.postings.get(*id as usize)).collect();
         let size = lists.iter().map(|l| l.len()).sum();
@@ -392,23 +394,36 @@ impl MatcherPostings<'_> {
         refs
     }
 
-    /// Removes the references that are in none of the lists. `refs` must be sorted.
-    fn intersect(&self, refs: &mut Vec<u64>) {
-        let keep =
-            |refs: &mut Vec<u64>, mut other: std::iter::Peekable<&mut dyn Iterator<Item = u64>>| {
-                refs.retain(|r| {
-                    while other.next_if(|o| o < r).is_some() {}
-                    other.peek() == Some(r)
-                });
-            };
-        match self.lists.as_slice() {
-            [one] => keep(refs, (&mut one.iter() as &mut dyn Iterator<Item = u64>).peekable()),
-            _ => keep(
-                refs,
-                (&mut self.union().into_iter() as &mut dyn Iterator<Item = u64>).peekable(),
-            ),
+    /// Keeps the references that are in one of the lists, or in none of them if `is_listed` is false.
+    /// `refs` must be sorted.
+    fn filter<'a>(
+        &self,
+        refs: &mut Vec<u64>,
+        is_listed: bool,
+        pairs: impl Fn(u64) -> Option<&'a [PairId]>,
+    ) {
+        if refs.is_empty() {
+            return;
+        }
+        if self.size / PAIR_CHECK_RATIO > refs.len() {
+            let ids: HashSet<PairId> = self.ids.iter().copied().collect();
+            let has_pair = |pairs: &[PairId]| pairs.iter().any(|id| ids.contains(id));
+            refs.retain(|r| pairs(*r).map(has_pair) == Some(is_listed));
+        } else if let [list] = self.lists[..] {
+            merge_filter(refs, list.iter(), is_listed);
+        } else {
+            merge_filter(refs, self.union().into_iter(), is_listed);
         }
     }
+}
+
+/// Keeps the references whose presence in the sorted `list` equals `is_listed`.
+fn merge_filter(refs: &mut Vec<u64>, list: impl Iterator<Item = u64>, is_listed: bool) {
+    let mut list = list.peekable();
+    refs.retain(|r| {
+        while list.next_if(|other| other < r).is_some() {}
+        (list.peek() == Some(r)) == is_listed
+    });
 }
 
 #[cfg(test)]

@@ -7,14 +7,17 @@
 //! With matchers, or if too many checks fail, the lookup scans all matching series instead, a
 //! limited number at a time. Both methods hold the state lock only briefly.
 
+use std::hint::black_box;
 use std::iter::once;
 use std::sync::Arc;
 
+use hashbrown::HashSet;
 use varve_model::{HashRange, Matcher, PageBuilder, TenantId, TimeRange};
 
-use crate::dictionary::PairId;
+use crate::dictionary::{Dictionary, PairId};
 use crate::label_sets::LabelSets;
 use crate::read::overlaps;
+use crate::series::Series;
 use crate::state::State;
 use crate::task::Shared;
 use crate::tenant::Tenant;
@@ -43,24 +46,60 @@ pub(crate) fn list(
     }
     let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range, HashRange::ALL);
     let mut slice = || {
-        slices.read(|dictionary, series| {
-            // The lock is released between slices, and a pair ID can then be reused for another
-            // pair. Each slice therefore needs its own set of seen IDs.
-            let mut seen = vec![0_u64; dictionary.len().div_ceil(64)];
-            let is_new = |pair: &&PairId| {
-                let (word, bit) = (seen.get_mut(**pair as usize / 64), 1 << (**pair % 64));
-                word.is_some_and(|word| std::mem::replace(word, *word | bit) & bit == 0)
-            };
-            let pairs = series.iter().flat_map(|series| series.pairs.iter()).filter(is_new);
-            for pair in pairs.filter_map(|pair| dictionary.get(*pair)) {
-                match name {
-                    None => page.add(&pair.name),
-                    Some(name) => *pair.name == *name && page.add(&pair.value),
-                };
+        // The lock is released between slices, and a pair ID can then be reused for another pair. Each
+        // slice therefore has its own set of seen IDs.
+        slices.read(|state, dictionary, series| {
+            let is_in_range = |series: &Series| overlaps(state, series, &range);
+            match name {
+                Some(name) => add_values(dictionary, name, series, is_in_range, page),
+                None => add_names(dictionary, series, is_in_range, page),
             }
         })
     };
     std::iter::from_fn(&mut slice).max().unwrap_or(0)
+}
+
+/// Adds the values of one label. Usually reads one pair ID of each series.
+fn add_values(
+    dictionary: &Dictionary,
+    name: &str,
+    all: &[&Series],
+    is_in_range: impl Fn(&Series) -> bool,
+    page: &mut PageBuilder,
+) {
+    let (mut seen, mut position) = (HashSet::with_capacity(all.len()), 0);
+    let pair_at = |series: &Series, position: usize| {
+        let id = *series.pairs.get(position)?;
+        Some((position, id, dictionary.get(id).filter(|pair| *pair.name == *name)?))
+    };
+    // These loads are independent, so their cache misses overlap.
+    all.iter().for_each(|series| _ = black_box(series.pairs.last().copied()));
+    for series in all {
+        // The label usually has the same position as in the previous series.
+        if series.pairs.get(position).is_some_and(|id| seen.contains(id)) {
+            continue;
+        }
+        let mut positions = once(position).chain(0..series.pairs.len());
+        let Some((at, id, pair)) = positions.find_map(|at| pair_at(series, at)) else { continue };
+        position = at;
+        if is_in_range(series) && seen.insert(id) {
+            page.add(&pair.value);
+        }
+    }
+}
+
+fn add_names(
+    dictionary: &Dictionary,
+    all: &[&Series],
+    is_in_range: impl Fn(&Series) -> bool,
+    page: &mut PageBuilder,
+) {
+    let mut seen = HashSet::new();
+    let ids =
+        all.iter().filter(|series| is_in_range(series)).flat_map(|series| series.pairs.iter());
+    for pair in ids.filter(|id| seen.insert(**id)).filter_map(|id| dictionary.get(*id)) {
+        page.add(&pair.name);
+    }
 }
 
 /// A label lookup that uses the index. Its methods return `None` once they have checked too many

@@ -15,6 +15,7 @@ use crate::HeadResult;
 use crate::dictionary::{Dictionary, Pairs};
 use crate::read::overlaps;
 use crate::series::Series;
+use crate::state::State;
 use crate::task::Shared;
 
 /// Number of series whose labels are looked up per lock acquisition. Tests use a smaller value.
@@ -53,12 +54,15 @@ impl LabelSets {
         Self { shared, tenant, range, references, done: None, unreturned, released_at: 0 }
     }
 
-    /// Calls `visit` with the next slice of series, omitting series that have no samples in the
+    /// Calls `visit` with the next slice of series, including series that have no samples in the
     /// range. The state lock is held during the call.
     ///
     /// Returns the highest catalog version that contains samples that the head has dropped (the
     /// tenant's `released_at`), or `None` after the last slice.
-    pub(crate) fn read(&mut self, visit: impl FnOnce(&Dictionary, &[&Series])) -> Option<u64> {
+    pub(crate) fn read(
+        &mut self,
+        visit: impl FnOnce(&State, &Dictionary, &[&Series]),
+    ) -> Option<u64> {
         let left = &self.references[self.done.unwrap_or(0)..];
         if left.is_empty() && self.done.is_some() {
             return None;
@@ -68,8 +72,7 @@ impl LabelSets {
         let state = self.shared.state.read();
         let Some(tenant) = state.tenants.get(&self.tenant) else { return Some(0) };
         let series = slice.iter().filter_map(|reference| tenant.series.get(*reference));
-        let series: Vec<_> = series.filter(|one| overlaps(&state, one, &self.range)).collect();
-        visit(tenant.index.dictionary(), &series);
+        visit(&state, tenant.index.dictionary(), &series.collect::<Vec<_>>());
         Some(tenant.released_at)
     }
 }
@@ -79,9 +82,10 @@ impl Iterator for LabelSets {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.unreturned.0.len() == 0 {
-            let mut slice = Default::default();
-            self.released_at = self.read(|dictionary, series| {
-                let pairs: Vec<_> = series.iter().map(|one| Arc::clone(&one.pairs)).collect();
+            let (mut slice, range) = (Default::default(), self.range);
+            self.released_at = self.read(|state, dictionary, series| {
+                let series = series.iter().filter(|one| overlaps(state, one, &range));
+                let pairs: Vec<_> = series.map(|one| Arc::clone(&one.pairs)).collect();
                 slice = (pairs.into_iter(), dictionary.clone());
             })?;
             self.unreturned = slice;

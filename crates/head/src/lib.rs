@@ -51,7 +51,7 @@ mod partition_memory;
 mod pending_proposals;
 mod postings;
 mod read;
-mod read_ahead;
+
 mod replay;
 mod rule_reserve;
 mod seal;

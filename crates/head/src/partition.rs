@@ -240,18 +240,13 @@ impl Partition {
 
     /// Returns the series with the given label sets. Their chunks may extend beyond `range`.
     pub fn lookup(&self, tenant: &TenantId, series: &[Labels], range: TimeRange) -> HeadRead {
-        Selection::of_labels(&self.inner.shared.state, tenant, series).snapshot(range, 0)
+        Selection::of_labels(&self.inner.shared, tenant, series).snapshot(range, 0)
     }
 
     /// Finds the matching series in `hashes`, so that the caller can reserve memory for their
     /// snapshot. Takes constant time if the partition has no series of the tenant in that range.
-    pub fn find<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        matchers: &[Matcher],
-        hashes: HashRange,
-    ) -> Selection<'a> {
-        Selection::new(&self.inner.shared.state, tenant, matchers, hashes)
+    pub fn find(&self, tenant: &TenantId, matchers: &[Matcher], hashes: HashRange) -> Selection {
+        Selection::new(&self.inner.shared, tenant, matchers, hashes)
     }
 
     /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if

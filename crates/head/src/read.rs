@@ -75,7 +75,9 @@ pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> boo
     let samples = |(kind, min, max): (Kind, i64, i64)| {
         kind != Kind::Exemplar && range.start < max && min <= range.end
     };
-    buffer_overlaps(&series.open, range)
+    // The open buffer ends with the newest sample, so the first check reads no other memory.
+    series.open.is_some() && range.contains(series.newest)
+        || buffer_overlaps(&series.open, range)
         || buffer_overlaps(&series.late, range)
         || series.spans(&state.files).any(samples)
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use hashbrown::DefaultHashBuilder;
 use smallvec::SmallVec;
+use varve_block::SourceId;
 use varve_model::{
     HashRange, Histogram, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS, window_end,
 };
@@ -45,6 +46,8 @@ const MAX_FAMILIES: usize = 100_000;
 /// One tenant's series and their index.
 #[derive(Debug)]
 pub(crate) struct Tenant {
+    /// The identity under which queriers remember the labels of references.
+    pub(crate) source: SourceId,
     pub(crate) series: SeriesMap,
     /// Series references, keyed by label hash.
     by_labels: HashIndex<u64>,
@@ -126,6 +129,7 @@ enum Admission {
 impl Default for Tenant {
     fn default() -> Self {
         Self {
+            source: SourceId::new_head(),
             series: SeriesMap::default(),
             by_labels: HashIndex::default(),
             index: Index::default(),

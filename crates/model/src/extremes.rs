@@ -20,5 +20,32 @@ fn extreme(values: &[f64], beats: impl Fn(f64, f64) -> bool) -> f64 {
     let Some(first) = values.iter().position(|v| !v.is_nan()) else {
         return values.last().copied().unwrap_or(f64::NAN);
     };
-    values[first..].iter().fold(values[first], |best, v| if beats(*v, best) { *v } else { best })
+    let values = &values[first..];
+    let better = |best: f64, v: &f64| if beats(*v, best) { *v } else { best };
+    let (rows, rest) = values.as_chunks::<8>();
+    if rows.len() >= 2 {
+        // Independent lanes are vectorized, but lose the order that decides between the two zeros.
+        let lanes = rows
+            .iter()
+            .fold([values[0]; 8], |best, row| std::array::from_fn(|i| better(best[i], &row[i])));
+        let best = lanes.iter().chain(rest).fold(values[0], better);
+        return if best == 0.0 {
+            values.iter().copied().find(|v| *v == 0.0).unwrap_or(best)
+        } else {
+            best
+        };
+    }
+    values.iter().fold(values[0], better)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_zero_wins_in_long_input() {
+        let mut values = [f64::NAN; 40];
+        (values[1], values[7], values[10]) = (-1.0, -0.0, 0.0);
+        assert_eq!((nan_max(&values).to_bits(), nan_min(&values)), ((-0.0_f64).to_bits(), -1.0));
+    }
 }

@@ -116,6 +116,16 @@ impl Labels {
     /// # Errors
     /// Fails if the bytes are not the canonical encoding of a label set.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, LabelsError> {
+        Self::validate(bytes).map(|()| Self::from_valid_bytes(bytes))
+    }
+
+    /// Copies bytes that are known to be a canonical encoding.
+    pub(crate) fn from_valid_bytes(bytes: &[u8]) -> Self {
+        Self(bytes.into())
+    }
+
+    /// Checks that the bytes are the canonical encoding of a label set.
+    pub(crate) fn validate(bytes: &[u8]) -> Result<(), LabelsError> {
         let mut at = 0;
         let mut previous = "";
         while at < bytes.len() {
@@ -133,7 +143,7 @@ impl Labels {
                 Ordering::Greater => return Err(LabelsError::Unsorted(name.to_owned())),
             }
         }
-        Ok(Self(bytes.into()))
+        Ok(())
     }
 
     /// Returns the canonical encoding.
@@ -189,14 +199,37 @@ impl Labels {
 
     /// Appends the encoding of the labels whose names satisfy `keep` to `out`.
     pub fn filter_into(&self, mut keep: impl FnMut(&str) -> bool, out: &mut Vec<u8>) {
-        let mut rest = &self.0[..];
-        while let Some((name, after)) = split(rest) {
-            let Some((_, after)) = split(after) else { break };
+        for (name, pair) in self.encoded_pairs() {
             if std::str::from_utf8(name).is_ok_and(&mut keep) {
-                out.extend_from_slice(&rest[..rest.len() - after.len()]);
+                out.extend_from_slice(pair);
             }
-            rest = after;
         }
+    }
+
+    /// Returns the labels of both sets. For a name that both have, `other` provides the value.
+    #[must_use]
+    pub fn overlaid(&self, other: &Self) -> Self {
+        let mut out = Vec::with_capacity(self.0.len() + other.0.len());
+        let mut own = self.encoded_pairs().peekable();
+        for (name, pair) in other.encoded_pairs() {
+            while let Some((_, earlier)) = own.next_if(|(own, _)| *own < name) {
+                out.extend_from_slice(earlier);
+            }
+            own.next_if(|(own, _)| *own == name);
+            out.extend_from_slice(pair);
+        }
+        own.for_each(|(_, pair)| out.extend_from_slice(pair));
+        Self(out.into())
+    }
+
+    /// Returns the name and the whole encoding of each pair.
+    pub(crate) fn encoded_pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (name, after) = split(rest)?;
+            let len = rest.len() - split(after)?.1.len();
+            Some((name, rest.split_off(..len)?))
+        })
     }
 
     /// Returns a builder initialized with the given labels.
@@ -224,7 +257,8 @@ impl Labels {
     }
 }
 
-fn put(out: &mut Vec<u8>, s: &str) {
+/// Appends a string with its length prefix.
+pub(crate) fn put(out: &mut Vec<u8>, s: &str) {
     match u8::try_from(s.len()) {
         Ok(n) if n < 255 => out.push(n),
         _ => {
@@ -236,7 +270,8 @@ fn put(out: &mut Vec<u8>, s: &str) {
 }
 
 /// Splits one length-prefixed string off the front. Returns `None` if `bytes` is too short.
-fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+#[inline]
+pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     let (len, rest) = if first < 255 {
         (usize::from(first), rest)

@@ -14,7 +14,9 @@ pub mod format;
 mod hash_range;
 mod histogram;
 mod label_hash_set;
+mod label_table;
 mod labels;
+mod lists;
 mod matcher;
 mod metadata;
 mod page;
@@ -40,10 +42,12 @@ pub use histogram::{
     coarser_bucket, spans_from_indices,
 };
 pub use label_hash_set::LabelHashSet;
+pub use label_table::LabelTable;
 pub use labels::{
     LabelMap, LabelRewriter, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME,
     is_metadata_label,
 };
+pub use lists::{ListInterner, Lists};
 pub use matcher::{
     MatchOp, Matcher, MatcherError, compile_regex, compile_regex_within, compile_search, expand,
     literal_pattern, max_expanded_len,

@@ -5,7 +5,7 @@
 //! the same rule. All omitted strings sort after the last string of a page, so that string is the
 //! cursor for the next page.
 
-use std::collections::BTreeSet;
+use crate::ListInterner;
 
 /// One page of sorted, unique strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,11 +22,8 @@ pub struct PageBuilder {
     after: String,
     count: usize,
     bytes: usize,
-    members: BTreeSet<String>,
-    /// Sorted strings that are greater than all `members`. Most sources are already sorted, so this
-    /// avoids tree insertions.
-    tail: Vec<String>,
-    size: usize,
+    /// The candidates in any order. They exceed the limits by at most a factor of two.
+    members: ListInterner<u8>,
     /// The smallest string that may have been omitted from the page. Strings equal to or greater
     /// than the cutoff are rejected.
     cutoff: Option<String>,
@@ -46,15 +43,7 @@ impl PageBuilder {
     /// the size limit.
     pub fn new(after: &str, count: usize, bytes: usize) -> Self {
         let after = after.to_owned();
-        Self {
-            after,
-            count,
-            bytes,
-            members: BTreeSet::new(),
-            tail: Vec::new(),
-            size: 0,
-            cutoff: None,
-        }
+        Self { after, count, bytes, members: ListInterner::default(), cutoff: None }
     }
 
     /// Returns the cursor. All strings in the page are greater than it.
@@ -73,27 +62,39 @@ impl PageBuilder {
         if string <= &*self.after {
             return true;
         }
-        let last = self.tail.last().or_else(|| self.members.last());
-        if last.is_none_or(|last| string > last.as_str()) {
-            self.tail.push(string.to_owned());
-        } else {
-            self.members.extend(self.tail.drain(..));
-            if self.members.contains(string) {
-                return true;
+        self.members.intern(string.as_bytes());
+        // The first overflow sets the cutoff, which stops a caller with sorted input.
+        let slack = if self.cutoff.is_some() { 2 } else { 1 };
+        let (count, text) = (self.members.lists().len(), self.members.lists().items().len());
+        if !self.fits(count.div_ceil(slack), text / slack) {
+            let all = std::mem::take(&mut self.members).into_lists();
+            for string in self.select(all.iter().collect()) {
+                self.members.intern(string);
             }
-            self.members.insert(string.to_owned());
-        }
-        self.size += memory(string);
-        while self.len() > self.count || (self.size > self.bytes && self.len() > 1) {
-            let Some(last) = self.tail.pop().or_else(|| self.members.pop_last()) else { break };
-            self.size -= memory(&last);
-            self.cutoff = Some(last);
         }
         true
     }
 
-    fn len(&self) -> usize {
-        self.members.len() + self.tail.len()
+    /// Returns whether `count` strings with `text` bytes in total are within the limits.
+    fn fits(&self, count: usize, text: usize) -> bool {
+        count <= self.count && (count == 1 || text + count * size_of::<String>() <= self.bytes)
+    }
+
+    /// Returns the sorted candidates that belong in the page, and lowers the cutoff to the next candidate.
+    fn select<'a>(&mut self, mut all: Vec<&'a [u8]>) -> Vec<&'a [u8]> {
+        all.retain(|string| self.cutoff.as_ref().is_none_or(|cutoff| *string < cutoff.as_bytes()));
+        // Most sources add sorted runs, which the stable sort only merges.
+        all.sort();
+        let mut text = 0;
+        let overflows = |(count, string): (usize, &&[u8])| {
+            text += string.len();
+            !self.fits(count, text)
+        };
+        if let Some(len) = (1..).zip(&all).position(overflows) {
+            self.cutoff = Some(to_string(all[len]));
+            all.truncate(len);
+        }
+        all
     }
 
     /// Merges a page that a source returned for the same cursor.
@@ -112,27 +113,26 @@ impl PageBuilder {
 
     fn truncate_at(&mut self, bound: String) {
         if self.cutoff.as_ref().is_none_or(|cutoff| bound < *cutoff) {
-            self.members.extend(self.tail.drain(..));
-            let beyond = self.members.split_off(&bound);
-            self.size -= beyond.iter().map(|string| memory(string)).sum::<usize>();
             self.cutoff = Some(bound);
         }
     }
 
     /// Returns the finished page.
-    pub fn into_page(self) -> Page {
-        let values = self.members.into_iter().chain(self.tail).collect();
+    pub fn into_page(mut self) -> Page {
+        let all = std::mem::take(&mut self.members).into_lists();
+        let values = self.select(all.iter().collect()).into_iter().map(to_string).collect();
         Page { values, more: self.cutoff.is_some() }
     }
 }
 
-/// Returns the number of bytes that a string counts toward the size limit.
-fn memory(string: &str) -> usize {
-    string.len() + size_of::<String>()
+fn to_string(member: &[u8]) -> String {
+    std::str::from_utf8(member).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use proptest::prelude::*;
 

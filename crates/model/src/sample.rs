@@ -80,6 +80,14 @@ impl FloatSamples {
         self.times.is_empty()
     }
 
+    /// Removes all samples and keeps the capacity.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.times.clear();
+        self.values.clear();
+        self.starts.clear();
+    }
+
     /// Appends a sample. A `start` of 0 means no start timestamp.
     #[inline]
     pub fn push(&mut self, time: i64, value: f64, start: i64) {

@@ -18,6 +18,9 @@ pub struct QueryConfig {
     pub max_memory_per_tenant: ByteSize,
     /// Maximum memory of a single query. A query that would exceed the limit fails.
     pub max_memory_per_query: ByteSize,
+    /// Size of the cache for the label sets of recent selectors, at about 100 bytes per series. A
+    /// repeated query transfers, matches and sorts only the labels of new series. 0 disables the cache.
+    pub series_cache_size: ByteSize,
     /// Timeout for a response from an ingester or store-gateway. For streamed responses, the
     /// timeout applies to each frame.
     pub call_timeout: HumanDuration,
@@ -39,9 +42,10 @@ impl Default for QueryConfig {
             max_memory,
             max_memory_per_tenant: ByteSize(max_memory.0 / 8 * 7),
             max_memory_per_query: ByteSize(max_memory.0 / 2),
+            series_cache_size: MemoryUse::SeriesCache.default_size(),
             call_timeout: HumanDuration::from_secs(60),
             refresh_ahead: HumanDuration::from_secs(90),
-            batch_samples: 1 << 16,
+            batch_samples: 1 << 15,
         }
     }
 }

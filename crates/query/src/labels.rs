@@ -184,6 +184,10 @@ impl Session {
     ) -> Result<(), Error> {
         let budget: Arc<dyn MemoryBudget> = self.budget();
         let (mut after, mut left, mut count) = (String::new(), at_most(limit), FIRST_PAGE_SIZE);
+        // With a selector, every page scans all matching series, so a small page does not arrive sooner.
+        if selectors.iter().any(|selector| !selector.is_empty()) {
+            count *= PAGE_GROWTH_FACTOR;
+        }
         loop {
             let limit = count.min(left) as u64;
             let mut page = varve_store_rpc::lists::page(&after, limit);

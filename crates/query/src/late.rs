@@ -2,10 +2,11 @@
 //! was built. Until the rollup is rebuilt, these series are read from raw blocks in that range,
 //! while all other series use the rollup. Series with dense tails are read in the same way.
 
-use varve_block::EncodedSeries;
-use varve_model::{Labels, TimeRange, TimeRanges, WINDOW_MS};
+use varve_block::ChunkBatch;
+use varve_model::{Error, Labels, TimeRange, TimeRanges, WINDOW_MS};
 
 use crate::resolution_plan::{ResolutionPlan, whole_rows};
+use crate::series_index::SeriesIndex;
 
 /// Maximum number of series hashes in a request. With more late series, the raw samples of all
 /// series are read instead.
@@ -20,21 +21,24 @@ pub(crate) struct LateSeries {
 
 impl LateSeries {
     /// Finds the series that have raw samples at times for which the plan uses rollups.
-    pub(crate) fn find<'a>(
-        series: impl Iterator<Item = &'a EncodedSeries>,
+    pub(crate) fn find(
+        batches: &[ChunkBatch],
+        known: &SeriesIndex,
         plan: &ResolutionPlan,
-    ) -> Self {
+    ) -> Result<Self, Error> {
         let replaced = &plan.replaced;
         let (mut hashes, mut times) = (Vec::new(), Vec::new());
-        for one in series {
+        for (batch, series) in
+            batches.iter().flat_map(|batch| (0..batch.len()).map(move |i| (batch, i)))
+        {
             // A day row of a week block may reach into a period that uses rollups. Its samples are
             // never late, because a week block with late samples disables the rollups of its week.
-            let chunks = one.chunks.iter().filter(|chunk| !chunk.spans_windows());
+            let chunks = batch.chunks(series).filter(|chunk| !chunk.spans_windows());
             let spans = chunks.map(|c| TimeRange::between(c.min_time, c.max_time));
             let before = times.len();
             times.extend(spans.filter(|span| replaced.overlaps(*span)).map(whole_rows));
             if times.len() > before {
-                hashes.push(one.labels.hash64());
+                hashes.push(known.labels_of(batch, series)?.hash64());
                 // Most series share the same few windows, so merge the duplicates.
                 if times.len() > 1024 {
                     times = times.into_iter().collect::<TimeRanges>().as_slice().to_vec();
@@ -42,7 +46,9 @@ impl LateSeries {
             }
         }
         let times = times.into_iter().collect::<TimeRanges>().intersection(replaced);
-        Self { reads: Vec::from_iter((!hashes.is_empty()).then(|| RawRead::new(hashes, times))) }
+        Ok(Self {
+            reads: Vec::from_iter((!hashes.is_empty()).then(|| RawRead::new(hashes, times))),
+        })
     }
 
     /// Returns the time ranges in which a series is read from raw blocks.

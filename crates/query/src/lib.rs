@@ -35,6 +35,8 @@ mod peer;
 mod resolution_plan;
 mod select;
 mod select_result;
+mod series_cache;
+mod series_index;
 mod session;
 mod shards;
 mod shared_reads;

@@ -11,6 +11,10 @@ pub struct Metrics {
     pub repins: IntCounter,
     /// Series fetched from all sources, before merging.
     pub series: IntCounter,
+    /// Series whose labels came from the series cache.
+    pub series_cache_hits: IntCounter,
+    /// Bytes that the series cache holds.
+    pub series_cache_bytes: IntGauge,
     /// Bytes of encoded chunks fetched.
     pub chunk_bytes: IntCounter,
     /// Bytes that queries currently hold.
@@ -46,6 +50,14 @@ impl Metrics {
             series: IntCounter::new(
                 "varve_query_series_total",
                 "Number of series read from ingesters and store-gateways, before merging.",
+            )?,
+            series_cache_hits: IntCounter::new(
+                "varve_query_series_cache_hits_total",
+                "Number of series in `varve_query_series_total` whose labels were already cached.",
+            )?,
+            series_cache_bytes: IntGauge::new(
+                "varve_query_series_cache_bytes",
+                "Memory used by the cached label sets of recent selectors, in bytes.",
             )?,
             chunk_bytes: IntCounter::new(
                 "varve_query_chunk_bytes_total",
@@ -83,6 +95,8 @@ impl Metrics {
         registry.register(Box::new(metrics.chunk_bytes.clone()))?;
         registry.register(Box::new(metrics.memory.clone()))?;
         registry.register(Box::new(metrics.gather_seconds.clone()))?;
+        registry.register(Box::new(metrics.series_cache_hits.clone()))?;
+        registry.register(Box::new(metrics.series_cache_bytes.clone()))?;
         Ok(metrics)
     }
 }

@@ -7,6 +7,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_block::EncodedRollup;
 use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Error, LabelRewriter, Matcher, TimeRange};
+use varve_promql::order::sorted;
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Rollups, Selection, SeriesBatch};
 use varve_runtime::trace::Span;
 use varve_store_rpc::in_process::SelectPart;
@@ -15,7 +16,9 @@ use varve_wire::{convert, v1};
 use crate::block_request::Purpose;
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
-use crate::select_result::{Extent, Order, SelectResponses, SelectResult};
+use crate::select_result::{Extent, ReadOptions, SelectResponses, SelectResult, yield_point};
+use crate::series_cache::SeriesKey;
+use crate::series_index::SeriesIndex;
 use crate::stores::BlockPlan;
 use crate::tails::DenseTails;
 use crate::{Meter, Session, error};
@@ -32,12 +35,14 @@ pub(crate) struct Account {
     pub(crate) reads: Arc<ReadStats>,
     /// Maximum number of series that may match in one ingester. 0 means no limit.
     pub(crate) max_series: u64,
+    /// The series whose labels the sources may omit.
+    pub(crate) known: Arc<SeriesIndex>,
 }
 
 impl Account {
     /// Creates an account that has its own statistics and no limit on series.
     pub(crate) fn new(budget: Arc<dyn MemoryBudget>) -> Self {
-        Self { budget, reads: Arc::default(), max_series: 0 }
+        Self { budget, reads: Arc::default(), max_series: 0, known: Arc::default() }
     }
 }
 
@@ -66,23 +71,55 @@ impl Session {
             // one later.
             all.merge(self.fetch(&selection, &account).await?)?;
         }
-        let order = renamed.map_or(Order::Labels, Order::Renamed);
-        let result = SelectResult::new(all, range, Extent::Range, order, &account.budget).await?;
+        let Account { budget, known, .. } = account;
+        let (result, _) = SelectResult::new(all, known, (range, Extent::Range), &budget).await?;
         let count = result.series_count();
         self.reader.meter.add_series(count);
-        Ok((count, stream::iter(Arc::new(result).batches(range, (1, 0), account.budget)).boxed()))
+        let (ranked, mut reserved) = (&result.labels.ranked, Reservation::new(&budget, 0)?);
+        let mut order: Vec<_> = (0..count).map(|rank| (None, rank)).collect();
+        if let Some(rename) = renamed {
+            reserved.grow((0..count).map(|rank| ranked.text_size(rank as u32)).sum())?;
+            order.iter_mut().for_each(|(labels, rank)| {
+                *labels = Some(rename(&ranked.table().labels(*rank as u32)))
+            });
+            order = sorted(order, Ord::cmp, yield_point).await?;
+        }
+        let shared = Arc::new((
+            Arc::new(result),
+            ReadOptions { range, newest_only: false, budget },
+            reserved,
+        ));
+        let batches = order.into_iter().map(move |(labels, rank)| {
+            let shared = Arc::clone(&shared);
+            SeriesBatch::lazy(move || {
+                let (result, options, _reserved) = &*shared;
+                let mut batch = result.batch(rank..rank + 1, options)?.decode()?;
+                batch
+                    .series
+                    .iter_mut()
+                    .zip(labels)
+                    .for_each(|(series, labels)| series.labels = labels);
+                Ok(batch)
+            })
+        });
+        Ok((count, stream::iter(batches).boxed()))
     }
 
     /// Fetches the matching series without decoding their chunks.
     pub(crate) async fn select_encoded(
         self: &Arc<Self>,
         selection: &Selection,
-        order: Order,
-        account: &Account,
+        account: Account,
     ) -> Result<SelectResult, Error> {
-        let (responses, budget) = (self.fetch(selection, account).await?, &account.budget);
-        let result =
-            SelectResult::new(responses, selection.range, Extent::Windows, order, budget).await?;
+        let (cache, key) =
+            (&self.reader.series_cache, SeriesKey::new(&self.tenant, selection, self.hash_range()));
+        let account = Account { known: cache.get(&key), ..account };
+        let responses = self.fetch(selection, &account).await?;
+        let (known, extent) = (Arc::clone(&account.known), (selection.range, Extent::Windows));
+        let (result, index) = SelectResult::new(responses, known, extent, &account.budget).await?;
+        if !Arc::ptr_eq(&index, &account.known) {
+            cache.insert(key, &index);
+        }
         self.reader.meter.add_series(result.series_count());
         Ok(result)
     }
@@ -105,7 +142,7 @@ impl Session {
             if blocks.resolutions.is_raw() {
                 break responses;
             }
-            let late = LateSeries::find(responses.raw(), &blocks.resolutions);
+            let late = LateSeries::find(&responses.raw, &account.known, &blocks.resolutions)?;
             match self.read_raw(selection, account, (&blocks, &responses.rollups), late).await {
                 Ok((parts, late)) => {
                     responses.add_late(parts, late);
@@ -118,6 +155,7 @@ impl Session {
         };
         let metrics = &self.reader.metrics;
         metrics.series.inc_by(responses.series());
+        metrics.series_cache_hits.inc_by(responses.known_series());
         metrics.chunk_bytes.inc_by(responses.value_bytes());
         Ok(responses)
     }
@@ -173,7 +211,7 @@ impl Session {
 fn record_in_span(parts: &[SelectPart]) {
     let span = Span::current();
     if span.is_recording() {
-        let series = parts.iter().map(|part| part.series.len() + part.rollups.len());
+        let series = parts.iter().map(|part| part.batch.len() + part.rollups.len());
         span.set_number("varve.series", series.sum::<usize>());
         span.set_number("varve.bytes", parts.iter().map(SelectPart::memory).sum::<usize>());
     }
@@ -198,6 +236,8 @@ fn select_call(
     let (newest_only, account, meter) = (selection.newest_only, account.clone(), meter.clone());
     Arc::new(move |peer, scope| {
         let request = v1::SelectRequest {
+            accepts_batches: true,
+            known: account.known.known(&scope),
             scope: Some(scope),
             matchers: matchers.clone(),
             hashes: hashes.clone(),

@@ -18,6 +18,7 @@ use varve_store_rpc::in_process::InProcessSource;
 
 use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;
+use crate::series_cache::SeriesCache;
 use crate::{Coverage, Meter, Metrics, QueryConfig, error};
 
 /// The entry point for reading the cluster's series. Each process has one.
@@ -34,6 +35,7 @@ pub struct Reader {
     /// Returns the live queriers, which evaluate shards.
     pub(crate) queriers: RoleMembersFn,
     pub(crate) meter: Meter,
+    pub(crate) series_cache: SeriesCache,
     last_known: Option<Arc<LastKnown>>,
     ahead: Arc<RefreshAhead>,
     budgets: Arc<Budgets>,
@@ -54,6 +56,10 @@ impl Reader {
         let ahead = RefreshAhead::new(Catalog::clone(&catalog), config.refresh_ahead.0);
         let (in_process, deprioritized, last_known) = Default::default();
         Self {
+            series_cache: SeriesCache::new(
+                config.series_cache_size.0,
+                metrics.series_cache_bytes.clone(),
+            ),
             config,
             topology,
             pool,
@@ -152,11 +158,13 @@ impl Reader {
         })
     }
 
-    /// Removes the last known catalog version of `tenant` from memory and from the disk.
+    /// Removes the cached label sets of `tenant`, and its last known catalog version from memory and
+    /// from the disk.
     ///
     /// # Errors
     /// Fails if the tenant's file cannot be removed.
-    pub async fn wipe_last_known(&self, tenant: &TenantId) -> Result<(), Error> {
+    pub async fn wipe_caches(&self, tenant: &TenantId) -> Result<(), Error> {
+        self.series_cache.wipe(tenant).await;
         let Some(last_known) = &self.last_known else { return Ok(()) };
         last_known.wipe(tenant).await.map_err(|error| {
             let text = format!("failed to remove the saved catalog of tenant {tenant}: {error}");

@@ -9,7 +9,7 @@ use varve_promql::source::{Rollups, Selection};
 
 use crate::Session;
 use crate::select::Account;
-use crate::select_result::Order;
+
 use crate::source::ReadResult;
 
 /// Maximum length of a shared read that combines different time ranges, in milliseconds. A longer
@@ -73,9 +73,8 @@ impl SharedRead {
             let (matchers, rollups) = (Arc::clone(&self.matchers), Rollups::default());
             let selection = Selection::new(matchers, self.range, rollups);
             let session = Arc::clone(session);
-            let read = async move {
-                session.select_encoded(&selection, Order::Labels, &account).await.map(Arc::new)
-            };
+            let read =
+                async move { session.select_encoded(&selection, account).await.map(Arc::new) };
             read.boxed().shared()
         });
         gathered.clone().boxed()

@@ -1,10 +1,11 @@
-//! The wire encoding of `Store.Select` responses. Each frame carries one [`SelectPart`] and a
-//! dictionary of the timestamp vectors that its chunks share.
+//! The wire encoding of `Store.Select` responses. Each frame carries one [`SelectPart`].
+//!
+//! Raw samples travel as a column batch, or as one message per series for readers of release 0.1.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::Status;
 use varve_block::{
     ChunkKind, EncodedChunk, EncodedRollup, EncodedSeries, EncodedWindows, IntegerSlice,
@@ -13,21 +14,52 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, Labels};
 use varve_wire::{convert, v1};
 
-use crate::in_process::{PartStream, SelectPart};
+use crate::batch::{read_batch, write_batch};
+use crate::in_process::{InProcessSource, SelectPart};
 
-/// Converts a stream of parts to a stream of frames. Each frame is encoded when it is polled, and
-/// confirms that the parts are restricted to `hash_range`.
-pub fn write_frames(
-    parts: PartStream,
-    hash_range: Option<v1::HashRange>,
-) -> BoxStream<'static, Result<v1::SelectFrame, Status>> {
-    parts.map_ok(move |part| v1::SelectFrame { hash_range, ..write_frame(part) }).boxed()
+/// Target size of a frame that has one message per series, in bytes.
+const TEXT_FRAME_BYTES: usize = 1 << 20;
+
+/// Serves `Store.Select` from a source. Each frame is encoded when it is polled, and confirms that the
+/// parts are restricted to the request's hash range.
+///
+/// # Errors
+/// Fails if the select cannot start.
+pub async fn serve_select(
+    source: &dyn InProcessSource,
+    request: v1::SelectRequest,
+) -> Result<BoxStream<'static, Result<v1::SelectFrame, Status>>, Status> {
+    let hash_range = request.scope.as_ref().and_then(|scope| scope.hash_range);
+    let as_batch = request.accepts_batches;
+    let write = move |part| v1::SelectFrame { hash_range, ..write_frame(part, as_batch) };
+    let split =
+        move |part| stream::iter(if as_batch { vec![part] } else { split_by_text(part) }).map(Ok);
+    Ok(source.select(request).await?.map_ok(split).try_flatten().map_ok(write).boxed())
 }
 
-/// Encodes one part as a frame.
-pub fn write_frame(part: SelectPart) -> v1::SelectFrame {
+/// Splits a part into parts of about [`TEXT_FRAME_BYTES`]. Label text can be far larger than its dictionary.
+fn split_by_text(part: SelectPart) -> Vec<SelectPart> {
+    let SelectPart { released_at, batch, mut rollups } = part;
+    let (mut rest, mut parts) = (batch.to_series().into_iter(), Vec::new());
+    while parts.is_empty() || !rest.as_slice().is_empty() {
+        let mut bytes = 0;
+        let next = || {
+            (bytes < TEXT_FRAME_BYTES).then(|| rest.next())?.inspect(|one| bytes += one.memory())
+        };
+        let batch = std::iter::from_fn(next).collect();
+        parts.push(SelectPart { released_at, batch, rollups: std::mem::take(&mut rollups) });
+    }
+    parts
+}
+
+/// Encodes one part as a frame. Unless `as_batch` is set, all series must have labels.
+pub fn write_frame(part: SelectPart, as_batch: bool) -> v1::SelectFrame {
     let mut times = TimesDictionary::default();
-    let series = part.series.into_iter().map(|series| v1::SeriesChunks {
+    let (series, batch) = match as_batch {
+        true => (Vec::new(), Some(write_batch(part.batch))),
+        false => (part.batch.to_series(), None),
+    };
+    let series = series.into_iter().map(|series| v1::SeriesChunks {
         labels: convert::labels(&series.labels),
         chunks: series.chunks.into_iter().map(|c| write_chunk(c, &mut times)).collect(),
     });
@@ -35,7 +67,7 @@ pub fn write_frame(part: SelectPart) -> v1::SelectFrame {
     let rollups = part.rollups.into_iter().map(|rollup| write_rollup(rollup, &mut times));
     let rollups = rollups.collect();
     let header = Some(v1::SelectHeader { released_at: part.released_at });
-    v1::SelectFrame { header, times: times.all, series, rollups, hash_range: None }
+    v1::SelectFrame { header, times: times.all, series, rollups, hash_range: None, batch }
 }
 
 fn write_rollup(rollup: EncodedRollup, times: &mut TimesDictionary) -> v1::SeriesRollup {
@@ -162,9 +194,12 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
         let deleted = s.deleted.as_ref().map(convert::read_times).unwrap_or_default();
         Ok::<_, Error>(EncodedRollup { labels, resolution, needs, chunks, windows, deleted })
     };
-    let series = frame.series.into_iter().map(read_series).collect::<Result<_, _>>()?;
+    let batch = match frame.batch {
+        Some(batch) => read_batch(batch)?,
+        None => frame.series.into_iter().map(read_series).collect::<Result<_, _>>()?,
+    };
     let rollups = frame.rollups.into_iter().map(read_rollup).collect::<Result<_, _>>()?;
-    Ok(SelectPart { released_at, series, rollups })
+    Ok(SelectPart { released_at, batch, rollups })
 }
 
 #[cfg(test)]
@@ -194,10 +229,13 @@ mod tests {
             windows: vec![windows],
             deleted: TimeRange::new(3, 5).into(),
         }];
-        let part = |series| SelectPart { released_at: 7, series, rollups: rollups.clone() };
-        let frame = write_frame(part(series.clone()));
-        assert_eq!(frame.times.len(), 2);
-        assert_eq!(read_frame(frame).expect("valid"), part(series));
+        let batch = || series.iter().cloned().collect();
+        let part = || SelectPart { released_at: 7, batch: batch(), rollups: rollups.clone() };
+        for as_batch in [false, true] {
+            let frame = write_frame(part(), as_batch);
+            assert_eq!((frame.times.len(), frame.series.is_empty()), (2, as_batch));
+            assert_eq!(read_frame(frame).expect("valid"), part());
+        }
     }
 
     #[test]

@@ -6,13 +6,9 @@
 
 use futures::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status, async_trait};
-use varve_block::{EncodedRollup, EncodedSeries};
+use varve_block::{ChunkBatch, EncodedRollup};
 use varve_wire::v1;
 use varve_wire::v1::store_server::Store;
-
-/// Target size of a `SelectPart`, in bytes. A series is never split, so a part can exceed the
-/// target by the size of one series.
-pub const PART_BYTES: usize = 1 << 20;
 
 /// One part of a select response: whole series, with their chunks still encoded.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -21,21 +17,15 @@ pub struct SelectPart {
     /// a head.
     pub released_at: u64,
     /// Series with raw samples.
-    pub series: Vec<EncodedSeries>,
+    pub batch: ChunkBatch,
     /// Series with rollups.
     pub rollups: Vec<EncodedRollup>,
 }
 
 impl SelectPart {
-    /// Returns whether the part has no series.
-    pub fn is_empty(&self) -> bool {
-        self.series.is_empty() && self.rollups.is_empty()
-    }
-
     /// Returns the memory used by the part's series, in bytes.
     pub fn memory(&self) -> usize {
-        let series = self.series.iter().map(EncodedSeries::memory).sum::<usize>();
-        series + self.rollups.iter().map(EncodedRollup::memory).sum::<usize>()
+        self.batch.memory() + self.rollups.iter().map(EncodedRollup::memory).sum::<usize>()
     }
 }
 
@@ -94,72 +84,5 @@ impl<T: Store> InProcessLabels for T {
 
     async fn label_sets(&self, request: v1::SeriesRequest) -> Result<SeriesStream, Status> {
         Ok(self.series(Request::new(request)).await?.into_inner().boxed())
-    }
-}
-
-/// Collects series into parts of about [`PART_BYTES`].
-#[derive(Debug)]
-pub struct PartBuilder {
-    part: SelectPart,
-    bytes: usize,
-    /// Whether no part has been returned yet.
-    first: bool,
-}
-
-impl PartBuilder {
-    /// Creates a builder whose parts all carry `released_at`.
-    pub fn new(released_at: u64) -> Self {
-        Self { part: SelectPart { released_at, ..SelectPart::default() }, bytes: 0, first: true }
-    }
-
-    /// Adds one series. Returns the current part if it is now full.
-    pub fn push(&mut self, series: EncodedSeries) -> Option<SelectPart> {
-        self.bytes += series.memory();
-        self.part.series.push(series);
-        (self.bytes >= PART_BYTES).then(|| self.flush())
-    }
-
-    /// Adds the rollups of one series. Returns the current part if it is now full.
-    pub fn push_rollup(&mut self, series: EncodedRollup) -> Option<SelectPart> {
-        self.bytes += series.memory();
-        self.part.rollups.push(series);
-        (self.bytes >= PART_BYTES).then(|| self.flush())
-    }
-
-    /// Returns the remaining series as the last part. If no series was ever added, returns one
-    /// empty part.
-    pub fn finish(mut self) -> Option<SelectPart> {
-        (self.first || !self.part.is_empty()).then(|| self.flush())
-    }
-
-    fn flush(&mut self) -> SelectPart {
-        (self.bytes, self.first) = (0, false);
-        let released_at = self.part.released_at;
-        let next = SelectPart { released_at, ..SelectPart::default() };
-        std::mem::replace(&mut self.part, next)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use varve_model::Labels;
-
-    use super::*;
-
-    #[test]
-    fn parts_are_bounded_and_empty_response_has_one_part() {
-        let mut builder = PartBuilder::new(3);
-        let labels = Labels::from_pairs([("a", "x".repeat(1000))]).expect("valid");
-        let one = || EncodedSeries { labels: labels.clone(), chunks: Vec::new() };
-        let all: Vec<SelectPart> = (0..3000).filter_map(|_| builder.push(one())).collect();
-        let last = builder.finish().expect("the remaining series form a last part");
-        assert!(all.len() >= 2 && all.iter().chain([&last]).all(|p| p.released_at == 3));
-        let bytes = |p: &SelectPart| p.series.iter().map(EncodedSeries::memory).sum::<usize>();
-        assert!(all.iter().all(|p| (PART_BYTES..PART_BYTES + 2000).contains(&bytes(p))));
-        let count: usize = all.iter().chain([&last]).map(|p| p.series.len()).sum();
-        assert_eq!(count, 3000);
-
-        let empty = PartBuilder::new(4).finish().expect("an empty part still carries released_at");
-        assert_eq!(empty, SelectPart { released_at: 4, ..SelectPart::default() });
     }
 }

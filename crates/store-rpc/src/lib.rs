@@ -8,8 +8,10 @@
 //! - [`stream`]: response streams that cannot be truncated silently.
 //! - [`usage`]: storage usage by label value.
 
+mod batch;
 pub mod frames;
 pub mod in_process;
+pub mod known;
 pub mod lists;
 pub mod matchers;
 pub mod stream;

@@ -46,9 +46,9 @@ pub struct Config {
     /// turns. Each read may occupy two threads and buffer a few response frames until the querier has
     /// received the response.
     pub select_concurrency: usize,
-    /// Maximum memory for the lists of series that in-flight reads have selected, at 96 bytes per
-    /// series. A read that would exceed it fails with 503, unless it is the only one or
-    /// selects fewer than 2,700 series.
+    /// Maximum memory for the series that in-flight reads have selected: up to 16 bytes per series,
+    /// and up to 512 KiB per partition for their samples. A read that would exceed it fails with 503,
+    /// unless it is the only one or selects fewer than 900 series.
     pub max_inflight_read_bytes: ByteSize,
     /// Maximum backoff between shipping attempts while the bucket is unavailable. The backoff
     /// starts at 1s and doubles.

@@ -122,7 +122,7 @@ impl Ingester {
                 .max_decoding_message_size(MAX_MESSAGE);
             client.lookup(request).await?.into_inner()
         };
-        Ok(read_frame(frame)?.series)
+        Ok(read_frame(frame)?.batch.to_series())
     }
 
     /// Returns the samples of the requested series. The response omits the remaining series once it
@@ -138,16 +138,17 @@ impl Ingester {
         blocking("series lookup", move || {
             let labels = request.series.iter().map(|labels| convert::read_labels(labels));
             let labels = labels.collect::<Result<Vec<Labels>, _>>()?;
-            let (mut part, mut bytes) = (SelectPart::default(), 0);
+            let (mut found, mut bytes) = (Vec::new(), 0);
             for series in hosted.partition.lookup(&tenant, &labels, range) {
                 let series = series?;
                 bytes += series.memory();
                 if bytes > MAX_READ_BYTES {
                     break;
                 }
-                part.series.push(series);
+                found.push(series);
             }
-            Ok(write_frame(part))
+            let part = SelectPart { batch: found.into_iter().collect(), ..SelectPart::default() };
+            Ok(write_frame(part, false))
         })
         .await
     }

@@ -92,7 +92,7 @@ impl Ingest for Ingester {
 #[async_trait]
 impl InProcessSource for Ingester {
     async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
-        self.counted("select", self.run_select(request, false).await)
+        self.counted("select", self.run_select(request).await)
     }
 }
 
@@ -106,9 +106,7 @@ impl Store for Ingester {
         &self,
         request: Request<v1::SelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
-        let hash_range = request.get_ref().scope.as_ref().and_then(|scope| scope.hash_range);
-        let parts = self.counted("select", self.run_select(request.into_inner(), true).await)?;
-        Ok(Response::new(frames::write_frames(parts, hash_range)))
+        frames::serve_select(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn replicas(

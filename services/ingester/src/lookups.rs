@@ -54,7 +54,9 @@ impl Ingester {
         let mut permit = self.permit(&scope, "estimate request").await?;
         paced(scope.cpu.clone(), "estimate request", move || {
             let (mut released_at, mut sum) = (0, Estimate::default());
-            for read in scope.select(&matchers, &mut permit)? {
+            let selections = scope.select(&matchers, &Default::default(), &mut permit)?.into_iter();
+            for read in selections.flat_map(|one| one.snapshots(scope.range, scope.catalog_version))
+            {
                 released_at = read.released_at.max(released_at);
                 sum += read.estimate();
             }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use varve_head::{HeadRead, Partition};
+use varve_head::{Partition, Selection};
 use varve_model::{HashRange, Matcher, TenantId, TimeRange};
 use varve_runtime::FairPermit;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::Lease;
+use varve_store_rpc::known::KnownSeries;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
@@ -40,7 +41,7 @@ pub(crate) struct ReadPermit {
 
 impl Scope {
     /// Selects the matching series from each partition. The caller must keep `permit` for as long
-    /// as the reads exist.
+    /// as the selections exist.
     ///
     /// # Errors
     /// `ReadsOverloaded` if the memory for the snapshots cannot be reserved. `TooManySeries` if
@@ -48,23 +49,25 @@ impl Scope {
     pub(crate) fn select(
         &self,
         matchers: &[Matcher],
+        known: &KnownSeries,
         permit: &mut ReadPermit,
-    ) -> Result<Vec<HeadRead>> {
+    ) -> Result<Vec<Selection>> {
         let mut series = 0;
         let select = |partition: &Arc<Partition>| {
             let selection = partition.find(&self.tenant, matchers, self.hash_range);
+            let selection = selection.without_known_labels(|source| known.of(source));
             series += selection.len() as u64;
             if self.max_series > 0 && series > self.max_series {
                 return Err(IngesterError::TooManySeries(self.max_series));
             }
-            match permit.allowance.checked_sub(selection.snapshot_bytes()) {
+            match permit.allowance.checked_sub(selection.read_memory()) {
                 Some(left) => permit.allowance = left,
                 None => permit
                     .memory
-                    .grow(selection.snapshot_bytes())
+                    .grow(selection.read_memory())
                     .map_err(IngesterError::ReadsOverloaded)?,
             }
-            Ok(selection.snapshot(self.range, self.catalog_version))
+            Ok(selection)
         };
         self.partitions.iter().map(select).collect()
     }

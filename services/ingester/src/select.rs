@@ -1,6 +1,6 @@
 //! Streams recent series with their samples.
 //!
-//! A select takes one snapshot of every partition and sends it in parts of bounded size. One thread
+//! A select reads the partitions slice by slice, and sends parts of bounded size. One thread
 //! produces the parts, or two threads if the result is large. Each thread writes to a bounded
 //! channel, which limits how far it runs ahead of the reader. If the reader's own thread is allowed
 //! to block, that thread does the work of the first producer.
@@ -13,10 +13,11 @@ use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use tonic::Status;
-use varve_head::HeadRead;
+use varve_head::{HeadRead, Selection};
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::{may_block, spawn_blocking};
-use varve_store_rpc::in_process::{PartBuilder, PartStream, SelectPart};
+use varve_store_rpc::in_process::{PartStream, SelectPart};
+use varve_store_rpc::known::KnownSeries;
 use varve_store_rpc::stream::BlockingSender;
 use varve_wire::v1;
 
@@ -24,18 +25,12 @@ use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::scope::ReadPermit;
 
-/// Number of series that a thread takes at a time. Large enough to outweigh the cost of waking a
-/// thread.
-const SERIES_PER_GROUP: usize = 128;
+/// Number of series from which a second thread saves more time than waking it costs.
+const MIN_PARALLEL_SERIES: usize = 1024;
 
 impl Ingester {
-    /// Selects series. If `is_remote` is set, the reader is in another process, and chunks are
-    /// converted to the encoding used in blocks.
-    pub(crate) async fn run_select(
-        &self,
-        request: v1::SelectRequest,
-        is_remote: bool,
-    ) -> Result<PartStream> {
+    pub(crate) async fn run_select(&self, mut request: v1::SelectRequest) -> Result<PartStream> {
+        let known = KnownSeries::take(&mut request);
         let mut scope = self.read_scope(request.scope.as_ref())?;
         scope.max_series = request.max_series;
         let matchers =
@@ -44,22 +39,22 @@ impl Ingester {
         let series_sent = self.metrics.series_sent.clone();
         let (second, of_second) = BlockingSender::new();
         let begin = move || -> Box<dyn Iterator<Item = Result<SelectPart, Status>> + Send> {
-            let reads = match scope.cpu.run(|| scope.select(&matchers, &mut permit)) {
-                Ok(reads) => reads,
+            let selections = match scope.cpu.run(|| scope.select(&matchers, &known, &mut permit)) {
+                Ok(selections) => selections,
                 Err(error) => {
                     second.send_all(None);
                     return Box::new(once(Err(error.into())));
                 }
             };
-            let released_at = reads.iter().map(|read| read.released_at).max().unwrap_or(0);
-            let groups = reads.into_iter().flat_map(|read| read.split(SERIES_PER_GROUP));
-            let groups: Vec<_> = groups.map(|one| one.newest_only(request.newest_only)).collect();
-            let (is_large, groups) = (groups.len() > 1, Mutex::new(groups.into_iter()));
+            let is_large =
+                selections.iter().map(Selection::len).sum::<usize>() >= MIN_PARALLEL_SERIES;
+            let (range, version, newest_only) =
+                (scope.range, scope.catalog_version, request.newest_only);
+            let snapshots =
+                move |one: Selection| one.newest_only(newest_only).snapshots(range, version);
             let state = Arc::new(SelectState {
                 cpu: scope.cpu.clone(),
-                released_at,
-                groups,
-                is_remote,
+                reads: Mutex::new(Box::new(selections.into_iter().flat_map(snapshots))),
                 series_sent,
                 _permit: permit,
             });
@@ -83,39 +78,35 @@ impl Ingester {
 /// State shared by the threads that produce one response.
 struct SelectState {
     cpu: CpuShare,
-    released_at: u64,
-    /// Groups of series that no thread has taken yet.
-    groups: Mutex<std::vec::IntoIter<HeadRead>>,
-    is_remote: bool,
+    /// The slices that no thread has taken yet.
+    reads: Mutex<Box<dyn Iterator<Item = HeadRead> + Send>>,
     series_sent: IntCounter,
     /// Held until the last part is produced or the reader is dropped.
     _permit: ReadPermit,
 }
 
 impl SelectState {
-    /// Returns the parts that one thread produces, at least one. An error ends the iterator.
+    /// Returns the parts that one thread produces, at least one.
     fn parts(self: Arc<Self>) -> impl Iterator<Item = Result<SelectPart, Status>> + Send {
-        let mut builder = Some(PartBuilder::new(self.released_at));
-        let mut group: Option<HeadRead> = None;
+        let (mut read, mut released_at, mut sent): (Option<HeadRead>, _, _) = (None, 0, None);
         let cpu = self.cpu.clone();
         let mut next_part = move || {
-            let mut parts = builder.take()?;
-            while let Some(series) = group.as_mut().and_then(Iterator::next).or_else(|| {
-                group = self.groups.lock().next();
-                self.series_sent.inc_by(group.as_ref()?.len() as u64);
-                group.as_mut()?.next()
-            }) {
-                let series = match series {
-                    Ok(series) if self.is_remote => series.into_stored(),
-                    Ok(series) => series,
-                    Err(error) => return Some(Err(IngesterError::from(error).into())),
-                };
-                if let Some(part) = parts.push(series) {
-                    builder = Some(parts);
-                    return Some(Ok(part));
+            let batch = loop {
+                match read.as_mut().and_then(HeadRead::next_batch) {
+                    Some(Ok(batch)) => break batch,
+                    Some(Err(error)) => return Some(Err(IngesterError::from(error).into())),
+                    None => read = self.reads.lock().next(),
                 }
-            }
-            parts.finish().map(Ok)
+                match &read {
+                    Some(read) => released_at = read.released_at.max(released_at),
+                    None if sent == Some(released_at) => return None,
+                    // Slices without series have raised `released_at`, or no part was sent yet.
+                    None => break Default::default(),
+                }
+            };
+            sent = Some(released_at);
+            self.series_sent.inc_by(batch.len() as u64);
+            Some(Ok(SelectPart { released_at, batch, rollups: Vec::new() }))
         };
         from_fn(move || {
             // A query on its own thread waits for its turns itself.

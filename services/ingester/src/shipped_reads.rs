@@ -138,7 +138,8 @@ impl EarlierSamples {
             while let Some(mut batch) = batches.try_next().await? {
                 // Deduplication decodes a chunk for each new sample, so shorten the day rows of
                 // week blocks.
-                let is_long = |s: &&mut EncodedSeries| s.chunks.iter().any(|c| c.spans_windows());
+                let is_long =
+                    |s: &&mut EncodedSeries| s.chunks.iter().any(|c| c.view().spans_windows());
                 for series in batch.iter_mut().filter(is_long) {
                     let (floats, histograms) = series.decode(range.whole(WINDOW_MS))?;
                     *series = EncodedSeries::encode(series.labels.clone(), &floats, &histograms);

@@ -161,7 +161,7 @@ impl Service {
         self.activity.cancel(tenant, number)
     }
 
-    /// Removes the cached results and the last known catalog version of `tenant`.
+    /// Removes the cached results, the cached label sets and the last known catalog version of `tenant`.
     ///
     /// # Errors
     /// Fails if the file of the catalog version cannot be removed.
@@ -169,7 +169,7 @@ impl Service {
         if let Some(cache) = &self.cache {
             cache.wipe(tenant).await;
         }
-        self.reader.wipe_last_known(tenant).await
+        self.reader.wipe_caches(tenant).await
     }
 
     /// Stores the selectors of this querier's queries in the bucket until shutdown.

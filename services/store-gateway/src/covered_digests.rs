@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
-use varve_model::Page;
+use varve_model::{ListInterner, Page};
 
 /// Maximum number of vocabulary checks that fail to skip a block. The check is then disabled,
 /// because either most blocks add new values or the selector matches few of the values.
@@ -22,7 +22,7 @@ pub(crate) struct CoveredDigests(Mutex<State>);
 struct State {
     /// Digests of series sets and vocabularies that cannot add to the result.
     digests: HashSet<u64>,
-    strings: HashSet<String>,
+    strings: ListInterner<u8>,
     misses: usize,
 }
 
@@ -48,13 +48,13 @@ impl CoveredDigests {
         &self,
         vocabulary: impl Future<Output = Result<Page, E>>,
     ) -> Result<bool, E> {
-        if !self.with(|state| !state.strings.is_empty() && state.misses < MAX_MISSES) {
+        if !self.with(|state| !state.strings.lists().is_empty() && state.misses < MAX_MISSES) {
             return Ok(false);
         }
         let Page { values, more } = vocabulary.await?;
         Ok(self.with(|state| {
             // If the page is incomplete, the remaining values are unknown.
-            let all = !more && values.iter().all(|value| state.strings.contains(value));
+            let all = !more && values.iter().all(|value| state.strings.contains(value.as_bytes()));
             state.misses += usize::from(!all);
             all
         }))
@@ -64,9 +64,9 @@ impl CoveredDigests {
     pub(crate) fn add(&self, page: &Page) {
         self.with(|state| {
             if state.misses < MAX_MISSES {
-                state.strings.extend(page.values.iter().cloned());
+                page.values.iter().for_each(|value| _ = state.strings.intern(value.as_bytes()));
             } else {
-                state.strings = HashSet::new();
+                state.strings = ListInterner::default();
             }
         });
     }
@@ -141,7 +141,10 @@ mod tests {
         let block = |i: usize| vec![("a".to_owned(), true), (format!("b{i}"), false)];
         let blocks: Vec<Block> = (0..100).map(block).collect();
         assert_eq!(lookup(&blocks, 1000, Some(&covered)).1, 100);
-        assert_eq!(covered.with(|state| (state.misses, state.strings.len())), (MAX_MISSES, 0));
+        assert_eq!(
+            covered.with(|state| (state.misses, state.strings.lists().len())),
+            (MAX_MISSES, 0)
+        );
     }
 
     proptest! {

@@ -30,9 +30,7 @@ impl Store for Gateway {
         &self,
         request: Request<v1::SelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
-        let hash_range = request.get_ref().scope.as_ref().and_then(|scope| scope.hash_range);
-        let parts = InProcessSource::select(self, request.into_inner()).await?;
-        Ok(Response::new(frames::write_frames(parts, hash_range)))
+        frames::serve_select(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn estimate(

@@ -138,12 +138,15 @@ impl Gateway {
                     return Ok(());
                 }
                 let vocabulary = read(&reader, label, Vec::new(), page.clone());
-                if selects && covered.covers(vocabulary).await? {
+                // Searching cached rows is cheaper than reading the vocabulary.
+                let needs_scan =
+                    selects && !(label.is_some() && reader.has_cached_values(&matchers));
+                if needs_scan && covered.covers(vocabulary).await? {
                     covered.insert(strings);
                     return Ok(());
                 }
                 let items = read(&reader, label, matchers, page).await?;
-                if selects {
+                if needs_scan {
                     covered.add(&items);
                 }
                 put(&send, items).await

@@ -7,15 +7,28 @@ use varve_tests::differ::data::Data;
 use varve_tests::differ::round::{self, Round};
 use varve_tests::differ::servers::{ServerPair, Targets};
 
-use super::{History, LAYOUTS};
+use super::{History, LAYOUTS, Layout};
 
 /// The first day of a week in November 2023, counted from the Unix epoch.
 const WEEK_START: i64 = 2811 * 7;
 
 #[test]
 fn random_queries_match_prometheus_on_every_layout() {
+    compare_layouts("{}", 0);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn sharded_random_queries_match_prometheus_on_every_layout() {
+    compare_layouts("{forced_shards: 4}", LAYOUTS.len() as u64);
+}
+
+fn compare_layouts(sharding: &'static str, seed_offset: u64) {
     let mut failures = Vec::new();
-    for (layout, seed) in LAYOUTS.iter().zip(varve_tests::seed::seed("block layouts")..) {
+    for (layout, seed) in
+        LAYOUTS.iter().zip(varve_tests::seed::seed("block layouts") + seed_offset..)
+    {
+        let layout = Layout { sharding, ..*layout };
         let dir = tempfile::tempdir().expect("create a directory");
         let data = Data::around_midnight(seed, WEEK_START);
         let (requests, days) = (&data.requests(), WEEK_START - 2..WEEK_START + 2);

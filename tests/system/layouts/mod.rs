@@ -41,6 +41,8 @@ struct Layout {
     unfiltered: Option<usize>,
     /// Whether the older raw samples expire.
     raw_expiry: bool,
+    /// The value of `querier.sharding`.
+    sharding: &'static str,
     /// The kinds of blocks that the layout must contain.
     kinds: &'static [BlockKind],
 }
@@ -54,6 +56,7 @@ const DEFAULT: Layout = Layout {
     late_samples: false,
     unfiltered: None,
     raw_expiry: false,
+    sharding: "{}",
     kinds: &[Week, Hour],
 };
 
@@ -112,9 +115,10 @@ impl Layout {
         let config = |weeks: bool, limits: &str| {
             format!(
                 "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
-                 querier: {{max_concurrent: 100, features: {FEATURES}}}\n\
+                 querier: {{max_concurrent: 100, features: {FEATURES}, sharding: {}}}\n\
                  compactor: {{merge_weeks_after: {}, retention_delay: 0}}\n\
                  limits: {{inline: {{defaults: {{out_of_order_window: 60d, {limits}}}}}}}\n",
+                self.sharding,
                 if weeks { "1d" } else { "0" }
             )
         };

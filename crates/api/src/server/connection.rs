@@ -2,6 +2,7 @@
 //! ([`RequestRewriter`]).
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -101,8 +102,8 @@ impl AsyncRead for Connection {
             return Poll::Ready(Ok(()));
         }
         if this.at == this.pending.len() {
-            let mut head = [0; READ_BUFFER_SIZE];
-            let mut part = ReadBuf::new(&mut head);
+            let mut head = [MaybeUninit::uninit(); READ_BUFFER_SIZE];
+            let mut part = ReadBuf::uninit(&mut head);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut part))?;
             this.pending.clear();
             this.at = 0;

@@ -14,8 +14,8 @@
 //! | 2 | start timestamp | 0: unchanged; 1: new value in 8 bytes |
 //! | 3–6 | value | 0: unchanged; 1–8: that many low bytes of the XOR with the previous value; 9–14: an integer delta in 1 to 6 bytes |
 //!
-//! This encoding never leaves the process. Samples are re-encoded as columns before they are stored
-//! or sent.
+//! Samples are re-encoded as columns before they are stored. Ingesters send this encoding to
+//! queriers, so a change needs a new chunk kind.
 
 use bytes::Bytes;
 use varve_model::FloatSamples;
@@ -26,6 +26,8 @@ use crate::{ChunkKind, EncodedChunk};
 const MAX_DELTA_INTEGER: i64 = 1 << 52;
 /// The minimum number of bytes by which a full buffer grows.
 const GROW_BYTES: usize = 32;
+/// The control byte of a first sample whose value follows in eight bytes.
+const WHOLE_VALUE: u8 = 8 << 3;
 
 /// A compact, appendable sequence of float samples in time order.
 #[derive(Clone, Debug, Default)]
@@ -123,19 +125,30 @@ impl FloatStream {
         Samples::new(&self.bytes, self.first, self.count)
     }
 
-    /// Returns a stream with only the last sample, without decoding the others.
-    #[must_use]
-    pub fn last(&self) -> Self {
-        let (State { time, value, start, .. }, mut last) = (self.state, Self::default());
-        if !self.is_empty() {
-            last.push(time, f64::from_bits(value), start);
+    /// Appends the samples to `out` as the values of a [`ChunkKind::Stream`] chunk. With `last_only`,
+    /// appends only the last sample. Returns the chunk's first and last timestamps and its number of samples.
+    ///
+    /// Returns `None` if the stream is empty or has start timestamps, which such a chunk cannot hold.
+    #[inline]
+    pub fn copy_to(&self, last_only: bool, out: &mut Vec<u8>) -> Option<(i64, i64, u32)> {
+        let (first, last) = self.span().filter(|_| !self.has_starts)?;
+        if last_only {
+            out.push(WHOLE_VALUE);
+            out.extend_from_slice(&self.state.value.to_le_bytes());
+            return Some((last, last, 1));
         }
-        last
+        out.extend_from_slice(&self.bytes);
+        Some((first, last, self.count))
+    }
+
+    /// Returns the encoded samples.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Converts the stream to an `EncodedChunk`, or returns `None` if the stream is empty.
     ///
-    /// The chunk keeps the stream encoding, so it must not be stored or sent to another process.
+    /// The chunk keeps the stream encoding, so it must not be stored.
     /// The exception is a stream with start timestamps, which is re-encoded as columns.
     pub fn into_chunk(self) -> Option<EncodedChunk> {
         if self.has_starts {
@@ -232,22 +245,22 @@ impl<'a> Samples<'a> {
     }
 
     /// Reads `n` bytes as a sign-extended little-endian integer.
+    #[inline(always)]
     fn take(&mut self, n: usize) -> i64 {
-        let eight = self.bytes.first_chunk().copied().unwrap_or_else(|| {
-            let mut last = [0; 8];
-            last[..self.bytes.len()].copy_from_slice(self.bytes);
-            last
-        });
+        let eight = match self.bytes.first_chunk() {
+            Some(eight) => i64::from_le_bytes(*eight),
+            None => self.bytes.iter().rev().fold(0, |all, byte| all << 8 | i64::from(*byte)),
+        };
         self.bytes = self.bytes.get(n..).unwrap_or_default();
         let unused = 64 - 8 * n as u32;
-        i64::from_le_bytes(eight).wrapping_shl(unused).wrapping_shr(unused)
+        eight.wrapping_shl(unused).wrapping_shr(unused)
     }
 }
 
 impl Iterator for Samples<'_> {
     type Item = (i64, f64, i64);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
         let (&control, rest) = self.bytes.split_first()?;
@@ -261,7 +274,7 @@ impl Iterator for Samples<'_> {
         if control & 4 != 0 {
             self.state.start = self.take(8);
         }
-        self.state.value = match usize::from(control >> 3) {
+        self.state.value = match usize::from(control >> 3 & 15) {
             0 => self.state.value,
             n @ 1..=8 => {
                 let low = self.take(n) as u64;

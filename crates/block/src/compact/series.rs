@@ -117,7 +117,7 @@ impl<'a> SeriesMerger<'a> {
                 && chunks().map(|chunk| chunk.count as usize).sum::<usize>() <= MAX_DAY_ROW_SAMPLES;
             if is_one_row && rows.len() == 1 {
                 part.copy(rows);
-            } else if is_one_row || chunks().any(EncodedChunk::spans_windows) {
+            } else if is_one_row || chunks().any(|chunk| chunk.view().spans_windows()) {
                 self.combine(rows, day(&rows[0]), &mut part)?;
             } else {
                 for rows in rows.chunk_by(|a, b| window(a) == window(b)) {

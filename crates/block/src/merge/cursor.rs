@@ -6,7 +6,7 @@ use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRang
 
 use super::precedence::{Sample, Value};
 use super::times::TimesCache;
-use crate::{ChunkKind, EncodedChunk, Result, chunk};
+use crate::{ChunkKind, ChunkRef, Result, chunk};
 
 /// A decoded chunk limited to a time range. `times[at..end]` remains to be merged.
 pub(super) struct Cursor {
@@ -24,23 +24,23 @@ enum Values {
 
 impl Cursor {
     pub(super) fn open(
-        chunk: &EncodedChunk,
+        chunk: &ChunkRef<'_>,
         range: TimeRange,
         cache: &mut TimesCache,
     ) -> Result<Self> {
         let mut times = Vec::new();
         if chunk.kind != ChunkKind::Stream {
-            cache.append(chunk, &mut times)?;
+            cache.append(chunk, TimeRange::ALL, &mut times)?;
         }
         let mut starts = Vec::new();
         if !chunk.starts.is_empty() {
-            chunk::decode_starts(&chunk.starts, &times, &mut starts)?;
+            chunk::decode_starts(chunk.starts, &times, &mut starts)?;
             chunk.check_len("start timestamps", starts.len())?;
         }
         let values = match chunk.kind {
             ChunkKind::Float => {
                 let mut values = Vec::new();
-                chunk::decode_floats(&chunk.values, &mut values)?;
+                chunk::decode_floats(chunk.values, &mut values)?;
                 chunk.check_len("values", values.len())?;
                 Values::Floats(values)
             }
@@ -53,7 +53,7 @@ impl Cursor {
             }
             ChunkKind::Histogram => {
                 let mut values = Vec::new();
-                chunk::decode_histograms(&chunk.values, &mut values)?;
+                chunk::decode_histograms(chunk.values, &mut values)?;
                 chunk.check_len("histograms", values.len())?;
                 Values::Histograms(values)
             }

@@ -12,12 +12,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use varve_model::{FloatSamples, Histogram, HistogramSamples, TimeRange};
 
 use self::cursor::Cursor;
 use self::precedence::compare;
 use self::times::TimesCache;
-use crate::{ChunkKind, EncodedChunk, Result, chunk};
+use crate::{ChunkKind, ChunkRef, EncodedChunk, Result, chunk};
 
 /// Decodes the chunks of **one** series and merges their samples in `range` by time. No timestamp
 /// appears in both returned columns.
@@ -33,7 +34,7 @@ use crate::{ChunkKind, EncodedChunk, Result, chunk};
 /// first sample in `range` does not lose its hint merely because its predecessor is outside the
 /// range.
 pub fn merge_chunks<'a>(
-    chunks: impl IntoIterator<Item = &'a EncodedChunk, IntoIter: Clone>,
+    chunks: impl IntoIterator<Item = &'a EncodedChunk>,
     range: TimeRange,
 ) -> Result<(FloatSamples, HistogramSamples)> {
     Merger::default().merge(chunks, range)
@@ -50,43 +51,53 @@ impl Merger {
     /// Merges the chunks of one series. See [`merge_chunks`].
     pub fn merge<'a>(
         &mut self,
-        chunks: impl IntoIterator<Item = &'a EncodedChunk, IntoIter: Clone>,
+        chunks: impl IntoIterator<Item = &'a EncodedChunk>,
         range: TimeRange,
     ) -> Result<(FloatSamples, HistogramSamples)> {
-        let chunks = chunks.into_iter();
-        let wanted = chunks.clone().filter(|c| c.overlaps(&range));
-        let mut merged = (FloatSamples::default(), HistogramSamples::default());
-        if self.try_concatenate(wanted.clone(), range, &mut merged.0)? {
-            return Ok(merged);
+        let mut chunks: SmallVec<[_; 8]> = chunks.into_iter().map(EncodedChunk::view).collect();
+        let mut floats = FloatSamples::default();
+        let histograms = self.merge_into(&mut chunks, range, &mut floats)?;
+        Ok((floats, histograms))
+    }
+
+    /// Like [`Self::merge`], but replaces the contents of `floats`, whose buffers are reused. Returns
+    /// the histograms. May reorder `chunks`.
+    pub fn merge_into(
+        &mut self,
+        chunks: &mut [ChunkRef<'_>],
+        range: TimeRange,
+        floats: &mut FloatSamples,
+    ) -> Result<HistogramSamples> {
+        if !chunks.is_sorted_by_key(|c| c.min_time) {
+            chunks.sort_by_key(|c| c.min_time);
         }
-        let wanted: Vec<&EncodedChunk> = wanted.collect();
-        if !wanted.is_sorted_by_key(|c| c.min_time) {
-            let mut by_time = wanted.clone();
-            by_time.sort_by_key(|c| c.min_time);
-            if self.try_concatenate(by_time.into_iter(), range, &mut merged.0)? {
-                return Ok(merged);
-            }
+        floats.clear();
+        let wanted = chunks.iter().filter(|c| c.overlaps(&range));
+        if self.try_concatenate(wanted.clone(), range, floats)? {
+            return Ok(HistogramSamples::default());
         }
-        self.merge_overlapping(chunks, &wanted, range)
+        floats.clear();
+        self.merge_overlapping(chunks, &wanted.collect::<Vec<_>>(), range, floats)
     }
 
     /// Appends the timestamps of a stored chunk to `out`, without decoding its values.
     pub fn append_times(&mut self, chunk: &EncodedChunk, out: &mut Vec<i64>) -> Result<()> {
-        self.times.append(chunk, out)
+        self.times.append(&chunk.view(), TimeRange::ALL, out).map(drop)
     }
 
     /// Merges the `wanted` chunks sample by sample. This is the general path for any input.
-    fn merge_overlapping<'a>(
+    fn merge_overlapping(
         &mut self,
-        chunks: impl Iterator<Item = &'a EncodedChunk> + Clone,
-        wanted: &[&EncodedChunk],
+        chunks: &[ChunkRef<'_>],
+        wanted: &[&ChunkRef<'_>],
         range: TimeRange,
-    ) -> Result<(FloatSamples, HistogramSamples)> {
+        floats: &mut FloatSamples,
+    ) -> Result<HistogramSamples> {
         let mut cursors = Vec::with_capacity(wanted.len());
         for chunk in wanted {
             cursors.push(Cursor::open(chunk, range, &mut self.times)?);
         }
-        let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
+        let mut histograms = HistogramSamples::default();
         if let ([cursor], [only]) = (cursors.as_slice(), wanted) {
             match only.kind {
                 ChunkKind::Float | ChunkKind::Stream => floats.times.reserve(cursor.len()),
@@ -122,14 +133,14 @@ impl Merger {
             loop {
                 let follows = last.is_some_and(|(c, p)| c == i && p + 1 == cursor.at);
                 last = Some((i, cursor.at));
-                cursor.merge_next(follows, &mut before, &mut floats, &mut histograms);
+                cursor.merge_next(follows, &mut before, floats, &mut histograms);
                 if cursor.next_time().is_none_or(|t| t >= limit) {
                     break;
                 }
             }
             heap.extend(cursor.next_time().map(|next| Reverse((next, i))));
         }
-        Ok((floats, histograms))
+        Ok(histograms)
     }
 
     /// Adds cursors for the last chunks that end before `range`, because one of them may hold the
@@ -137,13 +148,13 @@ impl Merger {
     ///
     /// Does nothing if an existing cursor already has a sample between the end of those chunks and
     /// the start of the range.
-    fn open_preceding<'a>(
+    fn open_preceding(
         &mut self,
-        chunks: impl Iterator<Item = &'a EncodedChunk> + Clone,
+        chunks: &[ChunkRef<'_>],
         range: TimeRange,
         cursors: &mut Vec<Cursor>,
     ) -> Result<()> {
-        let ended = chunks.filter(|c| c.max_time <= range.start);
+        let ended = chunks.iter().filter(|c| c.max_time <= range.start);
         let end = ended.clone().map(|c| c.max_time).max();
         let reaches = cursors.iter().filter_map(Cursor::previous).map(|(time, _)| time).max();
         for chunk in ended.filter(|c| Some(c.max_time) == end && end >= reaches) {
@@ -158,7 +169,7 @@ impl Merger {
     /// other input, returns `false` and leaves the contents of `out` unspecified.
     fn try_concatenate<'a>(
         &mut self,
-        wanted: impl Iterator<Item = &'a EncodedChunk> + Clone,
+        wanted: impl Iterator<Item = &'a ChunkRef<'a>> + Clone,
         range: TimeRange,
         out: &mut FloatSamples,
     ) -> Result<bool> {
@@ -173,17 +184,22 @@ impl Merger {
         }
         // The declared counts are untrusted, so cap the preallocation.
         let total = total.min(chunk::MAX_CHUNK_SAMPLES);
-        out.times = Vec::with_capacity(total);
-        out.values = Vec::with_capacity(total);
+        out.times.reserve_exact(total);
+        out.values.reserve_exact(total);
         for chunk in wanted {
             let old_len = out.times.len();
+            let mut skipped = 0;
             if chunk.kind == ChunkKind::Stream {
                 chunk.decode_stream(out);
             } else {
-                self.times.append(chunk, &mut out.times)?;
-                chunk::decode_floats(&chunk.values, &mut out.values)?;
+                skipped = self.times.append(chunk, range, &mut out.times)?;
+                chunk::decode_floats(chunk.values, &mut out.values)?;
             }
             chunk.check_len("values", out.values.len() - old_len)?;
+            if skipped > 0 {
+                out.values.copy_within(old_len + skipped..out.times.len() + skipped, old_len);
+            }
+            out.values.truncate(out.times.len());
             if old_len > 0 && out.times.get(old_len).is_some_and(|t| *t <= out.times[old_len - 1]) {
                 // The chunks overlap, although their declared time bounds do not.
                 return Ok(false);

@@ -1,78 +1,99 @@
 //! A cache of decoded timestamp sequences (*vectors*), used when merging many series. Series that
-//! are scraped together share a vector, so the same few vectors are needed repeatedly.
+//! are scraped together have equal vectors, even if they are in different partitions.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::hash::BuildHasher;
+use std::ops::Range;
 
-use bytes::Bytes;
-use foldhash::fast::RandomState;
+use hashbrown::{DefaultHashBuilder, HashTable};
+use varve_model::TimeRange;
 
-use crate::{EncodedChunk, Result, chunk};
+use crate::{ChunkRef, Result};
 
-/// The maximum number of cached timestamp vectors. At one vector per two hours, this covers several
-/// months.
-const MAX_CACHED_VECTORS: usize = 1 << 11;
-/// The maximum total number of cached timestamps (2 MiB).
-const MAX_CACHED_TIMES: usize = 1 << 18;
-/// The maximum length of a cached vector, which is the maximum length of a row.
-const MAX_VECTOR_LEN: usize = 1 << 16;
+/// The size in bytes at which the cache is cleared.
+const MAX_CACHE_BYTES: usize = 3 << 20;
+/// The number of chunks that bypass a new cache. Many mergers process only one series.
+const UNCACHED_CHUNKS: usize = 8;
 
-/// A cache of recently used timestamp vectors.
+/// A cache of the needed parts of recently used timestamp vectors.
 #[derive(Default)]
 pub(super) struct TimesCache {
-    /// The entries, keyed by the address and length of the encoded bytes.
-    entries: HashMap<(usize, usize), CacheEntry, RandomState>,
-    /// The total number of cached timestamps.
-    times: usize,
+    entries: HashTable<Entry>,
+    hasher: DefaultHashBuilder,
+    encoded: Vec<u8>,
+    decoded: Vec<i64>,
+    chunks: usize,
 }
 
-/// A cache entry with the encoded bytes and decoded timestamps of a vector. The entry is `None`
-/// until the vector is used a second time.
-///
-/// The cache key is the address of the encoded bytes. Holding the bytes prevents another vector
-/// from being allocated at that address.
-type CacheEntry = Option<(Bytes, Vec<i64>)>;
+#[derive(Clone)]
+struct Entry {
+    hash: u64,
+    /// The chunk's first and last timestamps, and the bounds of the needed range.
+    bounds: [i64; 4],
+    encoded: Range<usize>,
+    decoded: Range<usize>,
+    /// The number of the chunk's timestamps before the needed range.
+    skipped: usize,
+    /// The number of all timestamps of the chunk.
+    count: usize,
+}
 
 impl TimesCache {
-    /// Appends the timestamps of a chunk's samples to `out`.
-    pub(super) fn append(&mut self, chunk: &EncodedChunk, out: &mut Vec<i64>) -> Result<()> {
-        let (old_len, count) = (out.len(), chunk.count as usize);
-        match self.find(&chunk.times)? {
-            Some(times) if times.len() > count => {
-                let end = times.partition_point(|t| *t <= chunk.max_time);
-                let start = times[..end].partition_point(|t| *t < chunk.min_time);
-                match chunk.time_mask.is_empty() {
-                    true => out.extend_from_slice(&times[start..end]),
-                    false => chunk.apply_mask(&times[start..end], out),
-                }
-            }
-            Some(times) => out.extend_from_slice(times),
-            None => return chunk.decode_times(out),
+    /// Appends consecutive timestamps of a chunk to `out`, including all that are in `range`. Returns
+    /// the number of the chunk's samples that precede them.
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        chunk: &ChunkRef<'_>,
+        range: TimeRange,
+        out: &mut Vec<i64>,
+    ) -> Result<usize> {
+        if range.contains(chunk.max_time) && range.start == chunk.max_time - 1 && chunk.count > 0 {
+            out.push(chunk.max_time);
+            return Ok(chunk.count as usize - 1);
         }
-        chunk.check_len("times", out.len() - old_len)
+        self.chunks += 1;
+        if self.chunks <= UNCACHED_CHUNKS {
+            return chunk.decode_times(out).map(|()| 0);
+        }
+        if !chunk.time_mask.is_empty() {
+            let (entry, old_len) = (self.entry(chunk, TimeRange::ALL)?, out.len());
+            chunk.apply_mask(&self.decoded[entry.decoded], out);
+            return chunk.check_len("times", out.len() - old_len).map(|()| 0);
+        }
+        let entry = self.entry(chunk, range)?;
+        out.extend_from_slice(&self.decoded[entry.decoded]);
+        chunk.check_len("times", entry.count).map(|()| entry.skipped)
     }
 
-    /// Returns the decoded vector if it has been used before and is small enough to cache.
-    fn find(&mut self, vector: &Bytes) -> Result<Option<&[i64]>> {
-        if self.entries.len() >= MAX_CACHED_VECTORS || self.times >= MAX_CACHED_TIMES {
-            *self = Self::default();
-        }
-        let decoded = match self.entries.entry((vector.as_ptr().addr(), vector.len())) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(None);
-                return Ok(None);
-            }
+    /// Returns the entry for the timestamps in `range`, which ignores the chunk's time mask.
+    #[inline]
+    fn entry(&mut self, chunk: &ChunkRef<'_>, range: TimeRange) -> Result<Entry> {
+        let bounds = [chunk.min_time, chunk.max_time, range.start, range.end];
+        let hash = self.hasher.hash_one((chunk.min_time, chunk.max_time, range.start, chunk.times));
+        let is_equal = |entry: &Entry| {
+            entry.bounds == bounds && self.encoded[entry.encoded.clone()] == *chunk.times
         };
-        if decoded.is_none() {
-            let mut times = Vec::new();
-            chunk::decode_increasing_times(vector, &mut times)?;
-            if times.len() > MAX_VECTOR_LEN {
-                return Ok(None);
-            }
-            self.times += times.len();
-            *decoded = Some((vector.clone(), times));
+        if let Some(entry) = self.entries.find(hash, is_equal) {
+            return Ok(entry.clone());
         }
-        Ok(decoded.as_ref().map(|(_, times)| &times[..]))
+        let buffers = self.encoded.len() + size_of_val(&*self.decoded);
+        if buffers + self.entries.len() * size_of::<Entry>() >= MAX_CACHE_BYTES {
+            self.entries.clear();
+            self.encoded.clear();
+            self.decoded.clear();
+        }
+        let first = self.decoded.len();
+        chunk.decode_all_times(&mut self.decoded)?;
+        let times = &self.decoded[first..];
+        let (count, end) = (times.len(), times.partition_point(|t| *t <= range.end));
+        // A sample at the excluded start is kept, so that `TimeRange::ALL` keeps every timestamp.
+        let skipped = times[..end].partition_point(|t| *t < range.start);
+        self.decoded.truncate(first + end);
+        self.decoded.drain(first..first + skipped);
+        let encoded = self.encoded.len()..self.encoded.len() + chunk.times.len();
+        self.encoded.extend_from_slice(chunk.times);
+        let entry =
+            Entry { hash, bounds, encoded, decoded: first..self.decoded.len(), skipped, count };
+        Ok(self.entries.insert_unique(hash, entry, |entry| entry.hash).get().clone())
     }
 }

@@ -30,28 +30,27 @@ struct Limits {
 }
 
 /// Consecutive matching series, with their total number of rows.
-#[derive(Default)]
-struct Batch {
-    series: Vec<MatchedSeries>,
+struct Batch<L> {
+    series: Vec<MatchedSeries<L>>,
     rows: u64,
 }
 
 /// Regroups `found` into non-empty batches. `row_bytes` is the average encoded size of a row.
-pub(super) fn batched(
-    found: BoxStream<'static, Result<Vec<MatchedSeries>>>,
+pub(super) fn batched<L: Send + 'static>(
+    found: BoxStream<'static, Result<Vec<MatchedSeries<L>>>>,
     row_bytes: u64,
-) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
+) -> BoxStream<'static, Result<Vec<MatchedSeries<L>>>> {
     let span = BATCH_BYTES / row_bytes.max(1);
     let limits = Limits { rows: span.clamp(MIN_ROWS, MAX_ROWS), span };
-    let mut pending = Batch::default();
-    let regroup = move |matched: Option<Vec<MatchedSeries>>| {
+    let mut pending = Batch { series: Vec::new(), rows: 0 };
+    let regroup = move |matched: Option<Vec<MatchedSeries<L>>>| {
         let mut complete = Vec::new();
         match matched {
             Some(matched) => {
                 let parts = split(matched, limits.rows).into_iter();
                 complete.extend(parts.filter_map(|part| pending.join(part, limits)));
             }
-            None => complete.push(std::mem::take(&mut pending).series),
+            None => complete.push(std::mem::take(&mut pending.series)),
         }
         complete.retain(|batch| !batch.is_empty());
         stream::iter(complete).map(Ok)
@@ -60,10 +59,10 @@ pub(super) fn batched(
     found.map_ok(Some).chain(end).map_ok(regroup).try_flatten().boxed()
 }
 
-impl Batch {
+impl<L> Batch<L> {
     /// Appends `next` if the limits allow it. Otherwise, replaces this batch with `next` and returns
     /// the replaced series.
-    fn join(&mut self, mut next: Self, limits: Limits) -> Option<Vec<MatchedSeries>> {
+    fn join(&mut self, mut next: Self, limits: Limits) -> Option<Vec<MatchedSeries<L>>> {
         let ends = self.series.first().zip(next.series.last());
         let span = ends.map(|(a, b)| b.sample_rows().end.saturating_sub(a.sample_rows().start));
         if span.is_none_or(|span| span > limits.span)
@@ -79,8 +78,12 @@ impl Batch {
 }
 
 /// Splits series into batches of at most `max_rows` rows. A larger series gets its own batch.
-fn split(matched: Vec<MatchedSeries>, max_rows: u64) -> Vec<Batch> {
-    let mut out: Vec<Batch> = Vec::new();
+fn split<L>(matched: Vec<MatchedSeries<L>>, max_rows: u64) -> Vec<Batch<L>> {
+    let rows = matched.iter().map(|one| u64::try_from(one.rows).unwrap_or(0)).sum();
+    if rows <= max_rows && !matched.is_empty() {
+        return vec![Batch { series: matched, rows }];
+    }
+    let mut out: Vec<Batch<L>> = Vec::new();
     for one in matched {
         let rows = u64::try_from(one.rows).unwrap_or(0);
         match out.last_mut() {

@@ -62,7 +62,8 @@ enum DictionaryValues<'a> {
 }
 
 impl<'a> DictionaryColumn<'a> {
-    pub(super) fn new(file: &str, array: &'a ArrayRef) -> Result<Self> {
+    /// Like [`Self::new`], for an array whose keys have been checked before.
+    pub(super) fn of_checked(file: &str, array: &'a ArrayRef) -> Result<Self> {
         let bad = || BlockError::corrupt(file, "a label column is not dictionary-encoded");
         let array: &DictionaryArray<Int32Type> = array.as_any().downcast_ref().ok_or_else(bad)?;
         if array.null_count() > 0 {
@@ -74,7 +75,11 @@ impl<'a> DictionaryColumn<'a> {
             Some(text) => DictionaryValues::Text(text),
             None => DictionaryValues::Binary(any.downcast_ref().ok_or_else(bad)?),
         };
-        let keys: &[i32] = array.keys().values();
+        Ok(Self { keys: array.keys().values(), values, bytes })
+    }
+
+    pub(super) fn new(file: &str, array: &'a ArrayRef) -> Result<Self> {
+        let Self { keys, values, bytes } = Self::of_checked(file, array)?;
         let len = values.len();
         // Negative keys become large when cast to unsigned, so one comparison covers both bounds.
         let max_key = keys.iter().fold(0, |max_key, key| (*key as u32).max(max_key));

@@ -10,7 +10,7 @@ use varve_model::{Column, Deletion, Exemplar, Labels, TimeRange, TimeRanges};
 
 use super::BlockReader;
 use crate::merge::merge_chunks;
-use crate::{BlockEntry, EncodedChunk, EncodedRollup, EncodedSeries, Result};
+use crate::{BlockEntry, ChunkBatch, EncodedChunk, EncodedRollup, EncodedSeries, Result};
 
 /// The deletions that apply to one block.
 #[derive(Default)]
@@ -55,6 +55,16 @@ impl Deletions {
         }
         series.chunks = remaining;
         Ok(())
+    }
+
+    /// Removes the deleted samples from a batch with all labels, and drops the series that become empty.
+    pub(super) fn apply_to_batch(&self, batch: ChunkBatch) -> Result<ChunkBatch> {
+        if self.is_empty() {
+            return Ok(batch);
+        }
+        let mut all = batch.to_series();
+        all.iter_mut().try_for_each(|series| self.apply(series))?;
+        Ok(all.into_iter().filter(|series| !series.chunks.is_empty()).collect())
     }
 
     /// Marks the deleted time ranges in a rollup, so that decoding drops the affected windows.
@@ -141,20 +151,4 @@ impl BlockReader {
         });
         decoded.boxed()
     }
-}
-
-/// Removes deleted samples from a stream of series, and drops series that become empty.
-pub(super) fn apply_to_stream(
-    batches: BoxStream<'static, Result<Vec<EncodedSeries>>>,
-    deletions: Arc<Deletions>,
-) -> BoxStream<'static, Result<Vec<EncodedSeries>>> {
-    if deletions.is_empty() {
-        return batches;
-    }
-    let remaining = batches.and_then(move |mut series| {
-        let result = series.iter_mut().try_for_each(|one| deletions.apply(one));
-        series.retain(|one| !one.chunks.is_empty());
-        std::future::ready(result.map(|()| series))
-    });
-    remaining.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed()
 }

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use varve_model::{HashRange, Labels};
+use varve_model::HashRange;
 use varve_runtime::memory::Lease;
 
 use crate::Result;
@@ -47,60 +47,49 @@ impl HashPrefixes {
         });
         page.get(row % PAGE_ROWS)
     }
-}
 
-/// A filter for the series of one block. The default filter accepts all series.
-#[derive(Clone, Default)]
-pub(super) struct HashFilter(Option<(HashRange, Arc<HashPrefixes>)>);
-
-impl HashFilter {
-    pub(super) fn new(range: HashRange, prefixes: Arc<HashPrefixes>) -> Self {
-        Self(Some((range, prefixes)))
-    }
-
-    /// Returns the label set of `row` if the series is in the range. Does not call `build` if the
-    /// series is known to be outside the range.
+    /// Returns whether the series in `row` is in `range`. Calls `hash` only if no earlier read has.
     #[inline]
-    pub(super) fn labels(
+    pub(super) fn is_in(
         &self,
+        range: HashRange,
         row: i64,
-        build: impl FnOnce() -> Result<Labels>,
-    ) -> Result<Option<Labels>> {
-        let Some((range, prefixes)) = &self.0 else { return build().map(Some) };
-        let prefix = prefixes.get(row);
+        hash: impl FnOnce() -> Result<u64>,
+    ) -> Result<bool> {
+        let prefix = self.get(row);
         let known = prefix.map_or(UNKNOWN, |prefix| prefix.load(Ordering::Relaxed));
         if known != UNKNOWN {
-            return range.contains(u64::from(known) << SUFFIX_BITS).then(build).transpose();
+            return Ok(range.contains(u64::from(known) << SUFFIX_BITS));
         }
-        let labels = build()?;
-        let hash = labels.hash64();
+        let hash = hash()?;
         if let Some(prefix) = prefix {
             prefix.store((hash >> SUFFIX_BITS) as u16, Ordering::Relaxed);
         }
-        Ok(range.contains(hash).then_some(labels))
+        Ok(range.contains(hash))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use varve_model::Labels;
+
     use super::*;
     use crate::ReaderPool;
 
     #[test]
-    fn later_shards_build_only_their_own_label_sets() {
+    fn later_shards_do_not_hash_series_again() {
         let set = |i: usize| Labels::from_pairs([("i", i.to_string())]).expect("valid");
         let all: Vec<Labels> = (0..3000).map(set).collect();
         let prefixes = Arc::new(HashPrefixes::new(3000, Arc::new(ReaderPool::new(0).lease())));
         let mut built = 0;
         for range in HashRange::ALL.split(4) {
-            let filter = HashFilter::new(range, Arc::clone(&prefixes));
             for (row, labels) in (0..).zip(&all) {
                 let build = || {
                     built += 1;
-                    Ok(labels.clone())
+                    Ok(labels.hash64())
                 };
-                let found = filter.labels(row, build).expect("no error");
-                assert_eq!(found.as_ref(), range.contains(labels.hash64()).then_some(labels));
+                let found = prefixes.is_in(range, row, build).expect("no error");
+                assert_eq!(found, range.contains(labels.hash64()));
             }
         }
         assert!(built < 2 * all.len(), "{built} label sets were built");

@@ -15,6 +15,7 @@ mod deletions;
 mod density;
 mod extras;
 mod hash_filter;
+mod matched_rows;
 mod page_cache;
 mod pages;
 mod pool;
@@ -27,6 +28,7 @@ mod sample_table;
 mod samples;
 mod scan;
 mod scan_gate;
+mod select;
 mod sequential;
 mod series_table;
 mod source;
@@ -43,15 +45,14 @@ use futures::lock::Mutex;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::format::Data;
 use varve_model::{
-    Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
+    Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges,
 };
 use varve_runtime::memory::Lease;
 
-use self::batching::batched;
-use self::deletions::{Deletions, apply_to_stream};
+use self::deletions::Deletions;
 pub use self::density::Density;
 pub use self::pool::ReaderPool;
-use self::rows::{LabelProjection, MatchedSeries};
+use self::rows::{LabelProjection, LabelRows, SampleLocations};
 use self::sample_table::SampleTable;
 use self::samples::ChunkReader;
 use self::scan::{scan, scan_memory, schema_of};
@@ -64,7 +65,7 @@ pub use self::verify::verify;
 use crate::schema::{
     self, EXEMPLARS, LABELS, METADATA, ROLLUP, SAMPLES, SERIES, SUMS, TIMESTAMPS, VECTORS,
 };
-use crate::{BlockEntry, BlockError, BlockFiles, Digests, EncodedSeries, Estimate, Result};
+use crate::{BlockEntry, BlockError, BlockFiles, Digests, Estimate, Result};
 
 /// The approximate memory usage of a reader without any open file, in bytes.
 const READER_OVERHEAD: usize = 4 << 10;
@@ -100,7 +101,8 @@ struct Inner {
     entry: BlockEntry,
     files: Arc<dyn BlockFiles>,
     open: [Mutex<Option<Source>>; FILES.len()],
-    tables: OnceLock<(Arc<SeriesTable>, Arc<SampleTable>)>,
+    series_table: OnceLock<Arc<SeriesTable>>,
+    sample_table: OnceLock<Arc<SampleTable>>,
     pool: Arc<ReaderPool>,
     /// The cache of the timestamp sequences in `timestamps.parquet`.
     vectors: Arc<Mutex<VectorCache>>,
@@ -148,63 +150,6 @@ impl BlockReader {
         self.digests.as_deref().filter(|_| !self.has_deletions() && !self.hides_days())
     }
 
-    /// Streams the series that satisfy all matchers, with their chunks that overlap `times`.
-    ///
-    /// Series are returned in block order, in batches of bounded size. Series without such chunks
-    /// are omitted. The stream ends after the first error.
-    pub fn select(
-        &self,
-        matchers: Vec<Matcher>,
-        times: impl Into<TimeRanges>,
-    ) -> BoxStream<'static, Result<Vec<EncodedSeries>>> {
-        self.select_by_hashes(matchers, times.into(), Arc::default())
-    }
-
-    /// Streams series like [`BlockReader::select`], restricted to those whose label hash is in the
-    /// sorted list `hashes`. An empty list selects all series.
-    pub fn select_by_hashes(
-        &self,
-        matchers: Vec<Matcher>,
-        times: TimeRanges,
-        hashes: Arc<[u64]>,
-    ) -> BoxStream<'static, Result<Vec<EncodedSeries>>> {
-        let entry = &self.inner.entry;
-        if !entry.matches_names(&matchers) || !times.overlaps(entry.span()) {
-            return stream::empty().boxed();
-        }
-        let (inner, gate, times) = (Arc::clone(&self.inner), self.gate.clone(), Arc::new(times));
-        let hash_range = self.hash_range;
-        let open = async move {
-            let ((series, table), chunks) = futures::try_join!(inner.tables(), inner.chunks())?;
-            let entry = &inner.entry;
-            let whole = TimeRanges::from(entry.span()).without(&times).is_empty();
-            let filter = !whole && entry.max_time.saturating_sub(entry.min_time) > WINDOW_MS;
-            let matched = series.find(matchers, inner.narrowing(hash_range), gate);
-            let matched = matched.map_ok(move |mut matched| {
-                if !hashes.is_empty() {
-                    matched.retain(|f| hashes.binary_search(&f.labels.hash64()).is_ok());
-                }
-                matched
-            });
-            let matched = batched(matched.boxed(), chunks.row_bytes());
-            let read = move |matched: Result<Vec<MatchedSeries>>| {
-                let (chunks, table, times) =
-                    (chunks.clone(), Arc::clone(&table), Arc::clone(&times));
-                async move {
-                    let mut series = chunks.read(matched?, &table, (&times, filter)).await?;
-                    if filter {
-                        trim::trim(&mut series, &times)?;
-                    }
-                    Ok::<_, BlockError>(series)
-                }
-            };
-            Ok::<_, BlockError>(matched.map(read).buffered(BATCHES_AHEAD))
-        };
-        let batches = stream::once(open).try_flatten();
-        let batches = batches.try_filter(|batch| std::future::ready(!batch.is_empty())).boxed();
-        until_error(apply_to_stream(batches, Arc::clone(&self.deletions)))
-    }
-
     /// Estimates how much data [`BlockReader::select`] would return, from the row counts of the
     /// matching series and the average row size. Assumes that the series are spread evenly over the
     /// block's hash range.
@@ -218,12 +163,14 @@ impl BlockReader {
         if !entry.matches_names(&matchers) || !times.overlaps(entry.span()) {
             return Ok(estimate);
         }
-        let (series, samples) = futures::try_join!(inner.require(SERIES), inner.require(SAMPLES))?;
-        let (mut matched, mut rows) =
-            (scan(series, &self.gate, matchers, LabelProjection::Location), 0_u64);
-        while let Some(batch) = matched.try_next().await? {
-            estimate.series += batch.len() as u64;
-            rows += batch.iter().map(|f| u64::try_from(f.rows).unwrap_or(0)).sum::<u64>();
+        let (table, samples) = futures::try_join!(inner.series_table(), inner.require(SAMPLES))?;
+        let mut matched =
+            table.find_columns(matchers, LabelProjection::Location, self.gate.clone());
+        let mut rows = 0;
+        while let Some(found) = matched.try_next().await? {
+            let locations = SampleLocations::new(&found.batch)?;
+            estimate.series += found.rows.len() as u64;
+            rows += found.rows.iter().map(|row| locations.row_count(*row)).sum::<u64>();
         }
         let all = samples.metadata.metadata().file_metadata().num_rows().max(1) as f64;
         let in_range = entry.share_in(self.hash_range);
@@ -314,6 +261,13 @@ impl BlockReader {
         Ok(())
     }
 
+    /// Returns whether [`Self::label_values`] needs only cached rows for these non-empty matchers.
+    pub fn has_cached_values(&self, matchers: &[Matcher]) -> bool {
+        let table =
+            self.inner.series_table.get().filter(|_| !self.has_deletions() && !self.hides_days());
+        table.is_some_and(|table| table.is_cached(matchers))
+    }
+
     /// Adds the values of label `name` in the series that satisfy all matchers to `page`.
     pub async fn label_values(
         &self,
@@ -342,13 +296,12 @@ impl BlockReader {
         if !self.inner.entry.matches_names(&matchers) {
             return Ok(());
         }
-        let source = self.inner.require(SERIES).await?;
-        let mut matched =
-            scan(source, &self.gate, matchers, LabelProjection::Only(name.to_owned()));
-        while let Some(batch) = matched.try_next().await? {
-            for matched in batch {
-                page.add(matched.labels.get(name));
-            }
+        let (table, projection) =
+            (self.inner.series_table().await?, LabelProjection::Only(name.to_owned()));
+        let mut matched = table.find_columns(matchers, projection.clone(), self.gate.clone());
+        while let Some(found) = matched.try_next().await? {
+            let column = LabelRows::new(&found.batch, &projection)?;
+            column.values(name, &found.rows, |value| _ = page.add(value))?;
         }
         Ok(())
     }
@@ -428,7 +381,8 @@ impl Inner {
             entry,
             files,
             open: Default::default(),
-            tables: OnceLock::new(),
+            series_table: OnceLock::new(),
+            sample_table: OnceLock::new(),
             vectors: VectorCache::new(pool.lease()),
             window_vectors: VectorCache::new(pool.lease()),
             pool,
@@ -438,12 +392,15 @@ impl Inner {
 
     /// Returns the caches of the block's decoded series and row metadata.
     async fn tables(&self) -> Result<(Arc<SeriesTable>, Arc<SampleTable>)> {
-        let (series, samples) = futures::try_join!(self.require(SERIES), self.require(SAMPLES))?;
-        let create = || {
-            let series = SeriesTable::new(series, Arc::clone(&self.lease), Arc::clone(&self.pool));
-            (Arc::new(series), Arc::new(SampleTable::new(samples.rows(), Arc::clone(&self.lease))))
-        };
-        Ok(self.tables.get_or_init(create).clone())
+        let (series, samples) = futures::try_join!(self.series_table(), self.require(SAMPLES))?;
+        let create = || Arc::new(SampleTable::new(samples.rows(), Arc::clone(&self.lease)));
+        Ok((series, Arc::clone(self.sample_table.get_or_init(create))))
+    }
+
+    async fn series_table(&self) -> Result<Arc<SeriesTable>> {
+        let (source, is_rollup) = (self.require(SERIES).await?, self.entry.resolution != 0);
+        let create = || Arc::new(SeriesTable::new(source, Arc::clone(&self.lease), is_rollup));
+        Ok(Arc::clone(self.series_table.get_or_init(create)))
     }
 
     /// Returns `range`, or `None` if it contains all series of the block.

@@ -48,6 +48,18 @@ impl Values {
         self.buffers[*buffer as usize].slice(at.start as usize..at.end as usize)
     }
 
+    /// Like [`Self::get`], but borrows the value.
+    #[inline]
+    pub(super) fn slice(&self, i: usize) -> &[u8] {
+        let Some((buffer, at)) = self.locations.get(i) else { return &[] };
+        &self.buffers[*buffer as usize][at.start as usize..at.end as usize]
+    }
+
+    /// Returns the total size of the values, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.locations.iter().map(|(_, at)| at.len()).sum()
+    }
+
     /// Appends the `wanted` rows of one page. The values refer to the page itself if they make up
     /// most of it. Otherwise they are copied, so that a query holds little more than it has reserved.
     fn add(&mut self, page: &PlainPage, location: &PageLocation, wanted: &[Range<u64>]) {

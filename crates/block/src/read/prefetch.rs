@@ -37,7 +37,7 @@ pub(super) struct Prefetch<'a> {
 }
 
 impl<'a> Prefetch<'a> {
-    pub(super) fn new(matched: &[MatchedSeries]) -> Self {
+    pub(super) fn new<L>(matched: &[MatchedSeries<L>]) -> Self {
         Self { rows: matched.iter().map(MatchedSeries::sample_rows).collect(), reads: Vec::new() }
     }
 

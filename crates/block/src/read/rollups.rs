@@ -70,6 +70,8 @@ impl BlockReader {
                 return Ok(stream::empty().boxed());
             }
             let matched = series.find(matchers, inner.narrowing(hash_range), gate);
+            let pool = Arc::clone(&inner.pool);
+            let matched = matched.map(move |rows| rows?.to_pooled_series(&pool)).boxed();
             let matched = batched(matched, rollups.chunks.row_bytes());
             let read = move |matched: Result<Vec<MatchedSeries>>| {
                 let (rollups, deletions) = (rollups.clone(), Arc::clone(&deletions));

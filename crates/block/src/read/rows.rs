@@ -4,7 +4,8 @@
 use std::ops::Range;
 
 use arrow_array::RecordBatch;
-use varve_model::Labels;
+use hashbrown::HashMap;
+use varve_model::{LabelTable, Labels};
 
 use super::column::{DictionaryColumn, ints, longs};
 use super::sample_table::SampleRow;
@@ -16,9 +17,9 @@ pub(super) const LOCATION_COLUMNS: [&str; 3] = ["series", "row", "rows"];
 
 /// A series that satisfied the matchers.
 #[derive(Clone, Debug)]
-pub(super) struct MatchedSeries {
+pub(super) struct MatchedSeries<L = Labels> {
     /// The series' labels, limited to the ones that the scan's `LabelProjection` requests.
-    pub(super) labels: Labels,
+    pub(super) labels: L,
     /// The series' row number in `series.parquet`. This field, `row` and `rows` are 0 if the scan
     /// did not request the location of the samples.
     pub(super) series: i64,
@@ -28,7 +29,7 @@ pub(super) struct MatchedSeries {
     pub(super) rows: i32,
 }
 
-impl MatchedSeries {
+impl<L> MatchedSeries<L> {
     /// Returns the series' row range in `samples.parquet`.
     pub(super) fn sample_rows(&self) -> Range<u64> {
         self.row as u64..self.row as u64 + self.rows as u64
@@ -53,8 +54,7 @@ pub(super) enum LabelProjection {
     Labels,
     /// Only the location of the samples.
     Location,
-    /// Only the named label. The scan skips most series that repeat a value, but may still return
-    /// duplicates.
+    /// Only the named label.
     Only(String),
 }
 
@@ -92,8 +92,13 @@ impl<'a> SampleLocations<'a> {
         self.0[i]
     }
 
+    /// Returns the number of sample rows of the series in row `i`.
+    pub(super) fn row_count(&self, i: usize) -> u64 {
+        u64::try_from(self.2[i]).unwrap_or(0)
+    }
+
     /// Builds the matched series for row `i`.
-    pub(super) fn to_series(&self, i: usize, labels: Labels) -> Result<MatchedSeries> {
+    pub(super) fn to_series<L>(&self, i: usize, labels: L) -> Result<MatchedSeries<L>> {
         let (series, row, rows) = (self.0[i], self.1[i], self.2[i]);
         if row < 0 || rows < 0 {
             let detail =
@@ -108,7 +113,7 @@ impl<'a> SampleLocations<'a> {
 pub(super) struct LabelRows<'a> {
     projection: &'a LabelProjection,
     /// The projected label columns, sorted by name.
-    columns: Vec<(String, DictionaryColumn<'a>)>,
+    columns: Vec<(&'a str, DictionaryColumn<'a>)>,
     rest: Option<DictionaryColumn<'a>>,
     /// Whether the column names are valid and distinct, so that rows can skip validation.
     names_are_valid: bool,
@@ -116,43 +121,91 @@ pub(super) struct LabelRows<'a> {
 
 impl<'a> LabelRows<'a> {
     pub(super) fn new(batch: &'a RecordBatch, projection: &'a LabelProjection) -> Result<Self> {
-        let schema = batch.schema();
-        let mut columns: Vec<(String, DictionaryColumn<'_>)> = Vec::new();
+        let schema = batch.schema_ref();
+        let mut columns = Vec::new();
         let mut rest = None;
         for (field, array) in schema.fields().iter().zip(batch.columns()) {
             if let Some(name) = field.name().strip_prefix(LABEL_PREFIX) {
                 if projection.label(name) {
-                    columns.push((name.to_owned(), DictionaryColumn::new(SERIES, array)?));
+                    columns.push((name, DictionaryColumn::new(SERIES, array)?));
                 }
             } else if field.name() == REST && *projection != LabelProjection::Location {
                 rest = Some(DictionaryColumn::new(SERIES, array)?);
             }
         }
-        columns.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        columns.sort_unstable_by_key(|(name, _)| *name);
         let distinct = columns.is_sorted_by(|a, b| a.0 < b.0);
         let fits = |name: &str| !name.is_empty() && name.len() < 1 << 24;
         let names_are_valid = distinct && columns.iter().all(|(name, _)| fits(name));
         Ok(Self { projection, columns, rest, names_are_valid })
     }
 
-    /// Returns the column to read for `LabelProjection::Only`: the label's dedicated column if it
-    /// has one, and the `rest` column otherwise.
-    pub(super) fn only(&self) -> Option<&DictionaryColumn<'a>> {
-        self.columns.first().map(|(_, column)| column).or(self.rest.as_ref())
+    /// Calls `add` with the value of label `name` in each of `rows`, and skips most repeated values.
+    /// The projection must be only this label.
+    pub(super) fn values(
+        &self,
+        name: &str,
+        rows: &[usize],
+        mut add: impl FnMut(&str),
+    ) -> Result<()> {
+        let dedicated = self.columns.first().map(|(_, column)| column);
+        let Some(column) = dedicated.or(self.rest.as_ref()) else { return Ok(()) };
+        let mut is_seen = vec![false; column.values.len()];
+        for key in rows.iter().map(|row| column.keys[*row]) {
+            if std::mem::replace(&mut is_seen[key as usize], true) {
+                continue;
+            }
+            match dedicated {
+                Some(_) => add(column.text(key)),
+                None => add(parse_rest(column.binary(key))?.get(name)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a table with one label set for each of `rows`.
+    pub(super) fn to_table(&self, rows: &[usize]) -> Result<LabelTable> {
+        let mut table = LabelTable::default();
+        let mut pairs: HashMap<(usize, i32), Option<u32>> = HashMap::default();
+        // The key of each column in the previous row, and its pair. Adjacent rows share most labels.
+        let mut previous = vec![(-1, None); self.columns.len()];
+        let mut is_too_long = false;
+        for &row in rows {
+            let has_rest =
+                self.rest.as_ref().is_some_and(|rest| !rest.binary(rest.keys[row]).is_empty());
+            if has_rest || !self.names_are_valid {
+                table.push_labels(&self.build(row)?);
+                continue;
+            }
+            table.push_set(self.columns.iter().enumerate(), |table, (at, (name, column))| {
+                let key = column.keys[row];
+                let add = || {
+                    let value = column.text(key);
+                    is_too_long |= value.len() >= 1 << 24;
+                    (!value.is_empty()).then(|| table.push_pair(name, value))
+                };
+                if previous[at].0 != key {
+                    previous[at] = (key, *pairs.entry((at, key)).or_insert_with(add));
+                }
+                previous[at].1
+            });
+        }
+        match is_too_long {
+            true => Err(BlockError::corrupt(SERIES, "a label value is longer than 16 MiB")),
+            false => Ok(table),
+        }
     }
 
     /// Builds the projected labels of row `i`.
     pub(super) fn build(&self, i: usize) -> Result<Labels> {
-        let others = match &self.rest {
-            Some(rest) => parse_rest(rest.binary(rest.keys[i]))?,
-            None => Labels::empty(),
-        };
-        let own = self.columns.iter().map(|(name, column)| (&**name, column.text(column.keys[i])));
+        let rest = self.rest.as_ref().map_or(&[][..], |rest| rest.binary(rest.keys[i]));
+        let own = self.columns.iter().map(|(name, column)| (*name, column.text(column.keys[i])));
         let own = own.filter(|(_, value)| !value.is_empty());
         let short = |(_, value): (&str, &str)| value.len() < 1 << 24;
-        if self.names_are_valid && others.is_empty() && own.clone().all(short) {
+        if self.names_are_valid && rest.is_empty() && own.clone().all(short) {
             return Ok(Labels::from_sorted(own));
         }
+        let others = parse_rest(rest)?;
         let pairs = own.chain(others.iter().filter(|(name, _)| self.projection.label(name)));
         Labels::from_pairs(pairs).map_err(|e| BlockError::corrupt(SERIES, e))
     }

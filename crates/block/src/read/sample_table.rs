@@ -63,12 +63,12 @@ impl SampleTable {
 
     /// Returns the rows of the given series that overlap `times`, or `None` if some of them are not
     /// cached.
-    pub(super) fn locate(
+    pub(super) fn locate<L>(
         &self,
-        matched: &[MatchedSeries],
+        matched: &[MatchedSeries<L>],
         times: &TimeRanges,
     ) -> Result<Option<Vec<LocatedRow>>> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(matched.len());
         for (at, one) in matched.iter().enumerate() {
             for number in self.rows_of(one)? {
                 let Some(page) = self.pages[(number / PAGE_ROWS) as usize].get() else {
@@ -83,7 +83,7 @@ impl SampleTable {
     }
 
     /// Returns the numbers of the uncached pages that hold rows of the given series.
-    pub(super) fn missing_pages(&self, matched: &[MatchedSeries]) -> Result<BTreeSet<u64>> {
+    pub(super) fn missing_pages<L>(&self, matched: &[MatchedSeries<L>]) -> Result<BTreeSet<u64>> {
         let mut missing = BTreeSet::new();
         for one in matched {
             let rows = self.rows_of(one)?;
@@ -124,7 +124,7 @@ impl SampleTable {
         Ok(())
     }
 
-    fn rows_of(&self, series: &MatchedSeries) -> Result<Range<u64>> {
+    fn rows_of<L>(&self, series: &MatchedSeries<L>) -> Result<Range<u64>> {
         let rows = Some(series.sample_rows()).filter(|rows| rows.end <= self.rows);
         rows.ok_or_else(|| {
             BlockError::corrupt(

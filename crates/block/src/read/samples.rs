@@ -23,7 +23,7 @@ use super::sample_table::{SampleRow, SampleTable, read_rows};
 use super::source::{Source, batches, from_parquet};
 use super::vectors::{SharedVectors, VectorCache};
 use crate::schema::{INLINE, SAMPLES};
-use crate::{BlockError, ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
+use crate::{BlockError, ChunkKind, ChunkRef, EncodedChunk, EncodedSeries, Result, chunk};
 
 /// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 1024;
@@ -52,6 +52,14 @@ pub(super) struct LocatedRow {
     pub(super) row: SampleRow,
 }
 
+/// A receiver of the chunks of one read.
+pub(super) trait ChunkSink {
+    /// Announces the number of chunks and the total size of their values.
+    fn begin(&mut self, chunks: usize, bytes: usize);
+
+    fn push(&mut self, series: usize, chunk: ChunkRef<'_>) -> Result<()>;
+}
+
 /// The encoded columns of a row.
 struct EncodedColumns {
     times: Bytes,
@@ -76,16 +84,11 @@ impl SeriesBuilder {
         }
         chunks.push(chunk);
     }
-
-    /// Returns the series that have at least one chunk.
-    fn finish(mut self) -> Vec<EncodedSeries> {
-        self.0.retain(|s| !s.chunks.is_empty());
-        self.0
-    }
 }
 
 impl ChunkReader {
-    /// Reads the chunks that overlap `times`, omitting series that have no such chunk.
+    /// Passes each chunk that overlaps `times` to `sink`, with the index of its series in
+    /// `matched`. The chunks of a series are consecutive.
     ///
     /// If `table` has the series' row metadata, only the `chunk` column is fetched, plus the `times`
     /// and `starts` columns if any row needs them. Otherwise all columns are fetched, and the
@@ -93,39 +96,43 @@ impl ChunkReader {
     ///
     /// Set `filter` if some rows may be outside `times`. Those rows are then skipped before they
     /// are decoded.
-    pub(super) async fn read(
+    pub(super) async fn read<L: Sync>(
         &self,
-        matched: Vec<MatchedSeries>,
+        matched: &[MatchedSeries<L>],
         table: &SampleTable,
         (times, filter): (&TimeRanges, bool),
-    ) -> Result<Vec<EncodedSeries>> {
-        let Some(rows) = table.locate(&matched, times)? else {
-            let missing = table.missing_pages(&matched)?;
-            let mut prefetch = Prefetch::new(&matched);
-            let with_chunks = !filter || prefetch.has_short_series(self);
-            prefetch.add_samples(self, (table, &missing), with_chunks)?;
-            prefetch.run().await?;
-            let reader = Self { samples: self.samples.remembering(), ..self.clone() };
-            let series = reader.read_all(matched, times, filter).await?;
-            table.load(&reader.samples, missing).await?;
-            return Ok(SeriesBuilder(series).finish());
-        };
-        let chunks = self.read_rows(&rows).await?;
-        let (mut out, mut chunks) = (SeriesBuilder::new(matched), chunks.into_iter());
-        for rows in rows.chunk_by(|a, b| a.at == b.at) {
-            out.0[rows[0].at].chunks = chunks.by_ref().take(rows.len()).collect();
+        sink: &mut (impl ChunkSink + Send),
+    ) -> Result<()> {
+        if let Some(rows) = table.locate(matched, times)? {
+            let ([values, times, starts], shared) =
+                futures::try_join!(self.read_columns(&rows), self.vectors_of(&rows))?;
+            sink.begin(rows.len(), values.bytes());
+            return rows.iter().enumerate().try_for_each(|(i, LocatedRow { at, row, .. })| {
+                let columns = [times.slice(i), values.slice(i), starts.slice(i)];
+                sink.push(*at, Self::view(row, columns, |id, end| shared.times(id, end))?)
+            });
         }
-        Ok(out.finish())
+        let missing = table.missing_pages(matched)?;
+        let mut prefetch = Prefetch::new(matched);
+        let with_chunks = !filter || prefetch.has_short_series(self);
+        prefetch.add_samples(self, (table, &missing), with_chunks)?;
+        prefetch.run().await?;
+        let reader = Self { samples: self.samples.remembering(), ..self.clone() };
+        let rows = reader.rows(matched, times, filter).await?;
+        let shared = reader.shared(rows.iter().map(|(_, row, _)| row.ts_id)).await?;
+        sink.begin(rows.len(), rows.iter().map(|(.., columns)| columns.values.len()).sum());
+        for (at, row, EncodedColumns { times, values, starts }) in rows {
+            sink.push(
+                at,
+                Self::view(&row, [&times, &values, &starts], |id, end| Ok(shared.times(id, end)?))?,
+            )?;
+        }
+        table.load(&reader.samples, missing).await
     }
 
-    /// Reads chunks like [`Self::read`], but without a cache, and keeps series without chunks.
-    pub(super) async fn read_all(
-        &self,
-        matched: Vec<MatchedSeries>,
-        times: &TimeRanges,
-        filter: bool,
-    ) -> Result<Vec<EncodedSeries>> {
-        let rows = self.rows(&matched, times, filter).await?;
+    /// Reads all chunks of the series, without a cache.
+    pub(super) async fn read_all(&self, matched: Vec<MatchedSeries>) -> Result<Vec<EncodedSeries>> {
+        let rows = self.rows(&matched, &TimeRange::ALL.into(), false).await?;
         let shared = self.shared(rows.iter().map(|(_, row, _)| row.ts_id)).await?;
         let mut out = SeriesBuilder::new(matched);
         for (at, row, parts) in rows {
@@ -134,17 +141,22 @@ impl ChunkReader {
         Ok(out.0)
     }
 
-    /// Reads the chunk of each row.
-    pub(super) async fn read_rows(&self, rows: &[LocatedRow]) -> Result<Vec<EncodedChunk>> {
+    /// Reads the `chunk`, `times` and `starts` columns of the rows.
+    async fn read_columns(&self, rows: &[LocatedRow]) -> Result<[pages::Values; 3]> {
         if rows.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         let inline = self.has_time_masks || rows.iter().any(|r| r.row.ts_id == INLINE);
         let starts = rows.iter().any(|r| r.row.starts);
         let columns = [Some("chunk"), inline.then_some("times"), starts.then_some("starts")];
-        let (ranges, ids) = (row_ranges(rows), rows.iter().map(|r| r.row.ts_id));
+        pages::read(&self.samples, columns, &row_ranges(rows)).await
+    }
+
+    /// Reads the chunk of each row.
+    pub(super) async fn read_rows(&self, rows: &[LocatedRow]) -> Result<Vec<EncodedChunk>> {
+        let ids = rows.iter().map(|r| r.row.ts_id);
         let ([values, times, starts], shared) =
-            futures::try_join!(pages::read(&self.samples, columns, &ranges), self.shared(ids))?;
+            futures::try_join!(self.read_columns(rows), self.shared(ids))?;
         let mut chunks = Vec::with_capacity(rows.len());
         for (i, LocatedRow { row, .. }) in rows.iter().enumerate() {
             let parts = EncodedColumns {
@@ -180,9 +192,9 @@ impl ChunkReader {
         size / self.samples.rows().max(1)
     }
 
-    async fn rows(
+    async fn rows<L: Sync>(
         &self,
-        matched: &[MatchedSeries],
+        matched: &[MatchedSeries<L>],
         times: &TimeRanges,
         filter: bool,
     ) -> Result<Vec<(usize, SampleRow, EncodedColumns)>> {
@@ -272,6 +284,23 @@ impl ChunkReader {
         parts: EncodedColumns,
         shared: &SharedVectors,
     ) -> Result<EncodedChunk> {
+        let EncodedColumns { times, values, starts } = parts;
+        let ChunkRef { kind, min_time, max_time, count, .. } =
+            Self::view(row, [&times, &values, &starts], |id, end| Ok(shared.times(id, end)?))?;
+        let (times, time_mask) = match row.ts_id {
+            INLINE => (times, Bytes::new()),
+            id => (shared.times(id, 0)?.clone(), times),
+        };
+        Ok(EncodedChunk { kind, min_time, max_time, count, times, time_mask, values, starts })
+    }
+
+    /// Validates a row and returns a view of its chunk. `vector` is like [`SharedVectors::times`].
+    #[inline]
+    fn view<'a>(
+        row: &SampleRow,
+        [times, values, starts]: [&'a [u8]; 3],
+        vector: impl FnOnce(i32, u64) -> Result<&'a [u8]>,
+    ) -> Result<ChunkRef<'a>> {
         let bad = |problem: &str| {
             BlockError::corrupt(SAMPLES, format!("a row of series {} has {problem}", row.series))
         };
@@ -285,16 +314,15 @@ impl ChunkReader {
             .filter(|n| (1..=chunk::MAX_CHUNK_SAMPLES).contains(&(*n as usize)))
             .ok_or_else(|| bad("an invalid sample count"))?;
         let first = u32::try_from(row.ts_first).map_err(|_| bad("a negative ts_first"))?;
-        let EncodedColumns { times, values, starts } = parts;
-        let (times, time_mask) = match row.ts_id {
-            INLINE => (times, Bytes::new()),
+        let (times, time_mask): (&[u8], &[u8]) = match row.ts_id {
+            INLINE => (times, &[]),
             // The row references shared timestamps, of which it uses the range from `min_time` to
             // `max_time`. Its `times` column is then either empty or a bitmap that selects
             // timestamps within that range.
-            id => (shared.times(id, u64::from(first) + u64::from(count))?, times),
+            id => (vector(id, u64::from(first) + u64::from(count))?, times),
         };
         let (min_time, max_time) = (row.min_time, row.max_time);
-        Ok(EncodedChunk { kind, min_time, max_time, count, times, time_mask, values, starts })
+        Ok(ChunkRef { kind, min_time, max_time, count, times, time_mask, values, starts })
     }
 }
 

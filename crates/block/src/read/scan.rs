@@ -23,11 +23,9 @@ use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
 use super::column::DictionaryColumn;
-use super::hash_filter::HashFilter;
+use super::matched_rows::MatchedRows;
 use super::prune::select_rows;
-use super::rows::{
-    LOCATION_COLUMNS, LabelProjection, LabelRows, MatchedSeries, SampleLocations, parse_rest,
-};
+use super::rows::{LOCATION_COLUMNS, LabelProjection, MatchedSeries, parse_rest};
 use super::scan_gate::ScanGate;
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{self, LABEL_PREFIX, MAX_LABEL_COLUMNS, REST, SERIES};
@@ -38,7 +36,7 @@ const BATCH_ROWS: usize = 4096;
 /// The maximum number of candidate rows in a row group for which all columns are read at once. With
 /// more rows, the columns are read and filtered one at a time.
 pub(super) const MAX_SINGLE_READ_ROWS: usize = 64 << 10;
-/// The maximum number of dictionary keys that `ColumnFilter::may_match` evaluates in order to skip
+/// The maximum number of dictionary keys that `ColumnFilter::common_result` evaluates in order to skip
 /// a batch. A batch with a wider key range is checked row by row.
 const MAX_PRECHECKED_KEYS: usize = 16;
 
@@ -79,11 +77,12 @@ pub(super) fn scan(
     projection: LabelProjection,
 ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
     let metadata = Arc::clone(source.metadata.metadata());
-    let plan = Arc::new(Plan::new(&metadata, matchers, projection, HashFilter::default()));
+    let plan = Arc::new(Plan::new(&metadata, matchers, projection.clone()));
     let groups = metadata.num_row_groups();
     let gate = gate.clone();
     let open = move |group| Arc::clone(&plan).open(source.clone(), gate.clone(), group);
-    stream::iter(0..groups).then(open).try_flatten().boxed()
+    let matched = stream::iter(0..groups).then(open).try_flatten();
+    matched.map(move |rows| rows?.to_series(&projection)).boxed()
 }
 
 /// The columns to read and the order in which matchers are evaluated.
@@ -94,9 +93,7 @@ pub(super) struct Plan {
     /// The matchers, grouped by the index of the column that holds their label. Matchers on labels
     /// without a dedicated column are grouped under the `rest` column.
     predicates: Vec<(usize, Vec<Matcher>)>,
-    projection: LabelProjection,
-    /// The filter by series hash. It requires [`LabelProjection::All`].
-    pub(super) hashes: HashFilter,
+    pub(super) projection: LabelProjection,
 }
 
 impl Plan {
@@ -104,7 +101,6 @@ impl Plan {
         metadata: &ParquetMetaData,
         matchers: Vec<Matcher>,
         projection: LabelProjection,
-        hashes: HashFilter,
     ) -> Self {
         let mut columns = BTreeMap::new();
         let mut rest = 0;
@@ -123,7 +119,7 @@ impl Plan {
         }
         let mut predicates: Vec<(usize, Vec<Matcher>)> = by_column.into_iter().collect();
         predicates.sort_by_key(|(_, matchers)| matchers.iter().map(cost).min());
-        Self { columns, rest, predicates, projection, hashes }
+        Self { columns, rest, predicates, projection }
     }
 
     /// Returns the matchers on dedicated label columns, which can be used to prune pages.
@@ -151,7 +147,7 @@ impl Plan {
         source: Source,
         gate: ScanGate,
         group: usize,
-    ) -> Result<BoxStream<'static, Result<Vec<MatchedSeries>>>> {
+    ) -> Result<BoxStream<'static, Result<MatchedRows>>> {
         let metadata = source.metadata.clone();
         let Some(selection) = select_rows(metadata.metadata(), group, &self.bounded()) else {
             return Ok(stream::empty().boxed());
@@ -198,34 +194,9 @@ impl Plan {
             for filter in &mut filters {
                 filter.run(&batch, &mut keep)?;
             }
-            self.build(&batch, &keep)
+            Ok(MatchedRows::new(batch, &keep))
         };
         Ok(batches(SERIES, stream).map(build).boxed())
-    }
-
-    /// Builds the series for the rows of a batch that are marked in `keep`.
-    fn build(&self, batch: &RecordBatch, keep: &[bool]) -> Result<Vec<MatchedSeries>> {
-        let labels = LabelRows::new(batch, &self.projection)?;
-        let locations =
-            self.projection.has_location().then(|| SampleLocations::new(batch)).transpose()?;
-        // If only one label is requested, skip rows that repeat a dictionary key within this batch.
-        let only =
-            matches!(self.projection, LabelProjection::Only(_)).then(|| labels.only()).flatten();
-        let mut returned = vec![false; only.map_or(0, |column| column.values.len())];
-        let mut out = Vec::new();
-        for i in (0..keep.len()).filter(|i| keep[*i]) {
-            if only.is_some_and(|c| std::mem::replace(&mut returned[c.keys[i] as usize], true)) {
-                continue;
-            }
-            let Some(locations) = &locations else {
-                out.push(MatchedSeries { labels: labels.build(i)?, series: 0, row: 0, rows: 0 });
-                continue;
-            };
-            if let Some(labels) = self.hashes.labels(locations.file_row(i), || labels.build(i))? {
-                out.push(locations.to_series(i, labels)?);
-            }
-        }
-        Ok(out)
     }
 }
 
@@ -271,43 +242,46 @@ impl ColumnFilter {
 
     /// Clears `keep` for the rows that do not match.
     pub(super) fn run(&mut self, batch: &RecordBatch, keep: &mut [bool]) -> Result<()> {
-        let (_, dictionary) = self.column(batch)?;
+        let (at, dictionary) = self.column(batch)?;
+        DictionaryColumn::new(SERIES, batch.column(at))?;
         for (keep, &key) in keep.iter_mut().zip(dictionary.keys).filter(|(keep, _)| **keep) {
             *keep = self.key_matches(&dictionary, key)?;
         }
         Ok(())
     }
 
-    /// Returns whether any row of the batch may match. `key_ranges` holds the range of dictionary
-    /// keys that the batch uses in each column.
+    /// Returns whether the rows of a checked batch match, if all have the same result. `key_ranges` holds
+    /// the range of dictionary keys that the batch uses in each column.
     ///
-    /// If the range for this filter's column is large, returns `true` without checking. Series are
+    /// If the range for this filter's column is large, returns `None` without checking. Series are
     /// sorted by metric name, so the range for that column is usually small.
-    pub(super) fn may_match(
+    pub(super) fn common_result(
         &mut self,
         batch: &RecordBatch,
         key_ranges: &[RangeInclusive<i32>],
-    ) -> Result<bool> {
+    ) -> Result<Option<bool>> {
         let (at, dictionary) = self.column(batch)?;
         let key_ranges = key_ranges[at].clone();
         if key_ranges.size_hint().0 > MAX_PRECHECKED_KEYS {
-            return Ok(true);
+            return Ok(None);
         }
+        let mut common = None;
         for key in key_ranges {
-            if self.key_matches(&dictionary, key)? {
-                return Ok(true);
+            let result = self.key_matches(&dictionary, key)?;
+            if common.replace(result) == Some(!result) {
+                return Ok(None);
             }
         }
-        Ok(false)
+        Ok(common)
     }
 
     /// Returns the index and data of the filter's column, and resets the cache if the dictionary
-    /// changed.
+    /// changed. Does not check the keys.
     fn column<'a>(&mut self, batch: &'a RecordBatch) -> Result<(usize, DictionaryColumn<'a>)> {
         let Some((at, _)) = batch.schema_ref().column_with_name(&self.column) else {
             return Err(BlockError::corrupt(SERIES, format!("column {} is missing", self.column)));
         };
-        let dictionary = DictionaryColumn::new(SERIES, batch.column(at))?;
+        let dictionary = DictionaryColumn::of_checked(SERIES, batch.column(at))?;
         if !self.values.as_ref().is_some_and(|v| Arc::ptr_eq(v, dictionary.values)) {
             self.values = Some(Arc::clone(dictionary.values));
             self.results = vec![None; dictionary.values.len()];

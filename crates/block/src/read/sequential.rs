@@ -161,7 +161,7 @@ impl SequentialReader {
             return Ok(Some(read.into_iter().map(to_series).collect()));
         }
         let numbers: Vec<i64> = batch.iter().map(|matched| matched.series).collect();
-        let read = self.chunks.read_all(batch, &TimeRange::ALL.into(), false).await?;
+        let read = self.chunks.read_all(batch).await?;
         let mut out = Vec::with_capacity(read.len());
         for (mut series, number) in read.into_iter().zip(numbers) {
             series.chunks.iter().try_for_each(|chunk| self.check_row(chunk))?;

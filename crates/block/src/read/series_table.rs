@@ -21,10 +21,10 @@ use varve_runtime::memory::Lease;
 
 use super::budget::try_borrow;
 use super::column::DictionaryColumn;
-use super::hash_filter::{HashFilter, HashPrefixes};
-use super::pool::ReaderPool;
+use super::hash_filter::HashPrefixes;
+use super::matched_rows::MatchedRows;
 use super::prune::select_rows;
-use super::rows::{LabelProjection, LabelRows, MatchedSeries, SampleLocations};
+use super::rows::LabelProjection;
 use super::scan::{ColumnFilter, MAX_SINGLE_READ_ROWS, Plan};
 use super::scan_gate::ScanGate;
 use super::source::{Source, batches, from_parquet};
@@ -46,13 +46,14 @@ pub(super) struct SeriesTable {
     source: Source,
     /// The pages of each row group.
     groups: Vec<Box<[OnceLock<Page>]>>,
-    prefixes: Arc<HashPrefixes>,
-    /// Whether a query has needed more rows than a scan decodes at once.
-    has_had_wide_query: AtomicBool,
+    prefixes: HashPrefixes,
+    /// Whether a request has scanned the file because caching would not pay for a single request.
+    was_scanned: AtomicBool,
     /// Held while pages are loaded, so that concurrent queries do not decode them twice.
     loading: Mutex<()>,
     lease: Arc<Lease>,
-    pool: Arc<ReaderPool>,
+    /// Whether pages keep the label sets that queries have built. Only rollups are returned with label text.
+    keeps_labels: bool,
 }
 
 /// Consecutive decoded rows of a row group.
@@ -60,36 +61,60 @@ struct Page {
     batch: RecordBatch,
     /// The range of dictionary keys in each label column.
     key_ranges: Vec<RangeInclusive<i32>>,
-    /// The label set of each row. A label set is built when its row first matches a query.
-    labels: Box<[OnceLock<Labels>]>,
+    /// See [`MatchedRows::built`].
+    labels: Arc<[OnceLock<Labels>]>,
 }
 
 impl SeriesTable {
-    pub(super) fn new(source: Source, lease: Arc<Lease>, pool: Arc<ReaderPool>) -> Self {
+    pub(super) fn new(source: Source, lease: Arc<Lease>, keeps_labels: bool) -> Self {
         let pages =
             |rows: i64| (0..(rows as usize).div_ceil(PAGE_ROWS)).map(|_| OnceLock::new()).collect();
         let groups = source.metadata.metadata().row_groups().iter();
         let groups: Vec<Box<[_]>> = groups.map(|group| pages(group.num_rows())).collect();
         lease.force(groups.iter().map(|pages| size_of_val(&**pages) as u64).sum());
-        let (has_had_wide_query, loading) = Default::default();
-        let prefixes = Arc::new(HashPrefixes::new(source.rows(), Arc::clone(&lease)));
-        Self { source, groups, prefixes, has_had_wide_query, loading, lease, pool }
+        let (was_scanned, loading) = Default::default();
+        let prefixes = HashPrefixes::new(source.rows(), Arc::clone(&lease));
+        Self { source, groups, prefixes, was_scanned, loading, lease, keeps_labels }
     }
 
-    /// Streams the series that satisfy all matchers and are in `hash_range`, in block order.
+    /// Streams the rows that satisfy all matchers and are in `hash_range`, in block order.
     pub(super) fn find(
         self: Arc<Self>,
         matchers: Vec<Matcher>,
         hash_range: Option<HashRange>,
         gate: ScanGate,
-    ) -> BoxStream<'static, Result<Vec<MatchedSeries>>> {
-        let hashes = hash_range.map(|range| HashFilter::new(range, Arc::clone(&self.prefixes)));
-        let (metadata, hashes) = (self.source.metadata.metadata(), hashes.unwrap_or_default());
-        let plan = Arc::new(Plan::new(metadata, matchers, LabelProjection::All, hashes));
+    ) -> BoxStream<'static, Result<MatchedRows>> {
+        let matched = Arc::clone(&self).find_columns(matchers, LabelProjection::All, gate);
+        let Some(range) = hash_range else { return matched };
+        matched
+            .map(move |rows| rows?.retain(|row, hash| self.prefixes.is_in(range, row, hash)))
+            .boxed()
+    }
+
+    /// Streams the rows that satisfy all matchers, with at least the columns of `projection`.
+    pub(super) fn find_columns(
+        self: Arc<Self>,
+        matchers: Vec<Matcher>,
+        projection: LabelProjection,
+        gate: ScanGate,
+    ) -> BoxStream<'static, Result<MatchedRows>> {
+        let plan = Arc::new(Plan::new(self.source.metadata.metadata(), matchers, projection));
         let groups = stream::iter(0..self.groups.len());
-        let find =
-            move |group| Arc::clone(&self).find_in_group(Arc::clone(&plan), gate.clone(), group);
+        let is_repeated = self.was_scanned.load(Ordering::Relaxed);
+        let find = move |group| {
+            Arc::clone(&self).find_in_group(Arc::clone(&plan), gate.clone(), group, is_repeated)
+        };
         groups.then(find).try_flatten().boxed()
+    }
+
+    /// Returns whether all rows that may satisfy the matchers are cached.
+    pub(super) fn is_cached(&self, matchers: &[Matcher]) -> bool {
+        let metadata = self.source.metadata.metadata();
+        let plan = Plan::new(metadata, matchers.to_vec(), LabelProjection::Location);
+        self.groups.iter().enumerate().all(|(group, pages)| {
+            let selection = select_rows(metadata, group, &plan.bounded());
+            selection.iter().flat_map(pages_of).all(|page| pages[page].get().is_some())
+        })
     }
 
     async fn find_in_group(
@@ -97,29 +122,35 @@ impl SeriesTable {
         plan: Arc<Plan>,
         gate: ScanGate,
         group: usize,
-    ) -> Result<BoxStream<'static, Result<Vec<MatchedSeries>>>> {
+        is_repeated: bool,
+    ) -> Result<BoxStream<'static, Result<MatchedRows>>> {
         let metadata = self.source.metadata.metadata();
         let Some(selection) = select_rows(metadata, group, &plan.bounded()) else {
             return Ok(stream::empty().boxed());
         };
         let pages = pages_of(&selection);
-        if !self.load(group, &pages).await? {
+        if !self.load(group, &pages, &plan.projection, is_repeated).await? {
             return plan.open(self.source.clone(), gate, group).await;
         }
         let mut filters = plan.filters(metadata);
         let find = move |page: usize| match self.groups[group][page].get() {
-            Some(page) => self.find_in_page(page, &mut filters, &plan.hashes),
+            Some(page) => page.find(&mut filters),
             None => Err(BlockError::corrupt(
                 SERIES,
                 "a row group has fewer rows than its footer specifies",
             )),
         };
-        let matched = pages.into_iter().map(find);
-        Ok(stream::iter(matched.filter(|found| !found.as_ref().is_ok_and(Vec::is_empty))).boxed())
+        Ok(stream::iter(pages.into_iter().map(find).filter_map(Result::transpose)).boxed())
     }
 
     /// Caches `pages` of a row group. Returns `false` if the query should scan the file instead.
-    async fn load(&self, group: usize, pages: &[usize]) -> Result<bool> {
+    async fn load(
+        &self,
+        group: usize,
+        pages: &[usize],
+        projection: &LabelProjection,
+        is_repeated: bool,
+    ) -> Result<bool> {
         let is_missing = |page: &usize| self.groups[group][*page].get().is_none();
         if !pages.iter().any(is_missing) {
             return Ok(true);
@@ -130,9 +161,12 @@ impl SeriesTable {
         if rows == 0 {
             return Ok(true);
         }
-        // A scan of many rows reads most columns only for the matching ones, so it is cheaper for a
-        // block that is queried only once.
-        if rows > MAX_SINGLE_READ_ROWS && !self.has_had_wide_query.swap(true, Ordering::Relaxed) {
+        // A scan reads only the projected columns, and for many rows only the matching rows of these.
+        // It is therefore cheaper for a block that is queried only once.
+        let prefers_scan = rows > MAX_SINGLE_READ_ROWS || *projection != LabelProjection::All;
+        if prefers_scan && !is_repeated {
+            // An estimate and the select that follows it count as one request.
+            self.was_scanned.fetch_or(*projection != LabelProjection::Location, Ordering::Relaxed);
             return Ok(false);
         }
         let metadata = self.source.metadata.metadata().row_group(group);
@@ -158,54 +192,42 @@ impl SeriesTable {
         let (mut stream, mut dictionaries) = (batches(SERIES, stream), HashSet::new());
         for number in missing {
             let Some(batch) = stream.try_next().await? else { break };
-            let (page, bytes) = Page::new(&batch, &mut dictionaries)?;
+            let (page, bytes) = Page::new(&batch, self.keeps_labels, &mut dictionaries)?;
             self.lease.force(bytes as u64);
             let _ = self.groups[group][number].set(page);
         }
         Ok(true)
     }
-
-    fn find_in_page(
-        &self,
-        page: &Page,
-        filters: &mut [ColumnFilter],
-        hashes: &HashFilter,
-    ) -> Result<Vec<MatchedSeries>> {
-        let (Page { batch, key_ranges, labels }, mut matched) = (page, Vec::new());
-        for filter in filters.iter_mut() {
-            if !filter.may_match(batch, key_ranges)? {
-                return Ok(matched);
-            }
-        }
-        let mut keep = vec![true; batch.num_rows()];
-        filters.iter_mut().try_for_each(|filter| filter.run(batch, &mut keep))?;
-        let (locations, mut rows) = (SampleLocations::new(batch)?, None);
-        for i in (0..keep.len()).filter(|i| keep[*i]) {
-            let build = || {
-                if let Some(cached) = labels[i].get() {
-                    return Ok(cached.clone());
-                }
-                let rows = match &mut rows {
-                    Some(rows) => rows,
-                    empty => empty.insert(LabelRows::new(batch, &LabelProjection::All)?),
-                };
-                let built = rows.build(i)?;
-                let pooled = self.pool.intern(&built);
-                Ok(pooled.map_or(built, |pooled| labels[i].get_or_init(|| pooled).clone()))
-            };
-            if let Some(built) = hashes.labels(locations.file_row(i), build)? {
-                matched.push(locations.to_series(i, built)?);
-            }
-        }
-        Ok(matched)
-    }
 }
 
 impl Page {
+    /// Returns the rows that satisfy all filters, if there are any.
+    fn find(&self, filters: &mut [ColumnFilter]) -> Result<Option<MatchedRows>> {
+        let Self { batch, key_ranges, labels } = self;
+        let mut undecided = Vec::new();
+        for filter in filters {
+            match filter.common_result(batch, key_ranges)? {
+                Some(false) => return Ok(None),
+                Some(true) => {}
+                None => undecided.push(filter),
+            }
+        }
+        let mut keep = vec![true; batch.num_rows()];
+        undecided.into_iter().try_for_each(|filter| filter.run(batch, &mut keep))?;
+        let matched =
+            || MatchedRows { built: Arc::clone(labels), ..MatchedRows::new(batch.clone(), &keep) };
+        Ok(keep.contains(&true).then(matched))
+    }
+
     /// Returns the page for a batch, and its size in bytes. The size excludes the dictionaries whose
     /// addresses are in `counted`, and the others are added to it.
-    fn new(batch: &RecordBatch, counted: &mut HashSet<usize>) -> Result<(Self, usize)> {
-        let labels: Box<[_]> = (0..batch.num_rows()).map(|_| OnceLock::new()).collect();
+    fn new(
+        batch: &RecordBatch,
+        keeps_labels: bool,
+        counted: &mut HashSet<usize>,
+    ) -> Result<(Self, usize)> {
+        let slots = if keeps_labels { batch.num_rows() } else { 0 };
+        let labels: Arc<[_]> = (0..slots).map(|_| OnceLock::new()).collect();
         let (mut columns, mut key_ranges) =
             (batch.columns().to_vec(), vec![0..=0; batch.num_columns()]);
         let mut bytes = size_of_val(&*labels) + size_of_val(&*columns) + size_of_val(&*key_ranges);

@@ -3,66 +3,70 @@
 //! A query holds its chunks until it ends. Without trimming, a query for a few minutes would hold a
 //! whole day of each series.
 
-use std::collections::HashMap;
-
-use bytes::Bytes;
-use foldhash::fast::RandomState;
-use varve_model::{DAY_MS, TimeRange, TimeRanges, WINDOW_MS};
+use varve_model::{DAY_MS, FloatSamples, TimeRange, TimeRanges, WINDOW_MS};
 
 use crate::merge::Merger;
-use crate::{ChunkKind, EncodedChunk, EncodedSeries, Result, chunk};
+use crate::{ChunkKind, ChunkRef, Result, chunk};
 
 /// A row is trimmed if its duration is at least this multiple of the needed duration. Encoding a
 /// sample takes about as long as decoding this many.
 const MIN_REDUCTION: i64 = 16;
 
-/// Trims the float chunks that are much longer than their overlap with `times`.
-///
-/// A trimmed chunk starts with the last sample before `times`, because the reset hint of a
-/// histogram depends on the previous sample of either kind.
-///
-/// If any chunk is trimmed, the other chunks are copied. They share their buffers with the long
-/// rows, and would keep these in memory although no query has reserved them.
-pub(super) fn trim(series: &mut [EncodedSeries], times: &TimeRanges) -> Result<()> {
-    let mut chunks = series.iter().flat_map(|series| &series.chunks);
-    if chunks.all(|one| small_part(one, times.as_slice()).is_none()) {
-        return Ok(());
-    }
-    let (mut merger, mut encoded) = (Merger::default(), Vec::new());
-    // The trimmed timestamps, by their original encoding and the first and last of them.
-    let mut trimmed_times: HashMap<(Bytes, i64, i64), Bytes, RandomState> = HashMap::default();
-    for one in series.iter_mut().flat_map(|series| &mut series.chunks) {
-        let Some(needed) = small_part(one, times.as_slice()) else {
-            let key = (std::mem::take(&mut one.times), i64::MIN, i64::MAX);
-            let copy = trimmed_times.entry(key).or_insert_with_key(|key| key.0.to_vec().into());
-            one.times = copy.clone();
-            (one.values, one.starts) = (one.values.to_vec().into(), one.starts.to_vec().into());
-            continue;
-        };
-        let (floats, _) = merger.merge([&*one], TimeRange::ALL)?;
+/// The buffers for trimming the chunks of one read.
+#[derive(Default)]
+pub(super) struct Trimmer {
+    merger: Merger,
+    floats: FloatSamples,
+    /// The timestamps of the last trimmed chunk, and their encoding.
+    times: (Vec<i64>, Vec<u8>),
+    values: Vec<u8>,
+    starts: Vec<u8>,
+}
+
+impl Trimmer {
+    /// Trims a float chunk that is much longer than its overlap with `times`. Returns other chunks unchanged.
+    ///
+    /// A trimmed chunk starts with the last sample before `times`, because the reset hint of a
+    /// histogram depends on the previous sample of either kind.
+    #[inline]
+    pub(super) fn trim<'a>(
+        &'a mut self,
+        whole: ChunkRef<'a>,
+        times: &TimeRanges,
+    ) -> Result<ChunkRef<'a>> {
+        let Some(needed) = small_part(&whole, times.as_slice()) else { return Ok(whole) };
+        let Self { merger, floats, times: (last_times, times), values, starts } = self;
+        merger.merge_into(&mut [whole], TimeRange::ALL, floats)?;
         let up_to = |time: i64| floats.times.partition_point(|t| *t <= time);
         let kept = up_to(needed.start).saturating_sub(1)..up_to(needed.end);
         if kept.is_empty() {
-            continue;
+            return Ok(whole);
         }
-        (one.min_time, one.max_time) = (floats.times[kept.start], floats.times[kept.end - 1]);
-        one.count = kept.len() as u32;
-        let key = (std::mem::take(&mut one.times), one.min_time, one.max_time);
-        let encode_times = || {
-            encoded.clear();
-            chunk::encode_times(&floats.times[kept.clone()], &mut encoded);
-            Bytes::copy_from_slice(&encoded)
-        };
-        one.times = trimmed_times.entry(key).or_insert_with(encode_times).clone();
-        encoded.clear();
-        let starts = floats.starts.get(kept.clone()).unwrap_or_default();
-        chunk::encode_starts(starts, &floats.times[kept.clone()], &mut encoded);
-        one.starts = Bytes::copy_from_slice(&encoded);
-        encoded.clear();
-        chunk::encode_floats(&floats.values[kept], &mut encoded);
-        one.values = Bytes::copy_from_slice(&encoded);
+        let kept_times = &floats.times[kept.clone()];
+        if last_times != kept_times {
+            kept_times.clone_into(last_times);
+            times.clear();
+            chunk::encode_times(kept_times, times);
+        }
+        starts.clear();
+        chunk::encode_starts(
+            floats.starts.get(kept.clone()).unwrap_or_default(),
+            kept_times,
+            starts,
+        );
+        values.clear();
+        chunk::encode_floats(&floats.values[kept.clone()], values);
+        let (min_time, max_time) = (floats.times[kept.start], floats.times[kept.end - 1]);
+        Ok(ChunkRef {
+            min_time,
+            max_time,
+            count: kept.len() as u32,
+            times,
+            values,
+            starts,
+            ..whole
+        })
     }
-    Ok(())
 }
 
 /// Returns the time range of the samples that a select of `range` returns from day-long rows.
@@ -78,7 +82,7 @@ pub(super) fn returned_range(range: TimeRange) -> TimeRange {
 }
 
 /// Returns the time range that covers the needed samples of a chunk, if the chunk should be trimmed.
-fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
+fn small_part(chunk: &ChunkRef<'_>, times: &[TimeRange]) -> Option<TimeRange> {
     let duration = chunk.max_time.saturating_sub(chunk.min_time);
     if duration <= WINDOW_MS || chunk.kind != ChunkKind::Float || !chunk.time_mask.is_empty() {
         return None;
@@ -91,9 +95,18 @@ fn small_part(chunk: &EncodedChunk, times: &[TimeRange]) -> Option<TimeRange> {
 
 #[cfg(test)]
 mod tests {
-    use varve_model::{Column, FloatSamples, HistogramSamples, Labels};
+    use varve_model::{Column, HistogramSamples, Labels};
 
     use super::*;
+    use crate::EncodedSeries;
+
+    fn trim(all: &mut [EncodedSeries], times: &TimeRanges) -> Result<()> {
+        let mut trimmer = Trimmer::default();
+        for chunk in all.iter_mut().flat_map(|series| &mut series.chunks) {
+            *chunk = trimmer.trim(chunk.view(), times)?.to_chunk();
+        }
+        Ok(())
+    }
 
     #[test]
     fn trimmed_row_has_the_requested_samples_and_few_others() {
@@ -116,7 +129,7 @@ mod tests {
             let times: TimeRanges = ranges.into_iter().collect();
             let mut all = [day.clone(), day.clone()];
             trim(&mut all, &times).expect("valid chunks");
-            assert_eq!(all[0].chunks[0].times.as_ptr(), all[1].chunks[0].times.as_ptr());
+
             for one in &all {
                 assert_eq!(one.chunks[0].count, count, "{times:?}");
                 let (found, _) = one.decode(TimeRange::ALL).expect("valid chunks");
@@ -143,20 +156,5 @@ mod tests {
             assert_eq!(all[0].chunks[0].count, 6);
             assert_eq!(all[0].decode(range).expect("valid chunks"), expected);
         }
-    }
-
-    #[test]
-    fn short_row_does_not_keep_the_pages_of_trimmed_rows() {
-        let mut all = [with_starts(1..1441), with_starts(590..610)];
-        let expected = all[1].clone();
-        let short = &mut all[1].chunks[0];
-        let pages = [&mut short.times, &mut short.values, &mut short.starts].map(|column| {
-            let page = Bytes::from([&column[..], &[0; 1000]].concat());
-            *column = page.slice(..column.len());
-            page
-        });
-        trim(&mut all, &TimeRange::new(600 * 60_000, 605 * 60_000).into()).expect("valid chunks");
-        assert_eq!(all[1], expected);
-        assert!(pages.iter().all(Bytes::is_unique));
     }
 }

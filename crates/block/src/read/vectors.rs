@@ -4,7 +4,7 @@
 //! vectors of window numbers, sample counts and sample ages.
 
 use std::collections::HashMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +16,8 @@ use varve_runtime::memory::Lease;
 
 use super::budget::try_reserve;
 use super::column::{Blobs, ints};
-use super::samples::{ChunkReader, group_selections};
+use super::pages;
+use super::samples::{ChunkReader, LocatedRow, group_selections};
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{INLINE, SAMPLES, TIMESTAMPS};
 use crate::{BlockError, Result};
@@ -25,6 +26,11 @@ use crate::{BlockError, Result};
 const BATCH_ROWS: usize = 1024;
 /// The maximum size in bytes of one vector cache: about 1 MiB for each day of a week block.
 const MAX_CACHE_BYTES: usize = 8 << 20;
+
+/// The minimum number of rows for which a whole range of vectors is read.
+const MIN_RANGE_ROWS: usize = 256;
+/// The maximum length of such a range per row.
+const MAX_VECTORS_PER_ROW: usize = 4;
 
 /// A map from vector ID to the vector's number of elements and its encoded bytes.
 pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;
@@ -41,18 +47,53 @@ pub(super) struct SharedVectors(VectorsById);
 
 impl SharedVectors {
     /// Returns encoded vector `id`, after checking that it has at least `end` timestamps.
-    pub(super) fn times(&self, id: i32, end: u64) -> Result<Bytes> {
+    pub(super) fn times(&self, id: i32, end: u64) -> Result<&Bytes> {
         let missing = || BlockError::corrupt(TIMESTAMPS, format!("vector {id} is missing"));
         let (len, bytes) = self.0.get(&id).ok_or_else(missing)?;
         if end > u64::from(*len) {
             let detail = format!("row needs {end} timestamps, but vector {id} has {len}");
             return Err(BlockError::corrupt(SAMPLES, detail));
         }
-        Ok(bytes.clone())
+        Ok(bytes)
+    }
+}
+
+/// The vectors of a read whose chunks are copied immediately.
+pub(super) enum BorrowedVectors {
+    Some(SharedVectors),
+    /// All vectors with IDs in a range, which are looked up without hashing or reference counting.
+    Range(RangeInclusive<i32>, pages::Values),
+}
+
+impl BorrowedVectors {
+    /// Returns an encoded vector. Decoding fails if it has fewer than `end` timestamps.
+    #[inline]
+    pub(super) fn times(&self, id: i32, end: u64) -> Result<&[u8]> {
+        Ok(match self {
+            Self::Some(vectors) => vectors.times(id, end)?,
+            Self::Range(ids, values) => values.slice((id - ids.start()) as usize),
+        })
     }
 }
 
 impl ChunkReader {
+    /// Reads the shared timestamps of `rows`. Many rows use the cached pages of the file directly.
+    pub(super) async fn vectors_of(&self, rows: &[LocatedRow]) -> Result<BorrowedVectors> {
+        let ids: Vec<i32> = rows.iter().map(|r| r.row.ts_id).filter(|id| *id != INLINE).collect();
+        if let Some((&first, &last)) = ids.iter().min().zip(ids.iter().max())
+            && let Some(source) =
+                self.timestamps.as_ref().filter(|source| source.page_cache.is_some())
+            && first >= 0
+            && ids.len() >= MIN_RANGE_ROWS.max((last - first) as usize / MAX_VECTORS_PER_ROW)
+        {
+            let range = first as u64..last as u64 + 1;
+            let [values] =
+                pages::read(source, [Some("times")], std::slice::from_ref(&range)).await?;
+            return Ok(BorrowedVectors::Range(first..=last, values));
+        }
+        self.shared(ids.into_iter()).await.map(BorrowedVectors::Some)
+    }
+
     /// Reads the shared timestamp vectors with the given IDs from `timestamps.parquet`. Skips the
     /// ID [`INLINE`], which marks a row that stores its own timestamps.
     pub(super) async fn shared(&self, ids: impl Iterator<Item = i32>) -> Result<SharedVectors> {

@@ -79,7 +79,7 @@ impl EncodedRollup {
     /// are included only if the block stores them.
     pub(crate) fn all_times(&self, out: &mut Vec<i64>) -> Result<()> {
         let first = out.len();
-        self.chunks.iter().try_for_each(|chunk| chunk.decode_all_times(out))?;
+        self.chunks.iter().try_for_each(|chunk| chunk.view().decode_all_times(out))?;
         if !self.deleted.is_empty() {
             let (undeleted, all) = (self.undeleted(), out.split_off(first));
             out.extend(all.into_iter().filter(|time| undeleted.contains(*time)));

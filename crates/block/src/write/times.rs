@@ -98,7 +98,7 @@ impl TimesSpool {
             return Ok(id);
         }
         let mut times = Vec::new();
-        chunk.decode_times(&mut times)?;
+        chunk.view().decode_times(&mut times)?;
         let id = self.add(&times)?;
         self.copied.insert(key, id);
         Ok(id)

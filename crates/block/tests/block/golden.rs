@@ -106,7 +106,7 @@ fn check(dir: &Path, range: TimeRange) {
         assert_eq!(without_hints(actual), without_hints(naive(&inputs, &matchers, range)));
     }
     let series = select(&reader, &[], range).expect("select");
-    assert_eq!(series[0].chunks[0].spans_windows(), range == WEEK);
+    assert_eq!(series[0].chunks[0].view().spans_windows(), range == WEEK);
     assert_eq!(meta.files.contains_key("labels.parquet"), range == TWO_HOURS);
     let mut jobs = PageBuilder::default();
     run(reader.label_values("job", Vec::new(), &mut jobs)).expect("values");

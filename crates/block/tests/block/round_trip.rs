@@ -110,7 +110,7 @@ proptest! {
             prop_assert_eq!(
                 without_hints(actual), without_hints(expected), "{:?}", matchers);
             for s in select(&reader, &matchers, range).expect("select") {
-                prop_assert!(s.chunks.iter().all(|c| c.overlaps(&range)));
+                prop_assert!(s.chunks.iter().all(|c| c.view().overlaps(&range)));
             }
             let expected: Vec<Labels> = written.iter()
                 .filter(|i| matches(&i.labels, &matchers)).map(|i| i.labels.clone()).collect();

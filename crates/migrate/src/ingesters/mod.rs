@@ -112,7 +112,7 @@ impl Ingester {
             wait(&self.address, READ_TIMEOUT, client.select(request)).await?.into_inner();
         while let Some(frame) = self.next(&mut frames).await? {
             let part = read_frame(frame).map_err(|error| failed(&self.address, error))?;
-            part.series.into_iter().try_for_each(&mut visit)?;
+            part.batch.to_series().into_iter().try_for_each(&mut visit)?;
         }
         Ok(())
     }

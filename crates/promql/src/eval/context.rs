@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use smallvec::SmallVec;
 use varve_model::rollup::{Resolution, Resolutions, Windows};
-use varve_model::{Error, ErrorKind, Series};
+use varve_model::{Error, ErrorKind};
 
 use super::attempt::Restart;
 use super::common::{CommonResults, SideEffects};
@@ -23,7 +23,9 @@ use crate::classic::{self, Conversion};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
 use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
-use crate::source::{MemoryBudget, Rollups, SelectRequest, Selection, SeriesBatch, SeriesSource};
+use crate::source::{
+    MemoryBudget, Rollups, SelectRequest, Selection, SeriesBatch, SeriesSource, StoredSeries,
+};
 use crate::value::QueryStats;
 
 /// The resources that all attempts to evaluate a query share.
@@ -58,8 +60,6 @@ pub(crate) struct Context<'a> {
     limits: ReadLimits,
     /// The reads that several selectors share, keyed by the plan node of each selector.
     shared_reads: Arc<HashMap<NodeId, SharedRead>>,
-    /// The selectors whose series may arrive in any order.
-    pub(crate) unordered_selectors: Arc<HashSet<NodeId>>,
     /// Whether range functions buffer all of their output, so that series with equal labels can be
     /// merged.
     pub(crate) buffer_ranges: bool,
@@ -162,7 +162,6 @@ impl<'a> Context<'a> {
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
             limits: query.limits,
             shared_reads: Arc::new(shared_reads(plan)),
-            unordered_selectors: Arc::new(plan.unordered_selectors(&common_subexprs)),
             buffer_ranges,
             converts_histograms: plan.converts_histograms,
             restart: Arc::default(),
@@ -343,14 +342,7 @@ impl<'a> Context<'a> {
         }
         let reads =
             self.profile(node_id).map(|profile| Arc::clone(&profile.reads)).unwrap_or_default();
-        let in_any_order = uses == 1 && self.unordered_selectors.contains(&node_id);
-        SelectRequest {
-            selection,
-            budget: self.memory.budget_for(node_id),
-            reads,
-            uses,
-            in_any_order,
-        }
+        SelectRequest { selection, budget: self.memory.budget_for(node_id), reads, uses }
     }
 
     /// Returns the measured cost of a plan node, if the query enabled `analyze`.
@@ -374,19 +366,15 @@ impl<'a> Context<'a> {
 
     /// Records and returns the number of samples that a selector has read. A rollup window counts
     /// as one sample.
-    pub(crate) fn count_read(
-        &self,
-        node_id: NodeId,
-        series: &[Series],
-        windows: &[Windows],
-    ) -> u64 {
-        let samples = series.iter().map(Series::len).sum::<usize>()
-            + windows.iter().map(Windows::len).sum::<usize>();
+    #[inline]
+    pub(crate) fn count_read(&self, node_id: NodeId, series: &StoredSeries) -> u64 {
+        let windows = series.windows.as_deref().map_or(0, Windows::len);
+        let samples = (series.floats.len() + series.histograms.len() + windows) as u64;
         if let Some(profile) = self.profile(node_id) {
-            profile.count(series.len(), samples as u64);
-            profile.read(resolutions(series, windows));
+            profile.count(1, samples);
+            profile.read(resolutions(series));
         }
-        samples as u64
+        samples
     }
 
     /// Adds `counts` to the query statistics of the grid with index `scope`. Returns an error if
@@ -507,24 +495,20 @@ impl<'a> Context<'a> {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the resolutions of the data in the given series.
-fn resolutions(series: &[Series], windows: &[Windows]) -> Resolutions {
-    let mut all = Resolutions::default();
-    for (i, s) in series.iter().enumerate() {
-        let windows = windows.get(i).filter(|windows| !windows.is_empty());
-        let lengths = windows.map(|w| w.ranges.iter().map(|range| range.end - range.start));
-        let of = lengths.into_iter().flatten().filter_map(Resolution::from_ms);
-        all = of.fold(all, |all, resolution| all.union(resolution.into()));
-        let is_raw = |t: &i64| windows.is_none_or(|windows| windows.containing(*t).is_none());
-        if s.floats.times.iter().chain(&s.histograms.times).any(is_raw) {
-            all = all.union(Resolution::Raw.into());
-        }
-    }
-    all
+/// Returns the resolutions of the data in a series.
+fn resolutions(series: &StoredSeries) -> Resolutions {
+    let windows = series.windows.as_deref();
+    let ranges = windows.iter().flat_map(|windows| &windows.ranges);
+    let is_raw = |t: &i64| windows.is_none_or(|windows| windows.containing(*t).is_none());
+    let has_raw = series.floats.times.iter().chain(&series.histograms.times).any(is_raw);
+    ranges
+        .filter_map(|range| Resolution::from_ms(range.end - range.start))
+        .chain(has_raw.then_some(Resolution::Raw))
+        .fold(Resolutions::default(), |all, resolution| all.union(resolution.into()))
 }
 
 /// A read that is shared by several selectors.

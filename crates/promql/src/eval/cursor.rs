@@ -38,9 +38,48 @@ impl Cursor {
     }
 }
 
+/// Appends the number of `times` at or before each of `count` instants, which start at `first` and are
+/// `step` apart. `step` must not be negative.
+pub(crate) fn count_up_to(
+    times: &[i64],
+    (first, step): (i64, i64),
+    count: usize,
+    out: &mut Vec<u32>,
+) {
+    let (mut at, mut seen) = (first, times.partition_point(|t| *t <= first));
+    let start = out.len();
+    out.resize(start + count, seen as u32);
+    // The distance from the count two steps ago repeats even if the step is half of the scrape interval.
+    let (mut previous, mut stride) = (seen, 0);
+    for slot in out[start..].iter_mut().skip(1) {
+        at = at.saturating_add(step);
+        let mut next = previous + stride;
+        // This branch is predictable, so the CPU does not wait for one step before it starts the next.
+        if !matches!(times.get(next.wrapping_sub(1)..next + 1), Some(&[a, b]) if a <= at && at < b)
+        {
+            std::hint::cold_path();
+            next = seen + times[seen..].iter().take_while(|t| **t <= at).count();
+            stride = next - previous;
+        }
+        (previous, seen, *slot) = (seen, next, next as u32);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counts_are_exact_for_steps_around_the_scrape_interval() {
+        let times: Vec<i64> =
+            (0..60).filter(|i| !(20..29).contains(i)).map(|i| i * 30 + i % 7).collect();
+        for (first, step) in [(-100, 15), (3, 30), (0, 31), (500, 0), (7, 200), (5000, 1)] {
+            let mut counts = Vec::new();
+            count_up_to(&times, (first, step), 150, &mut counts);
+            let count = |i| times.iter().filter(|t| **t <= first + i * step).count() as u32;
+            assert_eq!(counts, (0..150).map(count).collect::<Vec<_>>(), "{first}, {step}");
+        }
+    }
 
     #[test]
     fn cursor_handles_irregular_times_and_steps() {

@@ -165,9 +165,10 @@ async fn average(
     let by = |op| combine_partials(speculative_ctx, node, (a, op), delegates);
     let (sums, counts) = join(by(AggregateOp::Sum), by(AggregateOp::Count)).await;
     let (Some(mut sums), Some(counts)) = (sums?, counts?) else { return Ok(None) };
-    let counts: HashMap<&Labels, &Row> = counts.rows.iter().map(|row| (&row.labels, row)).collect();
+    let counts: HashMap<&Labels, &Row> =
+        counts.rows.iter().map(|row| (&*row.labels, row)).collect();
     for row in &mut sums.rows {
-        let Some(count) = counts.get(&row.labels).filter(|_| !row.has_histograms()) else {
+        let Some(count) = counts.get(&*row.labels).filter(|_| !row.has_histograms()) else {
             return Ok(None);
         };
         let steps = row.floats.iter_mut().zip(&count.floats);

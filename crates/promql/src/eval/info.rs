@@ -127,7 +127,7 @@ async fn fetch(
         collect_batch(ctx, select::rows(ctx, &selector, &select, SampleProperty::FloatTime))
             .await?;
     if let Some(row) = batch.rows.iter().find(|r| r.has_histograms()) {
-        let message = format!("this should be an info metric, with float samples: {}", row.labels);
+        let message = format!("this should be an info metric, with float samples: {}", *row.labels);
         return Err(Error::execution(message));
     }
     Ok(batch)
@@ -187,7 +187,7 @@ impl<'a> InfoJoin<'a> {
                             let ms = (t * 1000.0).round();
                             let message = format!(
                                 "found duplicate series for info metric: existing {} @ {ms}, new {} @ {ms}",
-                                self.infos[j].labels, self.infos[*i].labels
+                                *self.infos[j].labels, *self.infos[*i].labels
                             );
                             return Err(Error::execution(message));
                         }
@@ -248,7 +248,7 @@ impl<'a> InfoJoin<'a> {
         }
         let mut added = Labels::empty().builder();
         for i in chosen {
-            for (name, value) in &self.infos[*i].labels {
+            for (name, value) in &*self.infos[*i].labels {
                 let requested = self.data.is_empty() || self.data.iter().any(|m| m.name() == name);
                 if is_metadata_label(name) || !requested {
                     continue;

@@ -14,6 +14,7 @@ mod context;
 mod cost;
 mod cursor;
 mod delegated;
+mod distinct;
 mod explain;
 pub(crate) mod exponential;
 pub(crate) mod functions;
@@ -23,6 +24,7 @@ mod info;
 pub(crate) mod inverse_hyperbolic;
 pub(crate) mod inverse_trig;
 mod kahan;
+mod keys;
 mod memory;
 pub(crate) mod number;
 mod omitted;
@@ -38,6 +40,7 @@ mod select;
 pub(crate) mod shard;
 mod smooth;
 mod stream;
+
 pub(crate) mod trig;
 mod workers;
 
@@ -107,15 +110,11 @@ pub(crate) async fn explain(
 
 /// Evaluates a vector node. The memory of the returned batches is attributed to the node.
 pub(crate) fn vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
-    let assign_memory = |mut batch: Batch| {
-        batch.guard.assign(node.id);
-        batch
-    };
     let batches = match ctx.common(node.id) {
         Some(common) => common::rows(ctx, node, common),
         None => deduplicated(ctx, node),
     };
-    let batches = shard::check_labels(ctx, node, batches).map_ok(assign_memory).boxed();
+    let batches = batches.map(move |batch| record_output(ctx, node, batch?)).boxed();
     let Some(profile) = ctx.profile(node.id) else { return batches };
     // Selectors and `info` record their series and samples when they read them.
     let counts_output = node.selector().is_none() && !matches!(node.op, Op::Info(_));
@@ -125,6 +124,43 @@ pub(crate) fn vector<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a
         }
     };
     profile.watch(batches).inspect_ok(count_batch).boxed()
+}
+
+/// Attributes a batch to the node that has produced it.
+fn record_output(ctx: &Context<'_>, node: &Node, mut batch: Batch) -> Result<Batch, Error> {
+    shard::check_labels(ctx, node, &batch)?;
+    batch.guard.assign(node.id);
+    Ok(batch)
+}
+
+/// Evaluates a vector node and calls `consume` with each batch, in order.
+///
+/// For a selector or range function, the thread that has decoded and evaluated a batch also consumes it.
+pub(crate) async fn for_each_batch(
+    ctx: &Context<'_>,
+    node: &Node,
+    consume: &mut (dyn FnMut(&Batch) -> Result<(), Error> + Send),
+) -> Result<(), Error> {
+    // These features replace or observe the stream of a node.
+    let needs_stream = ctx.can_delegate
+        || ctx.buffer_ranges
+        || ctx.common(node.id).is_some()
+        || ctx.profile(node.id).is_some()
+        || may_have_duplicates(node)
+        || node.grid.steps == 0;
+    let direct = |batch| consume(&record_output(ctx, node, batch)?).map(|()| None);
+    let mut errors = match &node.op {
+        Op::Select(s) if !needs_stream => {
+            select::evaluate(ctx, node, s, SampleProperty::Value, Box::new(direct))
+        }
+        Op::Range(call) if !needs_stream => range::evaluate(ctx, node, call, Box::new(direct)),
+        _ => {
+            return vector(ctx, node)
+                .try_for_each(|batch| std::future::ready(consume(&batch)))
+                .await;
+        }
+    };
+    errors.try_next().await.map(drop)
 }
 
 /// Evaluates a vector node, merging series with equal labels if duplicates are possible.

@@ -59,6 +59,7 @@ pub(crate) fn compare(op: BinaryOp, a: f64, b: f64) -> Option<bool> {
 }
 
 /// Applies an arithmetic operator. Returns `None` if `op` is not arithmetic.
+#[inline(always)]
 pub(crate) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
     Some(match op {
         BinaryOp::Add => a + b,

@@ -10,7 +10,7 @@ use varve_model::{Error, FloatSamples, HistogramSamples, Labels, Series};
 
 use super::context::Context;
 use super::range::{self, RangeSeries};
-use super::row::{Cell, Row, is_absent, without_name};
+use super::row::{Cell, Row, is_absent};
 use super::scalar::scalar;
 use super::stream::{DUPLICATE_LABELS, merge_series};
 use crate::ast::ValueType;
@@ -75,7 +75,7 @@ pub(crate) async fn value(
 /// Drops the metric names that are marked for removal, and merges rows with equal labels.
 fn drop_delayed_names(mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     for row in rows.iter_mut().filter(|r| r.drop_name) {
-        row.labels = without_name(&row.labels);
+        row.labels = row.labels.without_name();
     }
     merge_series(rows)
 }
@@ -86,7 +86,7 @@ fn sample(row: &Row, time_ms: i64) -> Option<InstantSample> {
         Cell::Float(v) => Value::Float(v),
         Cell::Histogram(h) => Value::Histogram(Arc::clone(h)),
     };
-    Some(InstantSample { labels: row.labels.clone(), time_ms, value })
+    Some(InstantSample { labels: Labels::clone(&row.labels), time_ms, value })
 }
 
 /// Converts a row to a series with one sample for each step that has a value.
@@ -107,11 +107,11 @@ pub(super) fn series(grid: Grid, row: Row) -> Series {
             histograms.push(grid.time(step), Arc::clone(h), 0);
         }
     }
-    Series { labels: row.labels, floats, histograms }
+    Series { labels: row.labels.into_text(), floats, histograms }
 }
 
 fn of_range(s: RangeSeries) -> Result<Series, Error> {
-    let labels = if s.drop_name { without_name(&s.labels) } else { s.labels };
+    let labels = if s.drop_name { s.labels.without_name() } else { s.labels }.into_text();
     let floats = FloatSamples { starts: Vec::new(), ..s.floats };
     let histograms = HistogramSamples { starts: Vec::new(), ..s.histograms };
     Ok(Series { labels, floats, histograms })

@@ -5,17 +5,21 @@
 //! real value, because selectors remove stale samples and arithmetic only produces quiet NaNs.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use fearless_simd::{Level, dispatch};
 use smallvec::SmallVec;
-use varve_model::{Error, Histogram, Labels, Series, is_metadata_label, is_stale, stale_nan};
+use varve_model::{Error, Histogram, Labels, Series, is_stale, stale_nan};
 
 use super::context::MemoryGuard;
 use crate::codec::{Codec, decode_steps, encode_steps, malformed};
 use crate::plan::Grid;
+use crate::source::SeriesLabels;
 
 /// Number of empty cells that are skipped at once, with SIMD instructions.
 const SKIPPED_CELLS: usize = 32;
+/// Number of cells from which choosing SIMD instructions at run time pays.
+const MIN_VECTORIZED_CELLS: usize = 8;
 
 /// The float values of a series, one per step.
 pub(crate) type Floats = SmallVec<[f64; 4]>;
@@ -33,12 +37,20 @@ pub(crate) fn is_absent(v: f64) -> bool {
     is_stale(v)
 }
 
+/// Runs a loop over `cells` cells with the widest SIMD instructions of the CPU. `work` must be
+/// `#[inline(always)]`.
+#[inline(always)]
+pub(crate) fn vectorized<R>(cells: usize, work: impl FnOnce() -> R) -> R {
+    static LEVEL: LazyLock<Level> = LazyLock::new(Level::new);
+    if cells < MIN_VECTORIZED_CELLS { work() } else { dispatch!(*LEVEL, _ => work()) }
+}
+
 /// The samples of one series at all evaluation steps.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
-    pub(crate) labels: Labels,
+    pub(crate) labels: SeriesLabels,
     /// The labels of the stored series that the row was derived from. Only set in shards.
-    pub(crate) origin: Option<Labels>,
+    pub(crate) origin: Option<SeriesLabels>,
     /// Whether the metric name is to be dropped at the end of the query.
     pub(crate) drop_name: bool,
     /// The float at each step. A step with a histogram or without a sample holds the `absent`
@@ -58,9 +70,10 @@ pub(crate) enum Cell<'a> {
 
 impl Row {
     /// Creates a row without samples.
-    pub(crate) fn empty(labels: Labels, steps: usize) -> Self {
+    #[inline]
+    pub(crate) fn empty(labels: impl Into<SeriesLabels>, steps: usize) -> Self {
         let floats = SmallVec::from_elem(absent(), steps);
-        Self { labels, origin: None, drop_name: false, floats, histograms: None }
+        Self { labels: labels.into(), origin: None, drop_name: false, floats, histograms: None }
     }
 
     /// Creates a row from the samples of a series that are at the steps of `grid`.
@@ -85,14 +98,14 @@ impl Row {
     }
 
     /// Returns the labels of the stored series if they are known, or else the row's own labels.
-    pub(crate) fn origin(&self) -> &Labels {
+    pub(crate) fn origin(&self) -> &SeriesLabels {
         self.origin.as_ref().unwrap_or(&self.labels)
     }
 
     /// Appends the encoding of the row to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        self.labels.encode(out);
-        self.origin.encode(out);
+        Codec::encode(&*self.labels, out);
+        self.origin.as_deref().cloned().encode(out);
         self.drop_name.encode(out);
         encode_steps(&self.floats, out);
         let histograms = self.histograms.as_deref().unwrap_or_default();
@@ -108,7 +121,8 @@ impl Row {
     /// Decodes a row with the given number of steps.
     pub(crate) fn decode(input: &mut &[u8], steps: usize) -> Result<Self, Error> {
         let mut row = Self::empty(Labels::decode(input)?, steps);
-        (row.origin, row.drop_name) = <(Option<Labels>, bool)>::decode(input)?;
+        let (origin, drop_name) = <(Option<Labels>, bool)>::decode(input)?;
+        (row.origin, row.drop_name) = (origin.map(SeriesLabels::from), drop_name);
         decode_steps(input, &mut row.floats)?;
         for _ in 0..usize::decode(input)? {
             let (step, h) = <(usize, Histogram)>::decode(input)?;
@@ -171,7 +185,15 @@ impl Row {
     }
 
     /// Returns the steps from the first float to the last float.
+    #[inline]
     pub(crate) fn float_steps(&self) -> Range<usize> {
+        match self.floats.first().zip(self.floats.last()) {
+            Some((first, last)) if !is_absent(*first) && !is_absent(*last) => 0..self.floats.len(),
+            _ => self.search_float_steps(),
+        }
+    }
+
+    fn search_float_steps(&self) -> Range<usize> {
         // The first comparison ends the search in a row that has a float at this end.
         let is_empty = |cells: &&[f64]| {
             let differences = cells.iter().map(|v| v.to_bits() ^ absent().to_bits());
@@ -193,7 +215,18 @@ impl Row {
 
     /// Returns the number of samples. A histogram counts as several, depending on its size.
     pub(crate) fn samples(&self) -> u64 {
-        let floats = self.floats.iter().filter(|v| !is_absent(**v)).count();
+        let cells = &self.floats[..];
+        let floats = vectorized(
+            cells.len(),
+            #[inline(always)]
+            || {
+                let mut count = 0;
+                for v in cells {
+                    count += usize::from(!is_absent(*v));
+                }
+                count
+            },
+        );
         let histograms: usize =
             self.histograms.iter().flat_map(|h| h.iter().flatten()).map(|h| h.memory() / 16).sum();
         (floats + histograms) as u64
@@ -214,16 +247,8 @@ impl Row {
                 before = Some(h);
             }
         }
-        let origin = self.origin.as_ref().map_or(0, Labels::memory);
+        let origin = self.origin.as_ref().map_or(0, SeriesLabels::memory);
         size_of::<Self>() + self.labels.memory() + origin + floats + histograms
-    }
-}
-
-/// Returns the labels without `__name__` and the other metric metadata labels.
-pub(crate) fn without_name(labels: &Labels) -> Labels {
-    match labels.iter().any(|(name, _)| is_metadata_label(name)) {
-        true => labels.filter(|name| !is_metadata_label(name)),
-        false => labels.clone(),
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use varve_model::{Counts as Buckets, Error, Histogram};
 
 use super::context::{Context, MemoryGuard};
-use super::row::{Row, is_absent};
+use super::row::{Row, is_absent, vectorized};
 use crate::plan::{Grid, Scope, ScopeId, ScopeKind};
 
 /// The sample counts for each step of one grid (a sequence of evaluation times).
@@ -47,17 +47,22 @@ impl Counts {
         Self { touched: vec![0; steps], read: vec![0; steps], series: 0 }
     }
 
-    /// Counts the samples in a selector's row. If `by_size` is false, a histogram counts as one
-    /// sample.
+    /// Counts the samples in a selector's row as `touched`. If `by_size` is false, a histogram
+    /// counts as one sample.
     pub(crate) fn row(&mut self, row: &Row, by_size: bool) {
         let steps = row.float_steps();
-        for counts in [&mut self.touched, &mut self.read] {
-            for (count, v) in counts[steps.clone()].iter_mut().zip(&row.floats[steps.clone()]) {
-                *count += u64::from(!is_absent(*v));
-            }
-            for (count, h) in counts.iter_mut().zip(row.histograms.iter().flatten()) {
-                *count += h.as_ref().map_or(0, |h| if by_size { size(h) } else { 1 });
-            }
+        let (touched, cells) = (&mut self.touched[steps.clone()], &row.floats[steps]);
+        vectorized(
+            cells.len(),
+            #[inline(always)]
+            || {
+                for (touched, v) in touched.iter_mut().zip(cells) {
+                    *touched += u64::from(!is_absent(*v));
+                }
+            },
+        );
+        for (step, h) in row.histograms.as_deref().unwrap_or_default().iter().enumerate() {
+            self.touched[step] += h.as_ref().map_or(0, |h| if by_size { size(h) } else { 1 });
         }
     }
 

@@ -6,19 +6,20 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
-use varve_model::{Histogram, Series, is_stale};
+use varve_model::{FloatSamples, Histogram, is_stale};
 
 use super::context::Context;
-use super::cursor::Cursor;
+use super::cursor::{Cursor, count_up_to};
 use super::histogram::{normalize_stored, stats};
 use super::omitted::{Estimator, Interpolation};
 use super::row::Row;
 use super::sample_stats;
-use super::stream::BatchStream;
+use super::stream::{BatchStream, Consumer, pass_on};
+
 use super::workers::map_parallel;
 use crate::annotations::Annotation;
 use crate::plan::{Grid, Node, Select};
-use crate::source::DecodedBatch;
+use crate::source::{SeriesBatch, StoredSeries};
 
 /// The property of the selected sample that a selector returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,17 @@ pub(crate) fn rows<'a>(
     select: &'a Select,
     take: SampleProperty,
 ) -> BatchStream<'a> {
+    evaluate(ctx, node, select, take, pass_on())
+}
+
+/// Evaluates a selector, and passes its batches to `consumer`.
+pub(super) fn evaluate<'a>(
+    ctx: &'a Context<'a>,
+    node: &'a Node,
+    select: &'a Select,
+    take: SampleProperty,
+    consumer: Consumer<'a>,
+) -> BatchStream<'a> {
     let grid = node.grid;
     if grid.steps == 0 {
         return futures::stream::empty().boxed();
@@ -54,49 +66,59 @@ pub(crate) fn rows<'a>(
         },
         sums_histograms: false,
     };
-    map_parallel(ctx, ctx.select(node.id, selection), move |batch| {
-        let DecodedBatch { series: all, mut windows, reserved: _charge } = batch.decode()?;
-        let _cells_guard = ctx.reserve_cells(all.len(), grid.steps)?;
-        let mut rows = Vec::with_capacity(all.len());
-        let mut counts = sample_stats::Counts {
-            series: all.len() as u64,
-            ..sample_stats::Counts::new(grid.steps)
-        };
-        ctx.count_read(node.id, &all, &windows);
-        for (i, mut series) in all.into_iter().enumerate() {
+    let work = move |batch: SeriesBatch| {
+        let mut reader = batch.into_reader()?;
+        let cells_guard = ctx.reserve_cells(reader.remaining(), grid.steps)?;
+        let mut rows = Vec::with_capacity(reader.remaining());
+        let mut counts = sample_stats::Counts::new(grid.steps);
+        let (mut buffer, mut ends) = (FloatSamples::default(), Vec::new());
+        while let Some(mut series) = reader.read(buffer)? {
             ctx.check()?;
-            let samples = (&mut series.floats, &mut series.histograms);
-            let splits = windows.get_mut(i).map(|windows| estimator.insert(ctx, samples, windows));
-            let splits = splits.transpose()?.unwrap_or_default();
-            if splits.is_approximate() {
-                let name = series.labels.metric_name();
-                ctx.annotate(Annotation::approximate(windows[i].resolution(), name, node.span));
+            ctx.count_read(node.id, &series);
+            counts.series += 1;
+            // The splits hold the reservation for the estimated samples.
+            let splits;
+            if let Some(windows) = &mut series.windows {
+                splits =
+                    estimator.insert(ctx, (&mut series.floats, &mut series.histograms), windows)?;
+                if splits.is_approximate() {
+                    let name = series.labels.metric_name();
+                    ctx.annotate(Annotation::approximate(windows.resolution(), name, node.span));
+                }
             }
             if select.stats_only {
                 series.histograms = stats(series.histograms, select.fetch(&grid));
             }
-            let series = &series;
-            if select.smoothed {
-                rows.push(super::smooth::row(ctx, node, select, series));
+            let has_only_floats = take == SampleProperty::Value && series.histograms.is_empty();
+            let row = if select.smoothed {
                 if ctx.counts_all_reads() {
-                    super::smooth::count(&mut counts, grid, select, series);
+                    super::smooth::count(&mut counts, grid, select, &series);
                 }
+                super::smooth::row(ctx, node, select, &series)
+            } else if has_only_floats && select.lookback > 0 {
+                let mut row = Row::empty(series.labels, grid.steps);
+                copy_floats(grid, select, &series.floats, &mut ends, &mut row.floats);
+                row
             } else {
-                let has_only_floats = take == SampleProperty::Value && series.histograms.is_empty();
-                let row = match has_only_floats && select.lookback > 0 {
-                    true => float_row(grid, select, series),
-                    false => row(grid, select, series, take),
-                };
+                row(grid, select, &series, take)
+            };
+            if !select.smoothed {
                 counts.row(&row, take == SampleProperty::Value);
-                rows.push(row);
             }
+            rows.push(row);
+            buffer = series.floats;
+        }
+        drop(cells_guard);
+        if !select.smoothed {
+            counts.read.clone_from(&counts.touched);
         }
         if ctx.shard.is_some() {
             rows.iter_mut().for_each(|row| row.origin = Some(row.labels.clone()));
         }
         ctx.count(node.scope, &counts)?;
         ctx.batch(rows)
-    })
+    };
+    map_parallel(ctx, ctx.select(node.id, selection), work, consumer)
 }
 
 /// Returns the timestamp and index of the newest sample at or before `at`.
@@ -105,24 +127,33 @@ fn newest(cursor: &mut Cursor, times: &[i64], at: i64) -> Option<(i64, usize)> {
     Some((times[newest], newest))
 }
 
-/// Builds the row for a series that contains only floats. Stale markers are copied unchanged,
-/// because a row uses the same marker for a step without a sample.
-fn float_row(grid: Grid, select: &Select, series: &Series) -> Row {
-    let (mut row, mut next) = (Row::empty(series.labels.clone(), grid.steps), Cursor::default());
-    let steps = select.steps_with(&grid, [&series.floats.times]);
-    for (cell, step) in row.floats[steps.clone()].iter_mut().zip(steps) {
-        let at = select.lookup.of(grid.time(step));
-        if let Some((t, i)) = newest(&mut next, &series.floats.times, at)
-            && t > at.saturating_sub(select.lookback)
+/// Fills the cells of a series that contains only floats. Stale markers are copied unchanged,
+/// because a row uses the same marker for a step without a sample. `ends` is a reusable buffer.
+#[inline(never)]
+fn copy_floats(
+    grid: Grid,
+    select: &Select,
+    floats: &FloatSamples,
+    ends: &mut Vec<u32>,
+    cells: &mut [f64],
+) {
+    let (times, values) = (&floats.times[..], &floats.values[..floats.times.len()]);
+    let steps = select.steps_with(&grid, [times]);
+    let (mut at, step) = select.lookup.progression(&grid, steps.start);
+    ends.clear();
+    count_up_to(times, (at, step), steps.len(), ends);
+    for (cell, end) in cells[steps].iter_mut().zip(&*ends) {
+        let newest = (*end as usize).wrapping_sub(1);
+        if times.get(newest).is_some_and(|t| (at.wrapping_sub(*t) as u64) < select.lookback as u64)
         {
-            *cell = series.floats.values[i];
+            *cell = values[newest];
         }
+        at = at.wrapping_add(step);
     }
-    row
 }
 
 /// Builds the row for a series that may contain floats and histograms.
-fn row(grid: Grid, select: &Select, series: &Series, take: SampleProperty) -> Row {
+fn row(grid: Grid, select: &Select, series: &StoredSeries, take: SampleProperty) -> Row {
     let mut row = Row::empty(series.labels.clone(), grid.steps);
     let (floats, histograms) = (&series.floats, &series.histograms);
     let (mut next_float, mut next_histogram) = (Cursor::default(), Cursor::default());

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{Histogram, ResetHint, Series, is_stale};
+use varve_model::{Histogram, ResetHint, is_stale};
 
 use super::context::Context;
 use super::histogram::interpolate::interpolate as interpolate_histogram;
@@ -16,9 +16,10 @@ use super::sample_stats::{self, Counts};
 use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::plan::{Grid, Node, Select};
+use crate::source::StoredSeries;
 
 /// Builds the row for one series by interpolating its value at each step.
-pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Series) -> Row {
+pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &StoredSeries) -> Row {
     let (grid, span) = (node.grid, node.span);
     let mut row = Row::empty(series.labels.clone(), grid.steps);
     let floats: Vec<(i64, f64)> = series
@@ -74,7 +75,7 @@ pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Seri
 
 /// Adds the samples around each step to the number of samples read, counting each sample once.
 /// Prometheus only counts them if the `query-cost` feature is enabled.
-pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &Series) {
+pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &StoredSeries) {
     let (floats, histograms) = (&series.floats, &series.histograms);
     let mut seen = i64::MIN;
     for step in 0..grid.steps {
@@ -95,7 +96,7 @@ pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &S
 fn histogram(
     ctx: &Context<'_>,
     span: Span,
-    series: &Series,
+    series: &StoredSeries,
     points: &[(i64, Arc<Histogram>)],
     at: i64,
 ) -> Option<Arc<Histogram>> {

@@ -6,10 +6,20 @@ use futures::stream::BoxStream;
 use varve_model::{Error, LabelMap};
 
 use super::context::Context;
+use super::distinct::are_distinct;
 use super::row::{Batch, Cell, Row};
 
 /// The stream of batches that make up one vector.
 pub(crate) type BatchStream<'a> = BoxStream<'a, Result<Batch, Error>>;
+
+/// A step that receives the batches of a selector or range function in order, while they are in the CPU
+/// cache. It returns a batch to pass it on to the stream.
+pub(crate) type Consumer<'a> = Box<dyn FnMut(Batch) -> Result<Option<Batch>, Error> + Send + 'a>;
+
+/// Returns the consumer that passes every batch on.
+pub(crate) fn pass_on<'a>() -> Consumer<'a> {
+    Box::new(|batch| Ok(Some(batch)))
+}
 
 /// The Prometheus error message for two series with the same labels in one vector.
 pub(crate) const DUPLICATE_LABELS: &str = "vector cannot contain metrics with the same labelset";
@@ -67,17 +77,15 @@ fn merge(
     rows: Vec<Row>,
     into: impl Fn(&mut Row, &Row) -> Result<(), Error>,
 ) -> Result<Vec<Row>, Error> {
-    let mut seen: LabelMap<usize> = LabelMap::default();
-    seen.reserve(rows.len());
-    if rows.iter().enumerate().all(|(i, r)| seen.insert(r.labels.clone(), i).is_none()) {
+    if are_distinct(rows.iter().map(|row| &row.labels)) {
         return Ok(rows);
     }
-    seen.clear();
+    let mut seen: LabelMap<usize> = LabelMap::default();
     let mut merged: Vec<Row> = Vec::with_capacity(rows.len());
     for row in rows {
-        match seen.get(&row.labels) {
+        match seen.get(&*row.labels) {
             None => {
-                seen.insert(row.labels.clone(), merged.len());
+                seen.insert(row.labels.clone().into_text(), merged.len());
                 merged.push(row);
             }
             Some(&i) => into(&mut merged[i], &row)?,

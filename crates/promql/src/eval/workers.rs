@@ -1,24 +1,23 @@
 //! Parallel processing of batches, on the query's own thread and on any idle threads of the
 //! engine's shared pool.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
-use varve_model::Error;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use rayon_core::{ThreadPool, ThreadPoolBuilder};
+use varve_model::Error;
 use varve_runtime::cpu;
 
-use super::context::Context;
+use super::context::{Context, locked};
 
 /// Number of batches per thread in one round. A round is a group of batches that are processed in
-/// parallel. The maximum size of a round is never less than `MIN_BATCHES`.
+/// parallel.
 ///
-/// Larger rounds reduce the time that threads wait for each other, but all results of a round are
+/// Larger rounds reduce the time that threads wait for each other, but all results of a round may be
 /// held in memory together.
-const BATCHES_PER_THREAD: usize = 4;
-const MIN_BATCHES: usize = 32;
+const BATCHES_PER_THREAD: usize = 8;
 
 /// The thread pool shared by all queries of an engine.
 #[derive(Debug)]
@@ -41,60 +40,78 @@ impl Workers {
     }
 }
 
-/// Applies `work` to each batch of a stream and returns the results in the same order. Batches that
-/// are ready at the same time are processed in parallel.
+/// Applies `work` to each batch of a stream. Batches that are ready at the same time are processed in parallel.
+///
+/// `then` receives the results in the order of the stream, usually on the thread that has just computed
+/// them. The returned stream has the results that `then` does not consume, and the first error of a round.
 pub(crate) fn map_parallel<'a, T: Send + 'a, R: Send + 'a>(
     ctx: &'a Context<'a>,
     batches: BoxStream<'a, Result<T, Error>>,
     work: impl Fn(T) -> Result<R, Error> + Send + Sync + 'a,
+    mut then: impl FnMut(R) -> Result<Option<R>, Error> + Send + 'a,
 ) -> BoxStream<'a, Result<R, Error>> {
     let workers = ctx.workers;
     let work = move |batch: Result<T, Error>| {
         ctx.check()?;
         work(batch?)
     };
-    if workers.threads == 1 {
-        return batches.map(work).boxed();
-    }
-    let rounds = batches.ready_chunks((workers.threads * BATCHES_PER_THREAD).max(MIN_BATCHES));
-    rounds.flat_map(move |round| stream::iter(run_parallel(workers, round, &work))).boxed()
+    let run = move |round| {
+        let mut results: Vec<Result<R, Error>> = Vec::new();
+        run_parallel(workers, round, &work, |result| {
+            if results.last().is_none_or(Result::is_ok) {
+                results.extend(result.and_then(&mut then).transpose());
+            }
+        });
+        stream::iter(results)
+    };
+    let round = if workers.threads == 1 { 1 } else { workers.threads * BATCHES_PER_THREAD };
+    batches.ready_chunks(round).flat_map(run).boxed()
 }
 
-/// Applies `work` to all items in parallel and returns the results in order.
+/// Applies `work` to all items in parallel, and passes the results to `consume` in order.
 fn run_parallel<T: Send, R: Send>(
     workers: &Workers,
     items: Vec<T>,
     work: &(impl Fn(T) -> R + Sync),
-) -> Vec<R> {
+    consume: impl FnMut(R) + Send,
+) {
     let threads = workers.threads.min(items.len());
     let Some(pool) = workers.pool.as_ref().filter(|_| threads > 1) else {
-        return items.into_iter().map(work).collect();
+        return items.into_iter().map(work).for_each(consume);
     };
-    let queue = Mutex::new(items.into_iter().enumerate());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let done = Mutex::new(Vec::new());
-    let take = || {
-        let mut own = Vec::new();
-        while let Some((index, item)) = next() {
-            own.push((index, work(item)));
+    let results: Vec<Mutex<Option<R>>> = items.iter().map(|_| Mutex::new(None)).collect();
+    let queue = Mutex::new(items.into_iter().zip(&results));
+    let next = || locked(&queue).next();
+    let consumer = Mutex::new((consume, 0));
+    // No thread waits for its turn. A result that is early is consumed together with an earlier one.
+    let consume_ready = || {
+        let Ok(mut consumer) = consumer.try_lock() else { return };
+        let (consume, consumed) = &mut *consumer;
+        while let Some(result) = results.get(*consumed).and_then(|slot| locked(slot).take()) {
+            consume(result);
+            *consumed += 1;
         }
-        done.lock().unwrap_or_else(PoisonError::into_inner).extend(own);
+    };
+    let take = || {
+        while let Some((item, slot)) = next() {
+            let result = work(item);
+            *locked(slot) = Some(result);
+            consume_ready();
+        }
     };
     let delegated = Mutex::new(Duration::ZERO);
     let help = || {
         let before = cpu::thread_time();
         take();
         let used = cpu::thread_time().saturating_sub(before);
-        *delegated.lock().unwrap_or_else(PoisonError::into_inner) += used;
+        *locked(&delegated) += used;
     };
     pool.in_place_scope(|scope| {
         (1..threads).for_each(|_| scope.spawn(|_| help()));
         take();
     });
-    cpu::add_delegated(delegated.into_inner().unwrap_or_else(PoisonError::into_inner));
-    let mut done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
-    done.sort_unstable_by_key(|(index, _)| *index);
-    done.into_iter().map(|(_, result)| result).collect()
+    cpu::add_delegated(*locked(&delegated));
+    consume_ready();
 }
 
 #[cfg(test)]
@@ -106,7 +123,8 @@ mod tests {
         for threads in [0, 1, 2, 3, 8] {
             let workers = Workers::new(threads);
             for items in [0, 1, 2, 50] {
-                let done = run_parallel(&workers, (0..items).collect(), &|i| i * 2);
+                let mut done = Vec::new();
+                run_parallel(&workers, (0..items).collect(), &|i| i * 2, |i| done.push(i));
                 assert_eq!(done, (0..items).map(|i| i * 2).collect::<Vec<_>>());
             }
         }
@@ -122,7 +140,7 @@ mod tests {
             while cpu::thread_time() - start < each {}
         };
         let (workers, before) = (Workers::new(2), cpu::thread_time());
-        run_parallel(&workers, vec![(), ()], &work);
+        run_parallel(&workers, vec![(), ()], &work, drop);
         assert!(cpu::thread_time() - before >= 2 * each);
     }
 
@@ -130,6 +148,6 @@ mod tests {
     #[should_panic(expected = "injected panic")]
     fn worker_panic_propagates_to_the_query() {
         let work = |i: usize| assert!(i < 40, "injected panic");
-        run_parallel(&Workers::new(3), (0..50).collect(), &work);
+        run_parallel(&Workers::new(3), (0..50).collect(), &work, drop);
     }
 }

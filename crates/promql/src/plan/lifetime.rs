@@ -31,6 +31,11 @@ impl RangeSource {
 }
 
 impl Lookup {
+    /// Returns the time at which step `first` reads data, and the distance between the following steps.
+    pub(crate) fn progression(&self, grid: &Grid, first: usize) -> (i64, i64) {
+        (self.of(grid.time(first)), if self.at.is_some() { 0 } else { grid.step })
+    }
+
     /// Returns the steps that overlap the period from the first to the last of `times`. Each step
     /// reads from `before` its time to `after` its time, inclusive.
     fn steps_near<const N: usize>(
@@ -42,6 +47,9 @@ impl Lookup {
         let first = times.iter().filter_map(|times| times.first()).min();
         let last = times.iter().filter_map(|times| times.last()).max();
         let Some((first, last)) = first.zip(last) else { return 0..0 };
+        if grid.steps == 1 {
+            return 0..1;
+        }
         let time = |step: usize| self.of(grid.time(step));
         let start = count_while(grid.steps, |step| time(step).saturating_add(after) < *first);
         let end = count_while(grid.steps, |step| time(step).saturating_sub(before) <= *last);
@@ -51,6 +59,12 @@ impl Lookup {
 
 /// Returns the number of leading steps that satisfy `predicate`. No later step may satisfy it.
 fn count_while(steps: usize, predicate: impl Fn(usize) -> bool) -> usize {
+    // Most series span the whole query.
+    if steps == 0 || !predicate(0) {
+        return 0;
+    } else if predicate(steps - 1) {
+        return steps;
+    }
     let (mut low, mut high) = (0, steps);
     while low < high {
         let middle = low.midpoint(high);

@@ -20,7 +20,6 @@ mod rollups;
 mod scope;
 mod shardable;
 mod time;
-mod unordered;
 
 pub(crate) use build::{changes_schema, plan};
 pub(crate) use common::{CommonId, Occurrence};

@@ -2,7 +2,10 @@
 //!
 //! Callers implement these traits, so the engine does not depend on storage or the network.
 
+mod batch;
 mod delegates;
+mod labels;
+mod ranked;
 mod rollups;
 mod shards;
 mod tails;
@@ -13,10 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use varve_model::rollup::{Resolutions, Windows};
-use varve_model::{Error, ErrorKind, Matcher, Series, TimeRange};
+use varve_model::rollup::Resolutions;
+use varve_model::{Error, ErrorKind, Matcher, TimeRange};
 
+pub use self::batch::{DecodedBatch, SeriesBatch, SeriesReader, StoredSeries};
 pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
+pub(crate) use self::labels::Rank;
+pub use self::labels::{SeriesLabels, SharedLabels};
+pub use self::ranked::{RankedLabels, Ranker};
 pub use self::rollups::{Ranges, Rollups};
 pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
 pub(crate) use self::tails::MAX_TAIL_MS;
@@ -57,8 +64,6 @@ pub struct SelectRequest {
     /// Number of selectors in the query, including this one, that request the same series and time
     /// range. A single read can serve all of them.
     pub uses: usize,
-    /// Whether the query result is independent of the order in which the series are returned.
-    pub in_any_order: bool,
 }
 
 /// Counters for the storage requests and bytes of one or more selects.
@@ -128,8 +133,7 @@ impl Estimate {
 ///
 /// A stream must return each series exactly once, with all of its samples in the range merged,
 /// deduplicated and ordered by time. Tie-breaking and the last digits of sums depend on the order
-/// of the series. A source must therefore use a consistent order unless the request sets
-/// `SelectRequest::in_any_order`. An error ends the stream.
+/// of the series. A source must therefore use a consistent order. An error ends the stream.
 ///
 /// For parts of the time range, a series may contain whole rollup windows (downsampled data)
 /// instead of raw samples. A source may return rollups outside the ranges that
@@ -171,44 +175,6 @@ pub trait SeriesSource: Send + Sync {
 
     /// Estimates the cost of a select without reading any samples.
     fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>>;
-}
-
-/// A batch of series that may still be encoded.
-///
-/// The engine decodes batches in parallel, each on the thread that evaluates it.
-pub struct SeriesBatch(Box<dyn FnOnce() -> Result<DecodedBatch, Error> + Send>);
-
-/// A decoded batch of series and its memory reservation.
-pub struct DecodedBatch {
-    /// The series. During a rollup window, a series contains only the few raw samples that the
-    /// rollup kept.
-    pub series: Vec<Series>,
-    /// The rollup windows of each series. Empty if all samples are raw.
-    pub windows: Vec<Windows>,
-    /// The memory reservation, which is released on drop.
-    pub reserved: Reservation,
-}
-
-impl SeriesBatch {
-    /// Creates a batch from series that are already decoded.
-    pub fn new(series: Vec<Series>, reserved: Reservation) -> Self {
-        Self::lazy(move || Ok(DecodedBatch { series, windows: Vec::new(), reserved }))
-    }
-
-    /// Creates a batch that is decoded on demand by `decode`.
-    ///
-    /// The function may run on any thread and must not block waiting for other work.
-    pub fn lazy(decode: impl FnOnce() -> Result<DecodedBatch, Error> + Send + 'static) -> Self {
-        Self(Box::new(decode))
-    }
-
-    /// Decodes the batch.
-    ///
-    /// # Errors
-    /// Returns an error if the data is corrupt or the memory budget is exceeded.
-    pub fn decode(self) -> Result<DecodedBatch, Error> {
-        (self.0)()
-    }
 }
 
 /// The memory budget of one query. Reservations also count toward the tenant and process budgets.

@@ -1,116 +1,111 @@
 //! The series that match one selector, collected from all sources (ingesters and store-gateways)
-//! and grouped by label set. Chunks are not copied or moved until they are decoded.
+//! and grouped by rank. Chunks stay in their column batches until they are decoded.
 
-mod numbers;
+mod reader;
 mod responses;
 mod rollups;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::future::FutureExt;
+use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use varve_block::{ChunkKind, EncodedChunk, EncodedSeries, merge::Merger};
-use varve_model::{Error, LabelRewriter, Labels, Series, TimeRange};
-use varve_promql::order::sorted;
-use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, SeriesBatch};
+use varve_block::merge::Merger;
+use varve_block::{ChunkBatch, ChunkKind};
+use varve_model::{Error, Lists, TimeRange};
+use varve_promql::source::{MemoryBudget, Reservation, SeriesBatch, SharedLabels};
 
-use self::numbers::{GroupedSeries, SeriesNumbering};
-pub(crate) use self::responses::{Parts, SelectResponses};
+pub(crate) use self::reader::ReadOptions;
+use self::reader::ResultReader;
+pub(crate) use self::responses::SelectResponses;
 pub(crate) use self::rollups::Extent;
-use self::rollups::RollupSeries;
+use self::rollups::{RollupSeries, distinct_labels};
+use crate::series_index::{Resolved, SeriesIndex};
 
-/// Number of series that are grouped before yielding to the runtime. A canceled read can stop only
-/// when it yields.
-const SERIES_PER_YIELD: usize = 1 << 12;
-/// Minimum number of encoded series at which a result is freed on a background thread.
-const BACKGROUND_DROP_THRESHOLD: usize = 1 << 10;
-/// Memory needed to assign one encoded series to its group, in bytes.
-const GROUPING_BYTES: usize = 64;
+/// Memory needed to assign one series of a source to its rank, in bytes.
+const GROUPING_BYTES: usize = 24;
 /// Approximate cost of decoding a histogram, relative to a float.
 const HISTOGRAM_WORK: usize = 16;
+/// Approximate cost of a row of the engine apart from its cells, relative to a cell.
+const ROW_WORK: usize = 32;
 /// Number of batches that a small result is split into, so that several threads can decode it.
 const TARGET_BATCHES: usize = 8;
 /// Minimum number of samples in a batch. A smaller batch is not worth another thread.
 const MIN_BATCH_SAMPLES: usize = 1 << 13;
 
-/// The order of the series in a select result.
-pub(crate) enum Order {
-    /// Sorted by labels. Some results depend on the order of series, such as `limitk`, ties and the
-    /// rounding of sums. Sorting makes these results reproducible, both within a query and across
-    /// queries.
-    Labels,
-    /// Sorted by the labels that the `LabelRewriter` returns. These labels replace the original
-    /// ones in the result.
-    Renamed(LabelRewriter),
-    /// Unsorted: the series stay in the order in which they arrived.
-    Any,
-}
+/// The position of a series in the responses: the index of its part, and its index in that part.
+type Location = (u32, u32);
 
-/// The encoded series that match one selector, grouped by label set, together with their memory
-/// reservations.
+/// The encoded series that match one selector in label order, with their memory reservations.
+///
+/// Some results depend on the order of series, such as `limitk`, ties and the rounding of sums. Label
+/// order makes these results reproducible.
 pub(crate) struct SelectResult {
-    raw: GroupedSeries<EncodedSeries>,
+    pub(crate) labels: SharedLabels,
+    batches: Vec<ChunkBatch>,
+    /// The locations in `batches`, by rank.
+    raw: Lists<Location>,
     /// The rollups of the same series, if any were read.
     rollups: Option<RollupSeries>,
-    labels: Vec<Labels>,
-    charges: Vec<Reservation>,
+    /// The cost of decoding each rank, as an equivalent number of floats. 0 if no source returned the series.
+    costs: Vec<u32>,
+    _charges: Vec<Reservation>,
     /// A pool of idle chunk mergers. Each merger caches decoded timestamps, which later batches can
     /// reuse.
     mergers: Mutex<Vec<Merger>>,
-    runtime: Handle,
-}
-
-impl Drop for SelectResult {
-    /// Frees a large result on a background thread, so that the query does not wait for its many
-    /// small allocations.
-    fn drop(&mut self) {
-        let many = self.raw.len() >= BACKGROUND_DROP_THRESHOLD || self.rollups.is_some();
-        let encoded = (std::mem::take(&mut self.raw), self.rollups.take());
-        let all = (encoded, std::mem::take(&mut self.labels), std::mem::take(&mut self.charges));
-        if many {
-            self.runtime.spawn_blocking(move || drop(all));
-        }
-    }
 }
 
 impl SelectResult {
-    /// Groups the responses by label set and sorts them by `order`. `extent` determines how rollup
-    /// windows at the ends of `range` are handled.
+    /// Groups the responses by label set. `extent` determines how rollup windows at the ends of
+    /// `range` are handled. `known` must be the index that the requests listed.
+    ///
+    /// Also returns the index for the next select, which is `known` unless the series have changed.
     pub(crate) async fn new(
         responses: SelectResponses,
-        range: TimeRange,
-        extent: Extent,
-        order: Order,
+        known: Arc<SeriesIndex>,
+        (range, extent): (TimeRange, Extent),
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<Self, Error> {
-        let SelectResponses { mut raw, rollups, resolutions, late, mut charges } = responses;
+    ) -> Result<(Self, Arc<SeriesIndex>), Error> {
+        let grouping = Reservation::new(budget, responses.series() as usize * GROUPING_BYTES)?;
+        let SelectResponses { raw: mut batches, rollups, resolutions, late, mut charges } =
+            responses;
+        charges.push(grouping);
         // Responses from blocks arrive in any order. Sort them by time now, so that the chunks of
         // most series are already in order when they are merged.
-        raw.sort_by_key(|part| Some(part.first()?.chunks.first()?.min_time));
-        let count =
-            raw.iter().map(Vec::len).sum::<usize>() + rollups.iter().map(Vec::len).sum::<usize>();
-        charges.push(Reservation::new(budget, count * GROUPING_BYTES)?);
-        let mut numbers = SeriesNumbering::default();
-        let raw_numbers = numbers.of(&raw).await?;
-        let rollup_numbers = numbers.of(&rollups).await?;
-        let mut labels: Vec<(Labels, u32)> = numbers.labels.into_iter().zip(0..).collect();
-        let count = labels.len();
-        if let Order::Renamed(name) = &order {
-            labels.iter_mut().for_each(|(labels, _)| *labels = name(labels));
-        }
-        if !matches!(order, Order::Any) {
-            labels = sorted(labels, |a, b| a.0.cmp(&b.0), yield_point).await?;
-        }
-        let (labels, order): (Vec<Labels>, Vec<u32>) = labels.into_iter().unzip();
-        let raw = GroupedSeries::new(raw, &raw_numbers, count).reordered(&order);
-        let rollups = (!rollups.is_empty()).then(|| {
-            let series = GroupedSeries::new(rollups, &rollup_numbers, count).reordered(&order);
-            RollupSeries::new(series, &resolutions, late, (range, extent))
+        batches.sort_by_key(|batch| {
+            batch.columns().chunks.items().first().map(|chunk| chunk.min_time)
         });
-        let (mergers, runtime) = (Mutex::default(), Handle::current());
-        Ok(Self { raw, rollups, labels, charges, mergers, runtime })
+        let (rollup_labels, mut rollup_ranks) = distinct_labels(&rollups).await?;
+        let Resolved { index, batches: ranks, others } =
+            known.resolve(&batches, &rollup_labels, budget).await?;
+        let reserved = Arc::new(Reservation::new(budget, index.labels.memory())?);
+        let labels = SharedLabels { ranked: Arc::clone(&index.labels), reserved };
+
+        let count = labels.ranked.count();
+        let mut costs = vec![0_u32; count];
+        let mut add_cost = |rank: u32, cost: usize| {
+            let total = &mut costs[rank as usize];
+            *total = total.saturating_add(u32::try_from(cost.max(1)).unwrap_or(u32::MAX));
+        };
+        for (batch, ranks) in batches.iter().zip(&ranks) {
+            for (chunks, rank) in batch.columns().chunks.iter().zip(ranks) {
+                add_cost(*rank, chunks.iter().map(|c| decode_cost(c.kind, c.count)).sum());
+            }
+        }
+        for (rollup, rank) in rollups.iter().flatten().zip(rollup_ranks.iter_mut().flatten()) {
+            *rank = others[*rank as usize];
+            add_cost(*rank, rollups::rollup_cost(rollup));
+        }
+        let rollups = (!rollups.is_empty()).then(|| {
+            RollupSeries::new(
+                (rollups, by_rank(count, &rollup_ranks)),
+                &resolutions,
+                late,
+                (range, extent),
+            )
+        });
+        let (raw, mergers) = (by_rank(count, &ranks), Mutex::default());
+        Ok((Self { labels, batches, raw, rollups, costs, _charges: charges, mergers }, index))
     }
 
     /// Returns whether the result has no rollups.
@@ -118,97 +113,63 @@ impl SelectResult {
         self.rollups.is_none()
     }
 
+    /// Returns the number of series.
+    pub(crate) fn series_count(&self) -> usize {
+        self.costs.iter().filter(|cost| **cost > 0).count()
+    }
+
     /// Splits the result into batches of at most roughly `limit` samples. Each batch is decoded by
     /// the thread that consumes it. A small result is split into smaller batches, so that several
     /// threads can work on it.
     ///
-    /// The engine allocates one cell per series and step, so a series counts as at least `steps`
-    /// samples.
+    /// The engine allocates one cell per series and step, and each of the `steps` cells counts as a sample.
     pub(crate) fn batches(
         self: Arc<Self>,
-        range: TimeRange,
         (limit, steps): (usize, usize),
-        budget: Arc<dyn MemoryBudget>,
-    ) -> impl Iterator<Item = SeriesBatch> + Send + use<> {
-        let all: usize = (0..self.labels.len()).map(|s| self.decode_cost(s).max(steps)).sum();
+        options: ReadOptions,
+    ) -> impl Iterator<Item = Result<SeriesBatch, Error>> + Send + use<> {
+        let work = move |cost: &u32| if *cost == 0 { 0 } else { *cost as usize + steps + ROW_WORK };
+        let all: usize = self.costs.iter().map(work).sum();
         let limit = (all / TARGET_BATCHES).max(MIN_BATCH_SAMPLES).min(limit);
         let mut next = 0;
         std::iter::from_fn(move || {
             let (first, mut samples) = (next, 0);
-            while samples < limit && next < self.labels.len() {
-                samples += self.decode_cost(next).max(steps);
+            while samples < limit && next < self.costs.len() {
+                samples += work(&self.costs[next]);
                 next += 1;
             }
-            let (gathered, budget, some) = (Arc::clone(&self), Arc::clone(&budget), first..next);
-            (!some.is_empty())
-                .then(|| SeriesBatch::lazy(move || gathered.decode(some, range, &budget)))
+            (samples > 0).then(|| self.batch(first..next, &options))
         })
     }
 
-    /// Returns the number of series.
-    pub(crate) fn series_count(&self) -> usize {
-        self.labels.len()
-    }
-
-    fn chunks(&self, series: usize) -> impl Iterator<Item = &EncodedChunk> + Clone {
-        self.raw.of(series).flat_map(|one| &one.chunks)
-    }
-
-    /// Returns the cost of decoding a series, as an equivalent number of float samples.
-    fn decode_cost(&self, series: usize) -> usize {
-        let rollups = self.rollups.as_ref().map_or(0, |rollups| rollups.decode_cost(series));
-        self.chunks(series).map(decode_cost).sum::<usize>() + rollups
-    }
-
-    /// Decodes the samples in `range` of the given series. Series without such samples are omitted.
-    fn decode(
-        &self,
-        some: Range<usize>,
-        range: TimeRange,
-        budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<DecodedBatch, Error> {
-        // Reserve before allocating: 16 bytes per sample, or 24 with start timestamps.
-        let count: usize =
-            some.clone().flat_map(|s| self.chunks(s)).map(|c| c.count as usize).sum();
-        let labels: usize = self.labels[some.clone()].iter().map(Labels::memory).sum();
-        let mut reserved = Reservation::new(budget, 24 * count + labels)?;
-        let mut merger = self.mergers.lock().pop().unwrap_or_default();
-        let mut out = Vec::with_capacity(some.len());
-        let mut windows = Vec::new();
-        for series in some {
-            let labels = &self.labels[series];
-            let mut samples = merger.merge(self.chunks(series), range)?;
-            let histograms = samples.1.memory();
-            if histograms > 0 {
-                reserved.grow(histograms)?;
-            }
-            let join = |all: &RollupSeries| {
-                all.join(series, labels, &mut samples, &mut merger, &mut reserved)
-            };
-            let series_rollup = self.rollups.as_ref().map(join).transpose()?;
-            let (floats, histograms) = samples;
-            let has_windows =
-                series_rollup.as_ref().is_some_and(|series_rollup| !series_rollup.is_empty());
-            if !floats.is_empty() || !histograms.is_empty() || has_windows {
-                out.push(Series { labels: labels.clone(), floats, histograms });
-                windows.extend(series_rollup);
-            }
-        }
-        self.mergers.lock().push(merger);
-        Ok(DecodedBatch { series: out, windows, reserved })
+    /// Returns a batch of the series with the given ranks. It omits series without samples in the range.
+    pub(crate) fn batch(
+        self: &Arc<Self>,
+        ranks: Range<usize>,
+        options: &ReadOptions,
+    ) -> Result<SeriesBatch, Error> {
+        ResultReader::new(Arc::clone(self), ranks, options).map(SeriesBatch::of_reader)
     }
 }
 
+/// Groups locations by rank. `ranks` has one list for each part.
+fn by_rank(count: usize, ranks: &[Vec<u32>]) -> Lists<Location> {
+    let parts = (0..).zip(ranks);
+    Lists::grouped(
+        count,
+        parts.flat_map(|(part, ranks)| (0..).zip(ranks).map(move |(at, rank)| (*rank, (part, at)))),
+    )
+}
+
 /// Yields to the runtime, so that a canceled read can stop.
-fn yield_point() -> impl Future<Output = Result<(), Error>> {
+pub(crate) fn yield_point() -> impl Future<Output = Result<(), Error>> {
     tokio::task::yield_now().map(Ok)
 }
 
 /// Returns the cost of decoding a chunk, as an equivalent number of float samples.
-fn decode_cost(chunk: &EncodedChunk) -> usize {
-    let count = chunk.count as usize;
-    match chunk.kind {
-        ChunkKind::Float | ChunkKind::Stream => count,
-        ChunkKind::Histogram => HISTOGRAM_WORK * count,
+fn decode_cost(kind: ChunkKind, count: u32) -> usize {
+    match kind {
+        ChunkKind::Float | ChunkKind::Stream => count as usize,
+        ChunkKind::Histogram => HISTOGRAM_WORK * count as usize,
     }
 }

@@ -1,7 +1,7 @@
 //! The undecoded responses of all sources (ingesters and store-gateways) to a request for the
 //! series that match a selector.
 
-use varve_block::{EncodedRollup, EncodedSeries};
+use varve_block::{ChunkBatch, EncodedRollup};
 use varve_model::{Error, ErrorKind};
 use varve_promql::source::Reservation;
 use varve_store_rpc::in_process::SelectPart;
@@ -9,16 +9,13 @@ use varve_store_rpc::in_process::SelectPart;
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;
 
-/// Lists of series, with one list for each response part (`SelectPart`) that a source sent.
-pub(crate) type Parts<T = EncodedSeries> = Vec<Vec<T>>;
-
 /// The responses of all sources to one or more selects, with their chunks still encoded.
 #[derive(Default)]
 pub(crate) struct SelectResponses {
     /// Series with raw samples.
-    pub(super) raw: Parts,
+    pub(crate) raw: Vec<ChunkBatch>,
     /// Series with rollups.
-    pub(crate) rollups: Parts<EncodedRollup>,
+    pub(crate) rollups: Vec<Vec<EncodedRollup>>,
     /// The resolution chosen for each time range.
     pub(super) resolutions: ResolutionPlan,
     /// The series with late samples, which arrived after the rollups were built. These series are
@@ -40,8 +37,10 @@ impl SelectResponses {
     }
 
     fn add(&mut self, (parts, charge): (Vec<SelectPart>, Reservation)) {
-        for SelectPart { series, rollups, .. } in parts {
-            self.raw.push(series);
+        for SelectPart { batch, rollups, .. } in parts {
+            if !batch.is_empty() {
+                self.raw.push(batch);
+            }
             if !rollups.is_empty() {
                 self.rollups.push(rollups);
             }
@@ -80,21 +79,22 @@ impl SelectResponses {
         Ok(())
     }
 
-    /// Returns the series with raw samples, in arrival order.
-    pub(crate) fn raw(&self) -> impl Iterator<Item = &EncodedSeries> {
-        self.raw.iter().flatten()
+    /// Returns the number of series that arrived without labels.
+    pub(crate) fn known_series(&self) -> u64 {
+        let sets = self.raw.iter().flat_map(|batch| &batch.columns().label_sets);
+        sets.filter(|set| set.is_none()).count() as u64
     }
 
     /// Returns the number of series received, before merging.
     pub(crate) fn series(&self) -> u64 {
-        let raw = self.raw.iter().map(Vec::len).sum::<usize>();
+        let raw = self.raw.iter().map(ChunkBatch::len).sum::<usize>();
         (raw + self.rollups.iter().map(Vec::len).sum::<usize>()) as u64
     }
 
     /// Returns the total size of the encoded sample values, in bytes.
     pub(crate) fn value_bytes(&self) -> u64 {
         let rollups = self.rollups.iter().flatten().flat_map(|s| &s.chunks);
-        let chunks = self.raw().flat_map(|s| &s.chunks).chain(rollups);
-        chunks.map(|c| c.values.len() as u64).sum()
+        let raw = self.raw.iter().map(|batch| batch.columns().data.len());
+        raw.chain(rollups.map(|c| c.values.len())).sum::<usize>() as u64
     }
 }

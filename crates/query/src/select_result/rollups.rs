@@ -3,16 +3,16 @@
 use varve_block::EncodedRollup;
 use varve_block::merge::Merger;
 use varve_model::rollup::{Resolution, Rollup, Windows};
-use varve_model::{Column, Error, FloatSamples, HistogramSamples, Labels, TimeRange, TimeRanges};
+use varve_model::{
+    Column, Error, FloatSamples, HistogramSamples, LabelMap, Labels, Lists, TimeRange, TimeRanges,
+};
 use varve_promql::source::Reservation;
 
-use super::decode_cost;
-use super::numbers::GroupedSeries;
+use super::reader::SAMPLE_BYTES;
+use super::{Location, decode_cost, yield_point};
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;
 
-/// Memory size of a sample with its start timestamp.
-const SAMPLE_BYTES: usize = 24;
 /// Memory size of a window with all columns.
 const WINDOW_BYTES: usize = 96;
 
@@ -30,7 +30,9 @@ pub(super) type Samples = (FloatSamples, HistogramSamples);
 
 /// The encoded rollups of all series in a select result.
 pub(super) struct RollupSeries {
-    series: GroupedSeries<EncodedRollup>,
+    parts: Vec<Vec<EncodedRollup>>,
+    /// The locations in `parts`, by rank.
+    locations: Lists<Location>,
     times: Vec<ResolutionTimes>,
     late: LateSeries,
 }
@@ -43,7 +45,7 @@ struct ResolutionTimes {
 
 impl RollupSeries {
     pub(super) fn new(
-        series: GroupedSeries<EncodedRollup>,
+        (parts, locations): (Vec<Vec<EncodedRollup>>, Lists<Location>),
         plan: &ResolutionPlan,
         late: LateSeries,
         (range, extent): (TimeRange, Extent),
@@ -59,13 +61,11 @@ impl RollupSeries {
             (!times.is_empty()).then_some(ResolutionTimes { resolution, times })
         };
         let times = Resolution::ALL.into_iter().filter_map(times_of).collect();
-        Self { series, times, late }
+        Self { parts, locations, times, late }
     }
 
-    /// Returns the cost of decoding a series, as an equivalent number of float samples.
-    pub(super) fn decode_cost(&self, series: usize) -> usize {
-        let all = self.series.of(series);
-        all.map(|one| one.chunks.iter().map(decode_cost).sum::<usize>() + window_count(one)).sum()
+    fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
+        self.locations.get(rank).iter().map(|(part, at)| &self.parts[*part as usize][*at as usize])
     }
 
     /// Decodes the rollups of a series and returns their windows.
@@ -74,15 +74,14 @@ impl RollupSeries {
     /// by the few samples that the rollups kept.
     pub(super) fn join(
         &self,
-        series: usize,
-        labels: &Labels,
+        rank: usize,
         raw: &mut Samples,
         merger: &mut Merger,
         reserved: &mut Reservation,
     ) -> Result<Windows, Error> {
-        if self.series.of(series).next().is_none() {
+        let Some(EncodedRollup { labels, .. }) = self.of(rank).next() else {
             return Ok(Windows::default());
-        }
+        };
         let raw_times = self.late.times_of(labels);
         let mut parts = Vec::new();
         for ResolutionTimes { resolution, times } in &self.times {
@@ -92,7 +91,7 @@ impl RollupSeries {
                 continue;
             };
             let hull = TimeRange::new(first.start, last.end);
-            for one in self.series.of(series).filter(|one| one.resolution == *resolution) {
+            for one in self.of(rank).filter(|one| one.resolution == *resolution) {
                 if remaining.is_some() && is_outside(one, times) {
                     continue;
                 }
@@ -124,6 +123,29 @@ impl RollupSeries {
 fn is_outside(rollup: &EncodedRollup, times: &TimeRanges) -> bool {
     let mut spans = rollup.chunks.iter().map(|c| TimeRange::between(c.min_time, c.max_time));
     rollup.needs.samples && !spans.any(|span| times.overlaps(span))
+}
+
+/// Returns the distinct label sets of the rollups, and for each part the index of each rollup's set.
+pub(super) async fn distinct_labels(
+    parts: &[Vec<EncodedRollup>],
+) -> Result<(Vec<&Labels>, Vec<Vec<u32>>), Error> {
+    let (mut distinct, mut indexes, mut sets) = (Vec::new(), Vec::new(), LabelMap::default());
+    for part in parts {
+        yield_point().await?;
+        let of_part = part.iter().map(|one| {
+            *sets.entry(one.labels.clone()).or_insert_with(|| {
+                distinct.push(&one.labels);
+                distinct.len() as u32 - 1
+            })
+        });
+        indexes.push(of_part.collect());
+    }
+    Ok((distinct, indexes))
+}
+
+/// Returns the cost of decoding a rollup, as an equivalent number of float samples.
+pub(super) fn rollup_cost(rollup: &EncodedRollup) -> usize {
+    rollup.chunks.iter().map(|c| decode_cost(c.kind, c.count)).sum::<usize>() + window_count(rollup)
 }
 
 /// Returns the samples that are in none of the windows.

@@ -17,8 +17,8 @@ mod server;
 mod sizing;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -79,7 +79,7 @@ impl ShardService {
             started: Instant::now(),
             timeout,
             placement: Placement::new((self.reader.queriers)()),
-            partitions: self.reader.topology().tenant_ranges(source.session.tenant.as_str()),
+            partitions: OnceLock::new(),
             stored_until: AtomicI64::new(i64::MIN),
             leaders: Mutex::default(),
             slots: Mutex::default(),
@@ -98,7 +98,7 @@ struct ShardedQuery {
     timeout: Duration,
     placement: Placement,
     /// The tenant's partitions at the start of the query. They affect only where shards run.
-    partitions: TenantRanges,
+    partitions: OnceLock<TenantRanges>,
     /// The timestamp of the newest sample in the query's blocks. Later samples are in heads.
     stored_until: AtomicI64,
     /// The leaders at the time when the query was planned.
@@ -109,6 +109,14 @@ struct ShardedQuery {
     request_bytes: Semaphore,
     /// The longest time that a successful shard has taken.
     slowest: Mutex<Option<Duration>>,
+}
+
+impl ShardedQuery {
+    /// Returns the tenant's partitions. Most queries are small and never need them.
+    fn partitions(&self) -> &TenantRanges {
+        let session = &self.source.session;
+        self.partitions.get_or_init(|| session.topology.tenant_ranges(session.tenant.as_str()))
+    }
 }
 
 /// The engine's handle to a [`ShardedQuery`].

@@ -94,7 +94,7 @@ impl ShardedQuery {
     /// Returns the leader of the partition that accepts the series with this hash, if it is known.
     fn leader_of(&self, hash: u64) -> Option<Address> {
         let topology = self.source.session.reader.topology();
-        let group = topology.group(self.partitions.partition_of(hash))?;
+        let group = topology.group(self.partitions().partition_of(hash))?;
         let leaders = Arc::clone(&self.leaders.lock());
         let leads = |(address, replicas): &&(Address, Vec<u64>)| {
             group.member_at(address).is_some_and(|id| replicas.is_empty() || replicas.contains(&id))

@@ -18,6 +18,7 @@ use super::config::MAX_SHARDS;
 use super::{ShardService, ShardedQuery};
 use crate::Session;
 use crate::select::with_start;
+use crate::series_cache::SeriesKey;
 use crate::source::SERIES_BYTES;
 
 /// Divisor applied to the query's memory limit to get the maximum size of a shard.
@@ -108,7 +109,7 @@ impl ShardedQuery {
     /// Returns the number of shards for `size` bytes. `block_ranges` is the number of combinations
     /// of hash range and day among the blocks to read.
     fn shards_for(&self, size: u64, block_ranges: usize) -> usize {
-        let partitions = self.partitions.count();
+        let partitions = self.partitions().count();
         let parallel = match self.placement.querier_count() {
             1 => 1,
             // A shard can read its head in process only if it does not span several partitions.
@@ -125,7 +126,15 @@ impl ShardedQuery {
             1 => target,
             _ => target / DISTRIBUTION_THRESHOLD_DIVISOR,
         };
-        if self.source.probe(requests, threshold).await? {
+        // A probe of a large select reads much data in vain, so a repeated query goes straight to the estimate.
+        let cache = &session.reader.series_cache;
+        let keys = || {
+            requests
+                .iter()
+                .map(|one| SeriesKey::new(&session.tenant, &one.selection, HashRange::ALL))
+        };
+        let was_large = !requests.is_empty() && keys().all(|key| cache.was_large(&key));
+        if !was_large && self.source.probe(requests, threshold).await? {
             return Ok(None);
         }
         let sample = session.restricted(HashRange::of(0, SAMPLE_BITS)).await;
@@ -133,6 +142,7 @@ impl ShardedQuery {
             requests.iter().map(|one| select_memory(&sample, &one.selection)).collect();
         let sampled = try_join_all(estimates).await?.into_iter().fold(0, u64::saturating_add);
         let size = sampled.saturating_mul(1 << SAMPLE_BITS);
+        keys().for_each(|key| cache.set_large(key, size >= threshold));
         Ok((size >= threshold).then_some(size))
     }
 }

@@ -20,7 +20,7 @@ pub(crate) use self::probe::SERIES_BYTES;
 use crate::Session;
 use crate::budget::Cap;
 use crate::select::Account;
-use crate::select_result::{Order, SelectResult};
+use crate::select_result::{ReadOptions, SelectResult};
 use crate::shared_reads::SharedRead;
 
 /// Divisor applied to the query's memory limit to get the memory limit of a prefetch. A prefetch
@@ -96,9 +96,9 @@ impl SessionSource {
         max_series: u64,
     ) -> impl Future<Output = ReadResult> + Send + use<> {
         let (session, selection) = (Arc::clone(&self.session), request.selection.clone());
-        let account = Account { budget, reads: Arc::clone(&request.reads), max_series };
-        let order = if request.in_any_order { Order::Any } else { Order::Labels };
-        async move { session.select_encoded(&selection, order, &account).await.map(Arc::new) }
+        let account =
+            Account { reads: Arc::clone(&request.reads), max_series, ..Account::new(budget) };
+        async move { session.select_encoded(&selection, account).await.map(Arc::new) }
     }
 
     /// Returns the read for a select, sharing it with other selects where possible.
@@ -156,8 +156,9 @@ impl SeriesSource for SessionSource {
             let SelectRequest { selection, budget, .. } = request;
             let steps = selection.rollups.ranges.iter().map(|ranges| ranges.count).max();
             let size = (limit, steps.unwrap_or(0));
-            let batches = gathered.await?.batches(selection.range, size, budget);
-            Ok::<_, Error>(stream::iter(batches.map(Ok)))
+            let options =
+                ReadOptions { range: selection.range, newest_only: selection.newest_only, budget };
+            Ok::<_, Error>(stream::iter(gathered.await?.batches(size, options)))
         };
         stream::once(read).try_flatten().boxed()
     }

@@ -16,7 +16,7 @@ use crate::budget::Cap;
 use crate::select::Account;
 
 /// Approximate memory that a select needs for a series with few samples, in bytes.
-pub(crate) const SERIES_BYTES: u64 = 700;
+pub(crate) const SERIES_BYTES: u64 = 400;
 /// Divisor applied to the query's memory limit to get the memory limit of all its probes.
 const PROBES_BUDGET_DIVISOR: u64 = 4;
 

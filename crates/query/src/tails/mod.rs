@@ -97,7 +97,7 @@ impl DenseTails {
             needed += read.rows();
             match reads.last_mut().map(|last| (last.union(&read), last)) {
                 Some((both, last)) if both.rows() <= MAX_READ_AMPLIFICATION * needed => {
-                    *last = both
+                    *last = both;
                 }
                 _ => {
                     needed = read.rows();

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{Status, async_trait};
 use ulid::Ulid;
+use varve_block::SourceId;
 use varve_block::{BlockEntry, BlockError, BlockReader, BlockSpec, BlockWriter, EncodedSeries};
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, paths};
@@ -18,6 +19,7 @@ use varve_runtime::{Clock, ManualClock};
 use varve_store_rpc::in_process::{
     InProcessLabels, InProcessSource, LabelsRequest, PartStream, SelectPart, SeriesStream,
 };
+use varve_store_rpc::known::KnownSeries;
 use varve_wire::{convert, v1};
 
 use crate::{Metrics, QueryConfig, Reader, Session};
@@ -147,7 +149,8 @@ impl InProcessLabels for FakeSource {
 
 #[async_trait]
 impl InProcessSource for FakeSource {
-    async fn select(&self, request: v1::SelectRequest) -> Result<PartStream, Status> {
+    async fn select(&self, mut request: v1::SelectRequest) -> Result<PartStream, Status> {
+        let known = KnownSeries::take(&mut request);
         let v1::SelectRequest { scope, matchers, hashes, .. } = request;
         let scope = scope.expect("the request has a scope");
         let (tenant, range) = convert::read_scope(Some(&scope)).expect("a valid scope");
@@ -155,14 +158,14 @@ impl InProcessSource for FakeSource {
         if !hashes.is_empty() {
             self.hashes.lock().push(hashes.clone());
         }
-        let mut part = SelectPart::default();
+        let (mut part, mut parts) = (SelectPart::default(), Vec::new());
         if scope.blocks.is_empty() {
             let matches = |s: &&Series| matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
             let encode = |s: &Series| {
                 let floats = within(s, range);
                 EncodedSeries::encode(s.labels.clone(), &floats, &Default::default())
             };
-            part.series.extend(self.head.lock().iter().filter(matches).map(encode));
+            part.batch = self.head.lock().iter().filter(matches).map(encode).collect();
         }
         let failed = |e: BlockError| varve_wire::status::status(e.kind(), e.to_string());
         for (i, entry) in scope.blocks.iter().enumerate() {
@@ -172,9 +175,12 @@ impl InProcessSource for FakeSource {
             let files = Arc::new(self.bucket.files(&tenant, &entry));
             let (reader, matchers) = (BlockReader::new(entry, files), matchers.clone());
             if is_raw {
-                let found = reader.select_by_hashes(matchers, times, hashes.clone().into());
+                let known = known.of(SourceId::of_block(reader.entry().id));
+                let found = reader.select_batches(matchers, times, hashes.clone().into(), known);
                 let found: Vec<_> = found.try_collect().await.map_err(failed)?;
-                part.series.extend(found.into_iter().flatten());
+                parts.extend(
+                    found.into_iter().map(|batch| SelectPart { batch, ..SelectPart::default() }),
+                );
             } else {
                 let needs = convert::read_needs(scope.needs);
                 let found = reader.select_rollups(matchers, range, needs);
@@ -182,7 +188,7 @@ impl InProcessSource for FakeSource {
                 part.rollups.extend(found.into_iter().flatten());
             }
         }
-        Ok(Box::pin(futures::stream::iter([Ok(part)])))
+        Ok(Box::pin(futures::stream::iter(parts.into_iter().chain([part]).map(Ok))))
     }
 }
 

@@ -28,6 +28,8 @@ pub enum MemoryUse {
     Queries,
     /// The cached results of range queries.
     ResultsCache,
+    /// The label sets that a querier remembers for recent selectors.
+    SeriesCache,
     /// The active alerts of a ruler.
     Alerts,
     /// The alerts in the queues of all Alertmanagers. The limit is [`FULL_ALERT_QUEUES`] times the
@@ -86,7 +88,7 @@ thread_local! {
 
 impl MemoryUse {
     /// All uses.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Series,
         Self::OpenSamples,
         Self::Appends,
@@ -97,6 +99,7 @@ impl MemoryUse {
         Self::Requests,
         Self::Queries,
         Self::ResultsCache,
+        Self::SeriesCache,
         Self::Alerts,
         Self::AlertQueues,
         Self::RuleOutput,
@@ -125,7 +128,8 @@ impl MemoryUse {
             Self::ReferenceCache => ("distributor.reference_cache_size",    6, Fixed,       WRITERS),
             Self::Requests       => ("server.max_inflight_request_bytes",   4, Progressing, QUERIERS),
             Self::Queries        => ("querier.reads.max_memory",           32, Borrowing,   QUERIERS),
-            Self::ResultsCache   => ("querier.results_cache_size",          2, Fixed,       QUERIERS),
+            Self::ResultsCache   => ("querier.results_cache_size",          1, Fixed,       QUERIERS),
+            Self::SeriesCache    => ("querier.reads.series_cache_size",     1, Fixed,       QUERIERS),
             Self::Alerts         => ("ruler.max_alert_memory",              2, Lending,     &["ruler"]),
             Self::AlertQueues    => ("ruler.max_alert_memory",              6, Lending,     &["ruler"]),
             Self::RuleOutput     => ("ruler.max_output_memory",             2, Lending,     &["ruler"]),

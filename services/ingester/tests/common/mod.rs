@@ -244,9 +244,8 @@ impl RunningIngester {
         let (mut released_at, mut content) = (None, Content::new());
         while let Some(frame) = frames.next().await {
             let part = read_frame(frame?).unwrap();
-            let before = released_at.replace(part.released_at);
-            assert!(before.is_none_or(|before| before == part.released_at));
-            for series in part.series {
+            released_at = released_at.max(Some(part.released_at));
+            for series in part.batch.to_series() {
                 let all = TimeRange::new(i64::MIN, i64::MAX);
                 let (FloatSamples { times, values, .. }, _) = series.decode(all).unwrap();
                 let name = series.labels.metric_name().to_owned();

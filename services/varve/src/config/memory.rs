@@ -28,6 +28,7 @@ impl Config {
             MemoryUse::Requests => self.server.max_inflight_request_bytes,
             MemoryUse::Queries => querier.reads.max_memory,
             MemoryUse::ResultsCache => querier.results_cache_size,
+            MemoryUse::SeriesCache => querier.reads.series_cache_size,
             MemoryUse::Alerts => self.ruler.max_alert_memory,
             MemoryUse::AlertQueues => {
                 ByteSize(FULL_ALERT_QUEUES.saturating_mul(self.ruler.max_alert_memory.0))

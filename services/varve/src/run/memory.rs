@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::process_memory::resident_bytes;
 
 /// The name and the gauge of each component, and the use whose setting limits the component.
-const COMPONENTS: [(&str, &str, MemoryUse); 12] = [
+const COMPONENTS: [(&str, &str, MemoryUse); 13] = [
     ("write_requests", "varve_distributor_inflight_bytes", MemoryUse::Writes),
     ("reference_cache", "varve_distributor_reference_cache_bytes", MemoryUse::ReferenceCache),
     ("appends", "varve_ingester_inflight_append_bytes", MemoryUse::Appends),
@@ -19,6 +19,7 @@ const COMPONENTS: [(&str, &str, MemoryUse); 12] = [
     ("head_reads", "varve_ingester_inflight_read_bytes", MemoryUse::HeadReads),
     ("queries", "varve_query_memory_bytes", MemoryUse::Queries),
     ("results_cache", "varve_querier_results_cache_bytes", MemoryUse::ResultsCache),
+    ("series_cache", "varve_query_series_cache_bytes", MemoryUse::SeriesCache),
     ("catalog_cache", "varve_catalog_leaf_cache_bytes", MemoryUse::CatalogCache),
     ("block_reads", "varve_store_gateway_inflight_bytes", MemoryUse::BlockReads),
     ("reader_cache", "varve_store_gateway_reader_cache_bytes", MemoryUse::ReaderCache),

@@ -3,19 +3,18 @@
 use std::future::ready;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{Error, LabelMap, Labels, is_metadata_label};
+use varve_model::{Error, Labels};
 
 use super::super::context::Context;
+use super::super::keys::{KeyNames, Keys};
 use super::super::row::Row;
 use crate::order::sorted;
 use crate::plan::Aggregation;
+use crate::source::SeriesLabels;
 
 /// The aggregation groups found so far.
 pub(super) struct Groups<'a> {
-    aggregation: &'a Aggregation,
-    index: LabelMap<usize>,
-    /// Reusable buffer for the encoded labels of the group being looked up.
-    key_buffer: Vec<u8>,
+    keys: Keys<'a>,
     groups: Vec<Group>,
 }
 
@@ -32,34 +31,32 @@ pub(super) struct Group {
 
 impl<'a> Groups<'a> {
     pub(super) fn new(aggregation: &'a Aggregation) -> Self {
-        Self { aggregation, index: LabelMap::default(), key_buffer: Vec::new(), groups: Vec::new() }
+        Self { keys: Keys::new(key_names(aggregation)), groups: Vec::new() }
     }
 
     /// Returns the index of a row's group, and whether the group was newly created.
     pub(super) fn of(&mut self, row: &Row) -> (usize, bool) {
         let histogram = row.histograms.as_ref().and_then(|h| h.iter().rposition(Option::is_some));
         let last = row.float_steps().next_back().max(histogram);
-        self.add(&row.labels, last, row.drop_name)
+        let key = self.keys.of(&row.labels);
+        self.add(key, last, row.drop_name)
     }
 
     /// Adds a group of a shard. Returns its index, and whether the group was newly created.
     pub(super) fn merge(&mut self, group: &Group) -> (usize, bool) {
-        self.add(&group.labels, group.last, group.drop_name)
+        let key = self.keys.of_text(&group.labels);
+        self.add(key, group.last, group.drop_name)
     }
 
-    fn add(&mut self, labels: &Labels, last: Option<usize>, drop_name: bool) -> (usize, bool) {
-        self.key_buffer.clear();
-        group_labels_into(self.aggregation, labels, &mut self.key_buffer);
+    fn add(&mut self, at: usize, last: Option<usize>, drop_name: bool) -> (usize, bool) {
         let next = self.groups.len();
-        let at = match self.index.get(self.key_buffer.as_slice()) {
-            Some(at) => *at,
-            None => {
-                let labels = group_labels(self.aggregation, labels);
-                self.index.insert(labels.clone(), next);
-                self.groups.push(Group { labels, last: None, drop_name: false });
-                next
-            }
-        };
+        if at == next {
+            self.groups.push(Group {
+                labels: self.keys.labels(at).clone(),
+                last: None,
+                drop_name: false,
+            });
+        }
         let group = &mut self.groups[at];
         if last >= group.last {
             group.drop_name = drop_name || last == group.last && group.drop_name;
@@ -89,13 +86,13 @@ impl<'a> Groups<'a> {
 /// If series arrive unordered, sorting the groups by these labels gives the order that sorted input
 /// would have produced.
 #[derive(Default)]
-pub(super) struct MinLabels(Vec<Labels>);
+pub(super) struct MinLabels(Vec<SeriesLabels>);
 
 impl MinLabels {
     /// Records a series of a group. `group` must be an existing index or the next unused one.
-    pub(super) fn record(&mut self, group: usize, series: &Labels) {
+    pub(super) fn record(&mut self, group: usize, series: &SeriesLabels) {
         match self.0.get_mut(group) {
-            Some(first) if *series < *first => first.clone_from(series),
+            Some(first) if series.compare(first).is_lt() => first.clone_from(series),
             Some(_) => {}
             None => self.0.push(series.clone()),
         }
@@ -103,30 +100,22 @@ impl MinLabels {
 
     /// Returns the smallest label set of each group.
     pub(super) fn into_labels(self) -> Vec<Labels> {
-        self.0
+        self.0.into_iter().map(SeriesLabels::into_text).collect()
     }
 
     /// Sorts the result rows by the smallest label set of their group.
     pub(super) async fn sort(self, ctx: &Context<'_>, rows: Vec<Row>) -> Result<Vec<Row>, Error> {
-        let rows: Vec<(Labels, Row)> = self.0.into_iter().zip(rows).collect();
-        let rows = sorted(rows, |a, b| a.0.cmp(&b.0), || ready(ctx.check())).await?;
+        let rows: Vec<_> = self.0.into_iter().zip(rows).collect();
+        let rows = sorted(rows, |a, b| a.0.compare(&b.0), || ready(ctx.check())).await?;
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 }
 
 /// Returns the labels of the group that a series belongs to.
 pub(super) fn group_labels(a: &Aggregation, labels: &Labels) -> Labels {
-    labels.filter(|name| is_grouping_label(a, name))
+    labels.filter(|name| key_names(a).contains(name))
 }
 
-/// Appends the encoded labels of a series' group to `out`.
-fn group_labels_into(a: &Aggregation, labels: &Labels, out: &mut Vec<u8>) {
-    if a.without || !a.grouping.is_empty() {
-        labels.filter_into(|name| is_grouping_label(a, name), out);
-    }
-}
-
-fn is_grouping_label(a: &Aggregation, name: &str) -> bool {
-    let named = a.grouping.binary_search_by(|g| g.as_str().cmp(name)).is_ok();
-    if a.without { !is_metadata_label(name) && !named } else { named }
+fn key_names(a: &Aggregation) -> KeyNames<'_> {
+    KeyNames { listed: &a.grouping, keeps_listed: !a.without }
 }

@@ -1,6 +1,7 @@
 //! Aggregation operators. Each series is assigned to its group once. Its samples at all steps are
 //! then added to the group's accumulator.
 
+mod columns;
 mod count_values;
 mod fold;
 mod groups;
@@ -10,8 +11,7 @@ mod quantile;
 mod select;
 mod sum;
 
-use futures::StreamExt;
-use varve_model::{Error, Labels};
+use varve_model::Error;
 
 use self::fold::{Fold, Folds};
 use self::groups::{Groups, MinLabels};
@@ -20,6 +20,7 @@ use super::context::{Context, MemoryGuard};
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
 use crate::plan::{Aggregation, Node};
+use crate::source::SeriesLabels;
 
 /// Evaluates the aggregation `a` with the operator `op`. The operator may differ from the one in
 /// the query: for example, a federated `avg` is evaluated as a `sum` and a `count`.
@@ -87,8 +88,7 @@ async fn fold<F: Fold>(
     a: &Aggregation,
     fold: &F,
 ) -> Result<Batch, Error> {
-    let mut all =
-        Accumulation::new(ctx, (node, a), fold, ctx.unordered_selectors.contains(&a.arg.id))?;
+    let mut all = Accumulation::new(ctx, (node, a), fold, false)?;
     all.add_input().await?;
     all.finish().await
 }
@@ -126,20 +126,17 @@ impl<'a, F: Fold> Accumulation<'a, F> {
 
     /// Evaluates the aggregated expression and adds its rows.
     async fn add_input(&mut self) -> Result<(), Error> {
-        let mut stream = super::vector(self.ctx, self.arg);
-        while let Some(batch) = stream.next().await {
-            let batch = batch?;
-            for row in &batch.rows {
-                let (group, is_new) = self.groups.of(row);
-                self.record(group, is_new, row.origin())?;
-                self.folds.add(group, row)?;
-            }
-        }
-        Ok(())
+        let (ctx, arg) = (self.ctx, self.arg);
+        let mut add = |row: &Row| {
+            let (group, is_new) = self.groups.of(row);
+            self.record(group, is_new, row.origin())?;
+            self.folds.add(group, row)
+        };
+        super::for_each_batch(ctx, arg, &mut |batch| batch.rows.iter().try_for_each(&mut add)).await
     }
 
     /// Records that a series belongs to a group, and reserves memory if the group is new.
-    fn record(&mut self, group: usize, is_new: bool, series: &Labels) -> Result<(), Error> {
+    fn record(&mut self, group: usize, is_new: bool, series: &SeriesLabels) -> Result<(), Error> {
         self.ctx.check()?;
         if is_new {
             let bytes = F::memory(self.node.grid.steps) + series.memory();

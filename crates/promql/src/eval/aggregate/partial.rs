@@ -96,7 +96,7 @@ async fn merge_groups<F: Mergeable>(
         for _ in 0..usize::decode(&mut input)? {
             let (group, first) = <(Group, Labels)>::decode(&mut input)?;
             let (index, is_new) = all.groups.merge(&group);
-            all.record(index, is_new, &first)?;
+            all.record(index, is_new, &first.into())?;
             if !fold.merge(all.folds.state(index), &mut input)? {
                 return Err(ctx.restart(Restart::Unsharded(None)));
             }
@@ -156,7 +156,7 @@ async fn select_in_stored_order(
     Batch { rows, guard }: Batch,
     keep: Keep,
 ) -> Result<Batch, Error> {
-    let order = |a: &Row, b: &Row| a.origin().cmp(b.origin());
+    let order = |a: &Row, b: &Row| a.origin().compare(b.origin());
     let rows = sorted(rows, order, || ready(ctx.check())).await?;
     select::select_from_rows(ctx, node, a, Batch { rows, guard }, keep).await
 }

@@ -129,7 +129,7 @@ fn choose(
 /// The selected samples, with rows in the order in which they were first selected.
 struct SelectedRows {
     order: Vec<usize>,
-    out: Vec<Option<Row>>,
+    out: Vec<Option<Box<Row>>>,
 }
 
 impl SelectedRows {
@@ -140,13 +140,13 @@ impl SelectedRows {
             let mut row = Row::empty(source.labels.clone(), source.floats.len());
             row.drop_name = source.drop_name;
             row.origin.clone_from(&source.origin);
-            row
+            Box::new(row)
         });
         row.set(step, source.cell(step));
     }
 
     fn into_rows(mut self) -> Vec<Row> {
-        self.order.iter().filter_map(|i| self.out[*i].take()).collect()
+        self.order.iter().filter_map(|i| self.out[*i].take()).map(|row| *row).collect()
     }
 }
 
@@ -194,15 +194,18 @@ fn best(
     step: usize,
     (k, keep): (usize, Keep),
 ) -> Vec<usize> {
-    if members.iter().any(|i| rows[*i].has_histogram(step)) {
-        let name = if top { "topk" } else { "bottomk" };
-        ctx.annotate(Annotation::histogram_ignored_in_aggregation(name, node.span));
-    }
-    let (mut best, mut entered) = (TopK::new(k, top), Vec::new());
-    for i in members.iter().filter(|i| !is_absent(rows[**i].floats[step])) {
-        if best.push(rows[*i].floats[step], *i) && keep == Keep::Candidates {
+    let (mut best, mut entered, mut has_histogram) = (TopK::new(k, top), Vec::new(), false);
+    for i in members {
+        let value = rows[*i].floats[step];
+        if is_absent(value) {
+            has_histogram |= rows[*i].has_histogram(step);
+        } else if best.push(value, *i) && keep == Keep::Candidates {
             entered.push(*i);
         }
+    }
+    if has_histogram {
+        let name = if top { "topk" } else { "bottomk" };
+        ctx.annotate(Annotation::histogram_ignored_in_aggregation(name, node.span));
     }
     match keep == Keep::Candidates && entered.len() <= k + MAX_DISPLACED {
         true => entered,

@@ -5,8 +5,9 @@ use std::marker::PhantomData;
 use varve_model::Error;
 
 use super::super::histogram::aggregate::Total as Histograms;
-use super::super::kahan::{Accumulator, Mean, Sum};
-use super::super::row::{Row, is_absent};
+use super::super::kahan::{Accumulator, Mean};
+use super::super::row::Row;
+use super::columns::{Accumulators, Sums};
 use super::fold::{Fold, Mergeable, Scope};
 use crate::annotations::Annotation;
 use crate::codec::Codec;
@@ -24,26 +25,27 @@ pub(super) struct Total<R> {
 }
 
 /// The `sum` aggregation.
-pub(super) const SUM: Total<Sum> = Total { mean: false, floats: PhantomData };
+pub(super) const SUM: Total<Sums> = Total { mean: false, floats: PhantomData };
 /// The `avg` aggregation.
-pub(super) const AVG: Total<Mean> = Total { mean: true, floats: PhantomData };
+pub(super) const AVG: Total<Vec<Option<Mean>>> = Total { mean: true, floats: PhantomData };
 
 /// The accumulators of one group, one per step.
 pub(super) struct State<R> {
-    floats: Vec<Option<R>>,
+    steps: usize,
+    floats: R,
     /// One accumulator per step. Only allocated once the group has a histogram.
     histograms: Option<Vec<Option<Box<Histograms>>>>,
 }
 
-impl<R: Accumulator> Fold for Total<R> {
+impl<R: Accumulators> Fold for Total<R> {
     type State = State<R>;
 
     fn start(&self, steps: usize) -> State<R> {
-        State { floats: vec![None; steps], histograms: None }
+        State { steps, floats: R::new(steps), histograms: None }
     }
 
     fn memory(steps: usize) -> usize {
-        steps * size_of::<Option<R>>()
+        steps * size_of::<Option<R::Item>>()
     }
 
     fn add(&self, scope: &Scope<'_>, state: &mut State<R>, row: &Row) -> Result<(), Error> {
@@ -54,18 +56,18 @@ impl<R: Accumulator> Fold for Total<R> {
         if is_shard && cells.iter().any(is_huge) {
             return Err(scope.ctx.restart(Restart::Unsharded(None)));
         }
-        let State { floats, histograms: totals } = state;
-        // Once a step has incompatible histograms, all further samples of that step are ignored.
-        let failed = |step: usize| {
-            let total = totals.as_ref().and_then(|totals| totals[step].as_ref());
-            total.is_some_and(|t| t.failed())
-        };
-        let present = steps.clone().zip(floats[steps].iter_mut().zip(cells));
-        for (step, (float, v)) in present.filter(|(_, (_, v))| !is_absent(**v)) {
-            match float {
-                Some(float) => float.add(*v),
-                None if failed(step) => {}
-                None => *float = Some(R::new(*v)),
+        let State { floats, histograms: totals, .. } = state;
+        match totals {
+            None => floats.add(steps.start, cells),
+            // Once a step has incompatible histograms, all further samples of that step are ignored.
+            Some(totals) => {
+                for (step, v) in steps.zip(cells) {
+                    if floats.get(step).is_some()
+                        || totals[step].as_ref().is_none_or(|t| !t.failed())
+                    {
+                        floats.add(step, &[*v]);
+                    }
+                }
             }
         }
         let Some(histograms) = &row.histograms else { return Ok(()) };
@@ -74,14 +76,14 @@ impl<R: Accumulator> Fold for Total<R> {
             totals.resize_with(scope.steps, || None);
             totals
         });
-        for ((total, float), h) in totals.iter_mut().zip(floats).zip(histograms.iter()) {
+        for (step, (total, h)) in totals.iter_mut().zip(histograms.iter()).enumerate() {
             let Some(h) = h else { continue };
             match total {
                 None => {
                     let mut new = Histograms::new(h, self.mean);
                     // Histograms are not summed if the step already has a float. A shard sums them
                     // anyway, because they may precede the float in the order of all series.
-                    if float.is_some() && !is_shard {
+                    if floats.get(step).is_some() && !is_shard {
                         new.fail();
                     }
                     *total = Some(Box::new(new));
@@ -102,12 +104,12 @@ impl<R: Accumulator> Fold for Total<R> {
 
     fn finish(&self, scope: &Scope<'_>, state: State<R>, row: &mut Row) -> Result<(), Error> {
         let mut histograms = state.histograms.unwrap_or_default().into_iter();
-        for (step, float) in state.floats.into_iter().enumerate() {
+        for step in 0..state.steps {
             let total = histograms.next().flatten();
             if let Some(total) = &total {
                 total.annotate_reconciled(&|a| scope.ctx.annotate(a), scope.span);
             }
-            match (float, total) {
+            match (state.floats.get(step), total) {
                 (Some(_), Some(_)) => {
                     let text = Annotation::mixed_floats_histograms_aggregation(scope.span);
                     scope.ctx.annotate(text);
@@ -127,21 +129,29 @@ impl<R: Accumulator> Fold for Total<R> {
     }
 }
 
-impl<R: Accumulator> Mergeable for Total<R> {
+impl<R: Accumulators> Mergeable for Total<R> {
     fn encode(&self, state: State<R>, out: &mut Vec<u8>) {
-        (state.floats, state.histograms).encode(out);
+        let floats: Vec<_> = (0..state.steps).map(|step| state.floats.get(step)).collect();
+        (floats, state.histograms).encode(out);
     }
 
     fn merge(&self, state: &mut State<R>, input: &mut &[u8]) -> Result<bool, Error> {
-        let (floats, histograms) = Codec::decode(input)?;
-        let other: State<R> = State { floats, histograms };
-        merge_steps(&mut state.floats, other.floats, R::merge);
-        if let Some(histograms) = other.histograms {
+        let (floats, histograms): (Vec<Option<R::Item>>, Option<Vec<_>>) = Codec::decode(input)?;
+        for (step, other) in (0..state.steps).zip(floats) {
+            let (Some(other), mut merged) = (other, state.floats.get(step)) else { continue };
+            merged.iter_mut().for_each(|merged| merged.merge(other));
+            state.floats.set(step, merged.unwrap_or(other));
+        }
+        if let Some(histograms) = histograms {
             let totals = state.histograms.get_or_insert_default();
-            totals.resize_with(state.floats.len(), || None);
+            totals.resize_with(state.steps, || None);
             merge_steps(totals, histograms, |total, other| total.merge(&other));
         }
-        let mut steps = state.histograms.iter().flatten().zip(&state.floats);
+        let mut steps = state
+            .histograms
+            .iter()
+            .flatten()
+            .zip((0..state.steps).map(|step| state.floats.get(step)));
         Ok(steps.all(|(total, float)| {
             total.as_ref().is_none_or(|total| !total.depends_on_order(float.is_some()))
         }))

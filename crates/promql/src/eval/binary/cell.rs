@@ -8,7 +8,7 @@ use crate::annotations::{Annotation, HistogramOperation};
 use crate::ast::{BinaryOp, Span};
 use crate::eval::histogram::{self, binary as histograms};
 use crate::eval::number;
-use crate::eval::row::Cell;
+use crate::eval::row::{Cell, absent, is_absent, vectorized};
 
 /// The value produced by an operator.
 #[derive(Clone, Debug)]
@@ -100,4 +100,33 @@ pub(super) fn apply(op: BinaryOp, lhs: Cell<'_>, rhs: Cell<'_>) -> OpResult {
             OpResult { outcome: None, keep: false, note: None }
         }
     }
+}
+
+/// Returns whether [`apply_floats`] supports the operator.
+pub(super) fn is_plain(op: BinaryOp) -> bool {
+    matches!(op, BinaryOp::Add | BinaryOp::Sub | BinaryOp::Mul | BinaryOp::Div)
+}
+
+/// Applies an operator to the floats of all steps. `cells` holds the left operands, or the right
+/// operands if `swapped` is set, and receives the results.
+pub(super) fn apply_floats(op: BinaryOp, swapped: bool, cells: &mut [f64], others: &[f64]) {
+    #[inline(always)]
+    fn run(op: BinaryOp, swapped: bool, cells: &mut [f64], others: &[f64]) {
+        for (cell, other) in cells.iter_mut().zip(others) {
+            let (a, b) = if swapped { (*other, *cell) } else { (*cell, *other) };
+            let result = number::arithmetic(op, a, b).filter(|_| !is_absent(a) & !is_absent(b));
+            *cell = result.unwrap_or_else(absent);
+        }
+    }
+    // Each constant operator gets its own vectorized loop.
+    vectorized(
+        cells.len(),
+        #[inline(always)]
+        || match op {
+            BinaryOp::Add => run(BinaryOp::Add, swapped, cells, others),
+            BinaryOp::Sub => run(BinaryOp::Sub, swapped, cells, others),
+            BinaryOp::Mul => run(BinaryOp::Mul, swapped, cells, others),
+            _ => run(BinaryOp::Div, swapped, cells, others),
+        },
+    );
 }

@@ -9,12 +9,13 @@ mod set;
 mod vectors;
 
 use futures::{StreamExt, TryStreamExt};
-use varve_model::{Error, Labels, is_metadata_label};
+use varve_model::{Error, Labels};
 
 pub(crate) use self::cell::Note;
-use self::cell::{Outcome, apply};
+use self::cell::{Outcome, apply, apply_floats, is_plain};
 use super::context::Context;
 use super::functions::map::{drop_name, unique};
+use super::keys::KeyNames;
 use super::row::{Batch, Cell};
 use super::scalar::{Scalars, scalar, scalars_after};
 use super::stream::{BatchStream, collect_batch, merge_duplicates};
@@ -55,6 +56,13 @@ fn apply_scalar(
 ) -> Result<Batch, Error> {
     for row in &mut batch.rows {
         ctx.check()?;
+        if drops_name(b) {
+            drop_name(ctx, row);
+        }
+        if is_plain(b.op) && row.histograms.is_none() {
+            apply_floats(b.op, b.swapped, &mut row.floats, scalars.values());
+            continue;
+        }
         for step in 0..row.floats.len() {
             let cell = row.cell(step);
             let s = Cell::Float(scalars.at(step));
@@ -79,9 +87,6 @@ fn apply_scalar(
                 Some(Outcome::Float(v)) => row.floats[step] = v,
                 Some(Outcome::Histogram(h)) => row.set_histogram(step, h),
             }
-        }
-        if drops_name(b) {
-            drop_name(ctx, row);
         }
     }
     batch.rows.retain(|r| !r.is_empty());
@@ -140,21 +145,21 @@ pub(super) fn apply_vectors(
     ctx: &Context<'_>,
     node: &Node,
     b: &VectorBinary,
-    lhs: Batch,
-    rhs: Batch,
+    mut lhs: Batch,
+    mut rhs: Batch,
 ) -> Result<Batch, Error> {
     let rows = match b.op.is_set() {
         true => set::combine(ctx, node.grid, b, lhs.rows, rhs.rows)?,
-        false => vectors::combine(ctx, node, b, &lhs.rows, &rhs.rows)?,
+        false => vectors::combine(ctx, node, b, &mut lhs.rows, &mut rhs.rows)?,
     };
     ctx.batch(rows)
 }
 
 /// Returns the labels that a series is matched on.
 pub(super) fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
-    let named = |name: &str| matching.labels.iter().any(|l| l == name);
-    match matching.on {
-        true => labels.filter(named),
-        false => labels.filter(|name| !is_metadata_label(name) && !named(name)),
-    }
+    labels.filter(|name| key_names(matching).contains(name))
+}
+
+fn key_names(matching: &VectorMatching) -> KeyNames<'_> {
+    KeyNames { listed: &matching.labels, keeps_listed: matching.on }
 }

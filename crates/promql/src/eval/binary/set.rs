@@ -1,34 +1,14 @@
 //! The set operators `and`, `or` and `unless`.
 
-use varve_model::{Error, LabelMap};
+use varve_model::Error;
 
-use super::signature;
+use super::key_names;
 use crate::ast::BinaryOp;
 use crate::eval::context::Context;
+use crate::eval::keys::Keys;
 use crate::eval::row::Row;
 use crate::eval::stream::merge_duplicates;
 use crate::plan::{Grid, VectorBinary};
-
-/// For each matching label set, the steps at which an operand has a sample.
-type Presence = LabelMap<Vec<bool>>;
-
-fn presence(
-    ctx: &Context<'_>,
-    rows: &[Row],
-    b: &VectorBinary,
-    steps: usize,
-) -> Result<Presence, Error> {
-    let mut all = Presence::default();
-    for row in rows {
-        ctx.check()?;
-        let steps_of =
-            all.entry(signature(&row.labels, &b.matching)).or_insert_with(|| vec![false; steps]);
-        for (step, present) in steps_of.iter_mut().enumerate() {
-            *present |= row.has(step);
-        }
-    }
-    Ok(all)
-}
 
 /// Keeps only the samples that have a match in `other`, or only those without one if `keep_matched`
 /// is false.
@@ -36,12 +16,25 @@ fn filter(
     ctx: &Context<'_>,
     rows: &mut Vec<Row>,
     b: &VectorBinary,
-    other: &Presence,
+    other: &[Row],
     keep_matched: bool,
 ) -> Result<(), Error> {
+    let mut keys = Keys::new(key_names(&b.matching));
+    // For each key, the steps at which `other` has a sample.
+    let mut presence: Vec<Vec<bool>> = Vec::new();
+    for row in other {
+        ctx.check()?;
+        let key = keys.of(&row.labels);
+        if key == presence.len() {
+            presence.push(vec![false; row.floats.len()]);
+        }
+        for (step, present) in presence[key].iter_mut().enumerate() {
+            *present |= row.has(step);
+        }
+    }
     for row in rows.iter_mut() {
         ctx.check()?;
-        let partner = other.get(&signature(&row.labels, &b.matching));
+        let partner = keys.find(&row.labels).map(|key| &presence[key]);
         for step in 0..row.floats.len() {
             if partner.is_some_and(|p| p[step]) != keep_matched {
                 row.clear(step);
@@ -62,12 +55,11 @@ pub(super) fn combine(
 ) -> Result<Vec<Row>, Error> {
     ctx.check()?;
     let _cells_guard = ctx.reserve_cells(lhs.len() + rhs.len(), grid.steps.div_ceil(8))?;
-    let presence = |rows: &[Row]| presence(ctx, rows, b, grid.steps);
     match b.op {
-        BinaryOp::And => filter(ctx, &mut lhs, b, &presence(&rhs)?, true)?,
-        BinaryOp::Unless => filter(ctx, &mut lhs, b, &presence(&rhs)?, false)?,
+        BinaryOp::And => filter(ctx, &mut lhs, b, &rhs, true)?,
+        BinaryOp::Unless => filter(ctx, &mut lhs, b, &rhs, false)?,
         _ => {
-            filter(ctx, &mut rhs, b, &presence(&lhs)?, false)?;
+            filter(ctx, &mut rhs, b, &lhs, false)?;
             lhs.append(&mut rhs);
             // With delayed name removal, an instant vector is checked for duplicates at the end of
             // the query.

@@ -4,19 +4,22 @@
 //! in Prometheus' promql/engine.go. Prometheus evaluates step by step, so the error at the earliest
 //! step is returned.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 
 use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 
-use super::cell::{Note, Outcome, apply};
-use super::signature;
+use super::cell::{Note, Outcome, apply, apply_floats, is_plain};
+use super::key_names;
 use crate::ast::Cardinality;
 use crate::eval::added_labels::AddedLabels;
 use crate::eval::attempt::Restart;
 use crate::eval::context::Context;
-use crate::eval::row::{Cell, Row};
+use crate::eval::distinct::are_distinct;
+use crate::eval::keys::Keys;
+use crate::eval::row::{Cell, Row, absent};
 use crate::eval::stream::merge_duplicates;
 use crate::plan::{Node, VectorBinary, changes_schema};
+use crate::source::{Rank, SeriesLabels};
 
 const NOT_EXPLICIT_ERROR: &str =
     "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)";
@@ -35,12 +38,12 @@ struct Group {
 struct Pair {
     many: Option<usize>,
     one: Option<usize>,
-    labels: Labels,
+    labels: SeriesLabels,
 }
 
 struct VectorJoin<'a> {
     b: &'a VectorBinary,
-    many: &'a [Row],
+    many: &'a mut [Row],
     one: &'a [Row],
     /// Whether the "many" side is the right operand.
     swapped: bool,
@@ -63,13 +66,14 @@ struct VectorJoin<'a> {
     added: AddedLabels,
 }
 
-/// Applies an operator to two vectors and returns the resulting rows.
+/// Applies an operator to two vectors and returns the resulting rows. These may take the cells
+/// of the operands.
 pub(super) fn combine(
     ctx: &Context<'_>,
     node: &Node,
     b: &VectorBinary,
-    lhs: &[Row],
-    rhs: &[Row],
+    lhs: &mut [Row],
+    rhs: &mut [Row],
 ) -> Result<Vec<Row>, Error> {
     let steps = node.grid.steps;
     let swapped = b.matching.card == Cardinality::OneToMany;
@@ -83,20 +87,21 @@ pub(super) fn combine(
         true => any(many, s) || any(one, s),
         false => any(many, s) && any(one, s),
     });
+    let (active, mut rows) = (active.collect(), Vec::with_capacity(many.len()));
     let mut combine = VectorJoin {
         added: AddedLabels::new(ctx)?,
+
         b,
         many,
         one,
         swapped,
         fill_many,
         fill_one,
-        active: active.collect(),
+        active,
         failure: None,
         notes: vec![None; steps],
         drop_name: b.return_bool && !ctx.options.delayed_name_removal,
     };
-    let mut rows = Vec::with_capacity(many.len());
     for (matched, group) in combine.groups() {
         combine.group(ctx, &matched, &group, &mut rows)?;
     }
@@ -120,14 +125,14 @@ pub(super) fn combine(
 impl VectorJoin<'_> {
     /// Returns the match groups, ordered by their first series.
     fn groups(&self) -> Vec<(Labels, Group)> {
-        let mut index: LabelMap<usize> = LabelMap::default();
+        let mut keys = Keys::new(key_names(&self.b.matching));
         let mut groups: Vec<(Labels, Group)> = Vec::new();
-        let mut at = |labels: &Labels, groups: &mut Vec<(Labels, Group)>| {
-            let signature = signature(labels, &self.b.matching);
-            *index.entry(signature.clone()).or_insert_with(|| {
-                groups.push((signature, Group::default()));
-                groups.len() - 1
-            })
+        let mut at = |labels: &SeriesLabels, groups: &mut Vec<(Labels, Group)>| {
+            let key = keys.of(labels);
+            if key == groups.len() {
+                groups.push((keys.labels(key).clone(), Group::default()));
+            }
+            key
         };
         for (i, row) in self.many.iter().enumerate() {
             let g = at(&row.labels, &mut groups);
@@ -162,17 +167,33 @@ impl VectorJoin<'_> {
         let steps = self.active.len();
         let one_to_one = self.b.matching.card == Cardinality::OneToOne;
         let mut done = vec![false; steps];
-        let mut same: HashMap<&Labels, Vec<bool>> = HashMap::new();
-        let mut counts: HashMap<&Labels, usize> = HashMap::new();
-        if !one_to_one && group.many.len() > 1 {
-            pairs.iter().for_each(|pair| *counts.entry(&pair.labels).or_default() += 1);
+        let mut same: LabelMap<Vec<bool>> = LabelMap::default();
+        let mut counts: LabelMap<usize> = LabelMap::default();
+        if !one_to_one
+            && group.many.len() > 1
+            && !are_distinct(pairs.iter().map(|pair| &pair.labels))
+        {
+            pairs
+                .iter()
+                .for_each(|pair| *counts.entry(Labels::clone(&pair.labels)).or_default() += 1);
         }
+        let needs_done = self.fill_many.is_some() || one_to_one && pairs.len() > 1;
         for (order, pair) in pairs.iter().enumerate() {
             ctx.check()?;
-            let track = counts.get(&pair.labels).is_some_and(|count| *count > 1);
-            let mut row = Row::empty(pair.labels.clone(), steps);
+            let track =
+                !counts.is_empty() && counts.get(&*pair.labels).is_some_and(|count| *count > 1);
+            let mut row = Row::empty(pair.labels.clone(), 0);
             row.drop_name = self.b.return_bool;
             row.origin = pair.many.and_then(|many| self.many[many].origin.clone());
+            if let Some((many, one)) = self.plain_operands(pair).filter(|_| !track && !needs_done) {
+                let cells = &mut self.many[many].floats;
+                let is_only_use = group.one.len() == 1 && self.fill_one.is_none();
+                row.floats = if is_only_use { std::mem::take(cells) } else { cells.clone() };
+                apply_floats(self.b.op, self.swapped, &mut row.floats, &self.one[one].floats);
+                rows.push(row);
+                continue;
+            }
+            row.floats.resize(steps, absent());
             for step in 0..steps {
                 let Some((many, one)) = self.cells(group, pair, step, &done) else { continue };
                 let (l, r) = if self.swapped { (one, many) } else { (many, one) };
@@ -188,7 +209,9 @@ impl VectorJoin<'_> {
                 }
                 done[step] = true;
                 if track {
-                    let seen = same.entry(&pair.labels).or_insert_with(|| vec![false; steps]);
+                    let seen = same
+                        .entry(Labels::clone(&pair.labels))
+                        .or_insert_with(|| vec![false; steps]);
                     if std::mem::replace(&mut seen[step], true) {
                         self.fail(step, usize::MAX, || NOT_UNIQUE_ERROR.to_owned());
                     }
@@ -203,6 +226,13 @@ impl VectorJoin<'_> {
             rows.push(row);
         }
         Ok(())
+    }
+
+    /// Returns the rows of a pair if its result at every step is plain arithmetic on floats.
+    fn plain_operands(&self, pair: &Pair) -> Option<(usize, usize)> {
+        let (many, one) = (&self.many[pair.many?], &self.one[pair.one?]);
+        let has_only_floats = many.histograms.is_none() && one.histograms.is_none();
+        (is_plain(self.b.op) && has_only_floats).then_some((pair.many?, pair.one?))
     }
 
     /// Checks that the "one" side of a group has at most one series at every step.
@@ -237,22 +267,24 @@ impl VectorJoin<'_> {
         matched: &Labels,
         group: &Group,
     ) -> Result<Vec<Pair>, Error> {
-        let mut pairs = Vec::new();
+        let mut pairs = Vec::with_capacity(group.many.len());
+        let included: Vec<_> =
+            group.one.iter().map(|o| self.included(|| &self.one[*o].labels)).collect();
         for m in &group.many {
             let many = &self.many[*m].labels;
-            for o in &group.one {
-                let labels = self.result(many, &self.one[*o].labels);
+            for (o, included) in group.one.iter().zip(&included) {
+                let labels = self.result(many, included.as_ref());
                 self.added.add(ctx, labels.memory().saturating_sub(many.memory()))?;
                 pairs.push(Pair { many: Some(*m), one: Some(*o), labels });
             }
             if self.fill_one.is_some() {
-                let labels = self.result(many, matched);
+                let labels = self.result(many, self.included(|| matched).as_ref());
                 pairs.push(Pair { many: Some(*m), one: None, labels });
             }
         }
         if self.fill_many.is_some() {
-            for o in &group.one {
-                let labels = self.result(matched, &self.one[*o].labels);
+            for (o, included) in group.one.iter().zip(&included) {
+                let labels = self.result(&matched.clone().into(), included.as_ref());
                 pairs.push(Pair { many: None, one: Some(*o), labels });
             }
         }
@@ -289,22 +321,38 @@ impl VectorJoin<'_> {
         }
     }
 
+    /// Returns the labels that `group_left` or `group_right` copies from the "one" side, or `None` if the
+    /// modifier lists no labels.
+    fn included<'a>(&self, one: impl FnOnce() -> &'a Labels) -> Option<Arc<Labels>> {
+        let include = &self.b.matching.include;
+        (!include.is_empty())
+            .then(|| one().filter(|name| include.iter().any(|listed| listed == name)).into())
+    }
+
     /// Returns the labels of the result series for a pair.
-    fn result(&self, many: &Labels, one: &Labels) -> Labels {
+    fn result(&self, many: &SeriesLabels, included: Option<&Arc<Labels>>) -> SeriesLabels {
         let matching = &self.b.matching;
-        let named = |name: &str| matching.labels.iter().any(|l| l == name);
         let drop_schema = self.drop_name || changes_schema(self.b.op);
-        let one_to_one = matching.card == Cardinality::OneToOne;
+        let narrows =
+            matching.card == Cardinality::OneToOne && (matching.on || !matching.labels.is_empty());
+        if !narrows && included.is_none() {
+            return if drop_schema { many.without_name() } else { many.clone() };
+        }
+        if let Some((set, included)) = many.rank().zip(included)
+            && !matching.include.iter().any(|name| set.all.ranked.has_label(name))
+        {
+            return Rank { has_name: set.has_name && !drop_schema, ..set }.with_added(included);
+        }
+        let lists = |names: &[String], name: &str| names.iter().any(|listed| listed == name);
         let labels = many.filter(|name| {
-            !(drop_schema && is_metadata_label(name)) && (!one_to_one || matching.on == named(name))
+            let is_dropped = drop_schema && is_metadata_label(name)
+                || narrows && matching.on != lists(&matching.labels, name)
+                || lists(&matching.include, name);
+            !is_dropped
         });
-        if matching.include.is_empty() {
-            return labels;
+        match included {
+            Some(included) => labels.overlaid(included).into(),
+            None => labels.into(),
         }
-        let mut builder = labels.builder();
-        for name in &matching.include {
-            builder.set(name, one.get(name));
-        }
-        builder.build()
     }
 }

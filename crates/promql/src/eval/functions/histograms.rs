@@ -97,7 +97,7 @@ impl GroupedHistograms {
             groups[group].buckets.push((bound, i));
         }
         let native = rows.iter().enumerate().filter(|(_, r)| r.has_histograms());
-        let natives = native.map(|(i, r)| (i, index.get(&r.labels).copied())).collect();
+        let natives = native.map(|(i, r)| (i, index.get(&*r.labels).copied())).collect();
         Self { rows, groups, natives, span, steps }
     }
 
@@ -276,7 +276,7 @@ fn with_quantile_label(
     let of = |bits: u64| {
         let value = crate::number::open_metrics(f64::from_bits(bits));
         let mut labeled = row.clone();
-        labeled.labels = labeled.labels.builder().set(label, &value).build();
+        labeled.labels = labeled.labels.builder().set(label, &value).build().into();
         for (step, q) in quantiles.values().iter().enumerate() {
             if q.to_bits() != bits {
                 labeled.clear(step);

@@ -18,7 +18,7 @@ pub(crate) async fn replace(ctx: &Context<'_>, call: &LabelReplace) -> Result<Ba
         added.add(ctx, max_expanded_len(replacement, &captures).saturating_add(dst.len()))?;
         let value = expand(replacement, regex, &captures);
         let mut builder = row.labels.builder();
-        row.labels = builder.set(dst, &value).build();
+        row.labels = builder.set(dst, &value).build().into();
         row.drop_name &= dst != METRIC_NAME;
     }
     guard.merge(added.guard);
@@ -36,7 +36,7 @@ pub(crate) async fn join(ctx: &Context<'_>, call: &LabelJoin) -> Result<Batch, E
         added.add(ctx, bytes + dst.len())?;
         let value = values.join(separator);
         let mut builder = row.labels.builder();
-        row.labels = builder.set(dst, &value).build();
+        row.labels = builder.set(dst, &value).build().into();
         row.drop_name &= dst != METRIC_NAME;
     }
     guard.merge(added.guard);

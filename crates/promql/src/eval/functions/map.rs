@@ -6,7 +6,7 @@ use varve_model::Error;
 
 use crate::ast::BinaryOp;
 use crate::eval::context::Context;
-use crate::eval::row::{Batch, Row, absent, is_absent, without_name};
+use crate::eval::row::{Batch, Row, absent, is_absent};
 use crate::eval::scalar::{Scalars, scalar, scalars_after};
 use crate::eval::stream::{BatchStream, collect_batch, merge_duplicates, merge_series};
 use crate::plan::{Grid, Node};
@@ -40,7 +40,7 @@ pub(crate) fn floats<'a>(
 pub(crate) fn drop_name(ctx: &Context<'_>, row: &mut Row) {
     row.drop_name = true;
     if !ctx.options.delayed_name_removal {
-        row.labels = without_name(&row.labels);
+        row.labels = row.labels.without_name();
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) async fn by_label(
     let differ = |a: &Row, b: &Row, by: &(dyn Fn(&str, &str) -> Ordering + Sync)| {
         let values = labels.iter().map(|l| (a.labels.get(l), b.labels.get(l)));
         let order = values.into_iter().find(|(x, y)| x != y).map(|(x, y)| by(x, y));
-        let order = order.unwrap_or_else(|| a.labels.cmp(&b.labels));
+        let order = order.unwrap_or_else(|| a.labels.compare(&b.labels));
         if descending { order.reverse() } else { order }
     };
     if batch.rows.len() > MAX_INSERTION_SORT_LEN {

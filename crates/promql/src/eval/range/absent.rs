@@ -4,7 +4,7 @@ use futures::StreamExt;
 use varve_model::{Error, Labels};
 
 use super::rollup::RollupCursor;
-use super::{WindowCursor, count, counts, series};
+use super::{WindowCursor, count, series};
 use crate::eval::context::Context;
 use crate::eval::omitted::Interpolation;
 use crate::eval::row::{Batch, Row};
@@ -22,12 +22,9 @@ pub(crate) async fn absent<'a>(
     let mut present = vec![false; grid.steps];
     let mut batches = series(ctx, grid, source);
     while let Some(batch) = batches.next().await {
-        let mut batch = batch?;
-        let mut counts = counts(source, grid, &batch);
-        for s in batch.take_series(ctx, (grid, source), Some(Interpolation::Previous)) {
-            let s = s?;
-            let mut cursor = WindowCursor::new(&s);
-            let rollup = |windows| RollupCursor::new(&s, windows);
+        batch?.for_each(ctx, (grid, source), Some(Interpolation::Previous), |s, counts| {
+            let mut cursor = WindowCursor::new(s);
+            let rollup = |windows| RollupCursor::new(s, windows);
             let (mut rollup, mut seen) = (s.windows.as_deref().map(rollup), 0);
             if let Some(rollup) = rollup.as_ref().filter(|_| s.splits.is_approximate()) {
                 ctx.annotate(rollup.approximate(s.labels.metric_name(), node.span));
@@ -37,15 +34,15 @@ pub(crate) async fn absent<'a>(
                     None => cursor.window(source, grid.time(step)),
                     Some(rollup) => {
                         let window = rollup.window(source, grid.time(step));
-                        seen = rollup.count(&mut counts, step, seen);
+                        seen = rollup.count(counts, step, seen);
                         window
                     }
                 };
                 *present |= !window.is_empty();
-                count(&mut counts, grid, source, step, &window);
+                count(counts, grid, source, step, &window);
             }
-        }
-        ctx.count(source.scope, &counts)?;
+            Ok(())
+        })?;
     }
     let mut row = Row::empty(labels.clone(), grid.steps);
     row.drop_name = true;

@@ -1,20 +1,19 @@
 //! The fast path of `rate`, `increase` and `delta` for series that contain only floats.
 //!
-//! The fast path does not handle histograms, start timestamps or annotations. It first finds the
-//! samples in the ranges of several steps. It then extrapolates the results of all these steps at
-//! once with SIMD, because extrapolation needs many divisions. The `rate` module has the general
-//! implementation.
+//! The fast path does not handle histograms, start timestamps or annotations. With the samples and
+//! the factor of each step (`rate_steps`), a result is one subtraction and one multiplication. The `rate`
+//! module has the formulas.
 
-use fearless_simd::{Level, dispatch};
+use std::ops::Range;
 
-use super::rate::{Extrapolation, Kind, Resets, zero};
-use super::window::Bounds;
+use varve_model::Error;
+
+use super::rate::{Edges, Kind, Resets, zero};
+use super::rate_steps::{RateSteps, Steps, range_of};
 use super::{RangeSeries, Scope};
+use crate::eval::row::vectorized;
 use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall, RangeFn, RangeFrom};
-
-/// Number of steps that are computed together, one per SIMD lane.
-const LANES: usize = 16;
 
 /// Returns whether [`rates`] supports this call and series.
 pub(super) fn supports(call: &RangeCall, s: &RangeSeries, resets: &Resets) -> bool {
@@ -24,39 +23,21 @@ pub(super) fn supports(call: &RangeCall, s: &RangeSeries, resets: &Resets) -> bo
         && (!resets.starts || s.floats.starts.is_empty())
 }
 
-/// The inputs for extrapolating the results of up to `LANES` steps, with one array element per
-/// step. Times are in milliseconds.
-#[derive(Default)]
-struct Lanes {
-    to_start: [f64; LANES],
-    sampled: [f64; LANES],
-    to_end: [f64; LANES],
-    /// Number of intervals between samples, or 0 if the step has no result.
-    gaps: [f64; LANES],
-    first: [f64; LANES],
-    increase: [f64; LANES],
+/// Like [`rates`] for a series without rollups. Series with equal timestamps share their steps.
+pub(super) fn shared_rates(
+    scope: &Scope<'_>,
+    call: (&RangeCall, Grid),
+    series: (&RangeSeries, &Resets),
+    cache: &mut RateSteps,
+    counts: &mut Counts,
+    cells: &mut [f64],
+) -> Result<(), Error> {
+    let steps = cache.of_raw(scope, call, &series.0.floats.times)?;
+    apply(scope, call, series, &steps, counts, cells);
+    Ok(())
 }
 
-impl Lanes {
-    /// Computes the extrapolated result of each step and writes it to the step's element of
-    /// `cells`. The elements of steps without a result are left unchanged.
-    #[inline(always)]
-    fn extrapolate(&self, range_seconds: f64, kind: Kind, cells: &mut [f64]) {
-        let Self { to_start, sampled, to_end, gaps, first, increase } = self;
-        let mut results = [0.0; LANES];
-        for i in 0..LANES {
-            let extrapolation =
-                Extrapolation::of_millis(to_start[i], sampled[i], to_end[i], gaps[i]);
-            results[i] = increase[i]
-                * extrapolation.factor(range_seconds, kind, zero(first[i], increase[i]));
-        }
-        for ((cell, result), gaps) in cells.iter_mut().zip(results).zip(gaps) {
-            *cell = if *gaps > 0.0 { result } else { *cell };
-        }
-    }
-}
-
-/// Evaluates `rate`, `increase` or `delta` for one series at every step of `grid`.
+/// Evaluates `rate`, `increase` or `delta` for one series at every step of the grid.
 ///
 /// Each result is written to the step's element of `cells`. The elements of steps without a result
 /// are left unchanged. The samples used are added to the query statistics in `counts`.
@@ -65,47 +46,109 @@ impl Lanes {
 /// number of further samples in that range that rollups omitted.
 pub(super) fn rates(
     scope: &Scope<'_>,
-    (call, grid): (&RangeCall, Grid),
-    (s, resets): (&RangeSeries, &Resets),
-    mut omitted: impl FnMut((i64, i64), std::ops::Range<usize>) -> usize,
+    call: (&RangeCall, Grid),
+    series: (&RangeSeries, &Resets),
+    omitted: impl FnMut((i64, i64), Range<usize>) -> usize,
     counts: &mut Counts,
     cells: &mut [f64],
 ) {
-    let (source, kind) = (&call.source, Kind::of(call.func));
-    let stored = matches!(source.from, RangeFrom::Series { .. });
-    let (times, values) = (&s.floats.times[..], &s.floats.values[..]);
-    let (mut window, mut seen, mut pending_resets) = (Bounds::default(), 0, &resets.all[..]);
-    let (mut lanes, level) = (Lanes::default(), Level::new());
-    let active = source.steps_with(&grid, [times]);
-    for (cells, steps) in cells[active.clone()].chunks_mut(LANES).zip(active.step_by(LANES)) {
-        for (lane, step) in (0..cells.len()).zip(steps..) {
-            let end = source.lookup.of(grid.time(step));
-            let start = end.saturating_sub(source.range);
-            let (lo, hi) = window.advance(times, start, end);
-            if stored {
-                counts.touched[step] += (hi - lo) as u64;
-                counts.read[step] += (hi - seen.max(lo)) as u64;
-            }
-            seen = hi;
-            if hi - lo < 2 {
-                lanes.gaps[lane] = 0.0;
-                continue;
-            }
-            let mut increase = values[hi - 1] - values[lo];
-            // The list of resets is always empty for `delta`, which does not correct for them.
-            if !pending_resets.is_empty() {
-                pending_resets = &pending_resets
-                    [pending_resets.iter().take_while(|reset| reset.at <= lo).count()..];
-                let within = pending_resets.iter().take_while(|reset| reset.at < hi);
-                within.for_each(|reset| increase += reset.correction);
-            }
-            let gaps = hi - lo - 1 + omitted((start, end), lo..hi);
-            lanes.to_start[lane] = (times[lo] - start) as f64;
-            lanes.sampled[lane] = (times[hi - 1] - times[lo]) as f64;
-            lanes.to_end[lane] = (end - times[hi - 1]) as f64;
-            lanes.gaps[lane] = gaps as i64 as f64;
-            (lanes.first[lane], lanes.increase[lane]) = (values[lo], increase);
-        }
-        dispatch!(level, _ => lanes.extrapolate(scope.range_seconds, kind, cells));
+    let mut buffers = RateSteps::default();
+    let steps = buffers.of_rollups(scope, call, &series.0.floats.times, omitted);
+    apply(scope, call, series, &steps, counts, cells);
+}
+
+/// Computes the results from the values.
+fn apply(
+    scope: &Scope<'_>,
+    call: (&RangeCall, Grid),
+    (s, resets): (&RangeSeries, &Resets),
+    steps: &Steps<'_>,
+    counts: &mut Counts,
+    cells: &mut [f64],
+) {
+    if matches!(call.0.source.from, RangeFrom::Series { .. }) {
+        count(steps, counts);
     }
+    let (values, cells, kind) =
+        (&s.floats.values[..], &mut cells[steps.first..], Kind::of(call.0.func));
+    // The list of resets is always empty for `delta`, which does not correct for them.
+    let (mut next, mut pending) = (0, &resets.all[..]);
+    while let Some(i) = plain_steps(
+        steps,
+        next,
+        values,
+        pending.first().map_or(values.len(), |reset| reset.at),
+        cells,
+    ) {
+        let (lo, hi) = (steps.starts[i] as usize, steps.ends[i] as usize);
+        pending = &pending[pending.iter().take_while(|reset| reset.at <= lo).count()..];
+        let within = pending.iter().take_while(|reset| reset.at < hi);
+        let increase =
+            within.fold(values[hi - 1] - values[lo], |sum, reset| sum + reset.correction);
+        let mut factor = steps.factors[i];
+        if may_reach_zero(values[lo], increase) {
+            let (range, omitted) =
+                (range_of(call, steps.first + i), steps.omitted.get(i).copied().unwrap_or(0));
+            let edges = Edges::of(range, &s.floats.times[lo..hi], omitted, 0);
+            factor = edges
+                .factor(scope.range_seconds, kind, zero(values[lo], increase))
+                .unwrap_or(factor);
+        }
+        (cells[i], next) = (increase * factor, i + 1);
+    }
+}
+
+/// Computes the steps from index `from` onward. Stops at the first step that needs its own factor or
+/// that reaches the sample at index `reset`, and returns the index of that step.
+#[inline(never)]
+fn plain_steps(
+    steps: &Steps<'_>,
+    from: usize,
+    values: &[f64],
+    reset: usize,
+    cells: &mut [f64],
+) -> Option<usize> {
+    let (count, before_reset) = (steps.starts.len(), &values[..reset.min(values.len())]);
+    let (starts, ends, factors, cells) =
+        (steps.starts, &steps.ends[..count], &steps.factors[..count], &mut cells[..count]);
+    for i in from..count {
+        let (lo, hi) = (starts[i] as usize, ends[i] as usize);
+        if hi < lo + 2 {
+            continue;
+        }
+        match before_reset.get(lo..hi) {
+            Some(&[first, .., last]) if !may_reach_zero(first, last - first) => {
+                cells[i] = (last - first) * factors[i]
+            }
+            _ => return Some(i),
+        }
+    }
+    None
+}
+
+/// Returns whether extrapolation could take a counter below zero, which changes the factor. The
+/// extrapolation is less than 1.1 times the sampled duration.
+#[inline(always)]
+fn may_reach_zero(first: f64, increase: f64) -> bool {
+    first < 2.0 * increase
+}
+
+fn count(&Steps { first, starts, ends, .. }: &Steps<'_>, counts: &mut Counts) {
+    let (touched, read) = (&mut counts.touched[first..], &mut counts.read[first..]);
+    let Some((start, end)) = starts.first().zip(ends.first()) else { return };
+    read[0] += u64::from(end - start);
+    vectorized(
+        starts.len(),
+        #[inline(always)]
+        || {
+            for ((touched, start), end) in touched.iter_mut().zip(starts).zip(ends) {
+                *touched += u64::from(end - start);
+            }
+            for (((read, start), end), seen) in
+                read[1..].iter_mut().zip(&starts[1..]).zip(&ends[1..]).zip(ends)
+            {
+                *read += u64::from(end - *start.max(seen));
+            }
+        },
+    );
 }

@@ -12,18 +12,20 @@ mod fast_rate;
 mod integral;
 mod over_time;
 mod rate;
+mod rate_steps;
 mod regression;
 mod rollup;
 mod source;
 mod window;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures::StreamExt;
 use futures::TryStreamExt;
-use varve_model::{Error, Histogram, LabelSet, Labels};
+use varve_model::{Error, Histogram};
 
-use self::source::{RangeBatch, inputs};
+use self::rate_steps::RateSteps;
+use self::source::{RangeInput, inputs};
 pub(crate) use absent::absent;
 pub(crate) use extended::interpolate;
 pub(crate) use rate::{Edges, Kind as RateKind, is_start_reset, overlaps as starts_overlap};
@@ -32,25 +34,26 @@ pub(crate) use source::{RangeSeries, series};
 pub(crate) use window::{Floats, Histograms, Window, WindowCursor};
 
 use super::attempt::Restart;
-use super::context::{Context, MemoryGuard};
+use super::context::{Context, MemoryGuard, locked};
+use super::distinct::DistinctLabels;
 use super::functions::map::merged;
-use super::row::{Row, without_name};
+use super::row::{Batch, Row};
 use super::sample_stats::{self, Counts};
 use super::scalar::{Scalars, scalar, scalars_after};
-use super::stream::{BatchStream, DUPLICATE_LABELS, merge_series};
+use super::stream::{BatchStream, Consumer, DUPLICATE_LABELS, merge_series, pass_on};
+
 use super::workers::map_parallel;
 use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::number::NAN;
 use crate::plan::{Grid, Node, RangeCall, RangeFn, RangeSource};
+use crate::source::SeriesLabels;
 
 /// Number of samples processed between cancellation checks. Sorting this many takes about a
 /// millisecond.
 const CANCEL_CHECK_SAMPLES: usize = 1 << 14;
 /// Approximate cost of processing a histogram, relative to a float.
 const HISTOGRAM_WORK: usize = 16;
-/// Memory overhead of an entry in a set of label sets, in bytes.
-const LABEL_SET_OVERHEAD_BYTES: usize = 32;
 
 /// The result of a range function for one window.
 pub(crate) enum Output {
@@ -63,7 +66,7 @@ pub(crate) enum Output {
 pub(crate) struct Scope<'a> {
     pub(crate) ctx: &'a Context<'a>,
     /// The labels of the series.
-    pub(crate) labels: &'a Labels,
+    pub(crate) labels: &'a SeriesLabels,
     /// Position of the function call in the query.
     call: Span,
     /// The position in the query text that annotations refer to.
@@ -90,7 +93,24 @@ pub(crate) fn rows<'a>(
     node: &'a Node,
     call: &'a RangeCall,
 ) -> BatchStream<'a> {
+    let stream = evaluate(ctx, node, call, pass_on());
+    match ctx.buffer_ranges && !ctx.options.delayed_name_removal {
+        true => merged(ctx, stream, merge_series),
+        false => stream,
+    }
+}
+
+/// Evaluates a range function call, and passes its batches to `consumer`. If the query buffers
+/// ranges, the caller must merge rows with equal labels.
+pub(super) fn evaluate<'a>(
+    ctx: &'a Context<'a>,
+    node: &'a Node,
+    call: &'a RangeCall,
+    consumer: Consumer<'a>,
+) -> BatchStream<'a> {
     let grid = node.grid;
+    let allows_duplicates = ctx.options.delayed_name_removal || ctx.buffer_ranges;
+    let consumer = if allows_duplicates { consumer } else { unique(ctx, grid, consumer) };
     let stream = futures::stream::once(async move {
         let params = async {
             let mut params = Vec::with_capacity(call.params.len());
@@ -103,62 +123,61 @@ pub(crate) fn rows<'a>(
             Some(inner) => scalars_after(ctx, inner, params).await?,
             None => params.await?,
         };
-        let batches = map_parallel(ctx, inputs(ctx, grid, &call.source), move |input| {
-            let mut batch = input.series(ctx, &call.source)?;
-            let _cells_guard = ctx.reserve_cells(batch.series_count(), grid.steps)?;
-            let mut rows = Vec::with_capacity(batch.series_count());
-            let (mut counters, mut scratch) = (CounterNameCheck::default(), Vec::new());
-            let mut counts = counts(&call.source, grid, &batch);
+        let idle_buffers: Mutex<Vec<Buffers>> = Mutex::default();
+        let work = move |input: RangeInput| {
+            let batch = input.series(ctx, &call.source)?;
+            let cells_guard = ctx.reserve_cells(batch.max_series(), grid.steps)?;
+            let mut rows = Vec::with_capacity(batch.max_series());
+            let mut counters = CounterNameCheck::default();
+            let mut buffers = locked(&idle_buffers).pop().unwrap_or_default();
             let interpolation = Some(rollup::interpolation(call.func));
-            for s in batch.take_series(ctx, (grid, &call.source), interpolation) {
-                let s = &s?;
-                rows.push(row(ctx, node, call, &params, s, &mut scratch, &mut counts)?);
+            batch.for_each(ctx, (grid, &call.source), interpolation, |s, counts| {
+                let row = row(ctx, node, call, &params, s, &mut buffers, counts)?;
                 if matches!(call.func, RangeFn::Rate | RangeFn::Increase) {
-                    counters.check(
-                        ctx,
-                        (node.span, call.first_arg),
-                        &s.labels,
-                        &rows[rows.len() - 1],
-                    );
+                    counters.check(ctx, (node.span, call.first_arg), &s.labels, &row);
                 }
-            }
-            ctx.count(call.source.scope, &counts)?;
-            ctx.batch(rows)
-        });
-        Ok::<_, Error>(batches)
+                rows.push(row);
+                Ok(())
+            })?;
+            drop(cells_guard);
+            let batch = ctx.batch(rows);
+            locked(&idle_buffers).push(buffers);
+            batch
+        };
+        Ok::<_, Error>(map_parallel(ctx, inputs(ctx, grid, &call.source), work, consumer))
     });
-    let stream = stream.try_flatten().boxed();
-    match (ctx.options.delayed_name_removal, ctx.buffer_ranges) {
-        (true, _) => stream,
-        (false, true) => merged(ctx, stream, merge_series),
-        (false, false) => unique(ctx, grid, stream),
-    }
+    stream.try_flatten().boxed()
 }
 
-/// Passes `stream` through and checks that no two series have equal labels, which can happen after
+/// Wraps `consumer` and checks that no two series have equal labels, which can happen after
 /// metric names are dropped.
 ///
 /// With a single step, a duplicate is an error. With several steps, duplicates must be merged, but
 /// earlier rows have already been emitted. The query therefore restarts and buffers the output of
 /// range functions.
-fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, stream: BatchStream<'a>) -> BatchStream<'a> {
-    let mut seen = LabelSet::default();
+fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, mut consumer: Consumer<'a>) -> Consumer<'a> {
+    let mut seen = DistinctLabels::default();
     let mut guards: Option<MemoryGuard> = None;
-    let checked = stream.map(move |batch| {
-        let batch = batch?;
-        let bytes = batch.rows.iter().map(|r| r.labels.memory() + LABEL_SET_OVERHEAD_BYTES).sum();
-        let guard = ctx.reserve(bytes, 0)?;
+    Box::new(move |batch: Batch| {
+        let is_distinct = batch.rows.iter().all(|row| seen.insert(&row.labels));
+        let guard = ctx.reserve(seen.take_growth(), 0)?;
         match &mut guards {
             Some(guards) => guards.merge(guard),
             None => guards = Some(guard),
         }
-        match batch.rows.iter().all(|row| seen.insert(row.labels.clone())) {
-            true => Ok(batch),
+        match is_distinct {
+            true => consumer(batch),
             false if grid.steps == 1 => Err(Error::execution(DUPLICATE_LABELS)),
             false => Err(ctx.restart(Restart::Buffered)),
         }
-    });
-    checked.boxed()
+    })
+}
+
+/// The memory that one thread reuses for its series.
+#[derive(Default)]
+struct Buffers {
+    steps: RateSteps,
+    scratch: Vec<f64>,
 }
 
 /// Evaluates the function for one series at all steps.
@@ -168,7 +187,7 @@ fn row(
     call: &RangeCall,
     params: &[Scalars],
     s: &RangeSeries,
-    scratch: &mut Vec<f64>,
+    Buffers { steps, scratch }: &mut Buffers,
     counts: &mut Counts,
 ) -> Result<Row, Error> {
     let (source, grid) = (&call.source, node.grid);
@@ -181,7 +200,7 @@ fn row(
     };
     let drop_name = s.drop_name || !call.func.keeps_name();
     let labels = match drop_name && !ctx.options.delayed_name_removal {
-        true => without_name(&s.labels),
+        true => s.labels.without_name(),
         false => s.labels.clone(),
     };
     let mut row = Row::empty(labels, grid.steps);
@@ -196,7 +215,7 @@ fn row(
     }
     if fast_rate::supports(call, s, &prepared) {
         let (call, all) = ((call, grid), (s, &prepared));
-        fast_rate::rates(&scope, call, all, |_, _| 0, counts, &mut row.floats);
+        fast_rate::shared_rates(&scope, call, all, steps, counts, &mut row.floats)?;
         return Ok(row);
     }
     let mut slide = WindowCursor::new(s);
@@ -277,14 +296,27 @@ fn apply(
 #[derive(Default)]
 struct CounterNameCheck {
     last: String,
+    /// A checked series of a select whose series all have the same name and type.
+    checked: Option<SeriesLabels>,
 }
 
 impl CounterNameCheck {
-    fn check(&mut self, ctx: &Context<'_>, (call, span): (Span, Span), labels: &Labels, row: &Row) {
+    fn check(
+        &mut self,
+        ctx: &Context<'_>,
+        (call, span): (Span, Span),
+        labels: &SeriesLabels,
+        row: &Row,
+    ) {
+        let uniform = labels.rank().filter(|set| set.all.ranked.has_one_metric());
+        if uniform.zip(self.checked.as_ref()).is_some_and(|(set, checked)| set.is_like(checked)) {
+            return;
+        }
         let name = labels.metric_name();
         if name.is_empty() || row.float_steps().is_empty() {
             return;
         }
+        self.checked = uniform.map(|set| set.labels());
         if ctx.options.type_and_unit_labels {
             let kind = labels.get("__type__");
             if kind != "counter" && kind != "histogram" {
@@ -311,17 +343,13 @@ pub(crate) async fn matrix<'a>(
     let mut guard = ctx.reserve(0, 0)?;
     let mut batches = series(ctx, node.grid, source);
     while let Some(batch) = batches.next().await {
-        let mut batch = batch?;
-        ctx.check()?;
-        let mut counts = counts(source, node.grid, &batch);
         // The result lists stored samples, so it must not contain estimates.
-        for s in batch.take_series(ctx, (node.grid, source), None) {
-            let s = s?;
-            let mut slide = WindowCursor::new(&s);
+        batch?.for_each(ctx, (node.grid, source), None, |s, counts| {
+            let mut slide = WindowCursor::new(s);
             let window = slide.window(source, node.grid.start);
             let range_series = match source.extended {
-                None => window.to_series(&s),
-                Some(extended) => extended::to_series(&s, &window, extended)?,
+                None => window.to_series(s),
+                Some(extended) => extended::to_series(s, &window, extended)?,
             };
             if let Some(windows) = &s.windows {
                 let (resolution, name) = (windows.resolution(), s.labels.metric_name());
@@ -340,18 +368,10 @@ pub(crate) async fn matrix<'a>(
                 guard.merge(ctx.reserve(range_series.memory(), samples as u64)?);
                 all.push(range_series);
             }
-        }
-        ctx.count(source.scope, &counts)?;
+            Ok(())
+        })?;
     }
     Ok((all, guard))
-}
-
-/// Creates the query statistics for a batch, with the series count set and all sample counts zero.
-/// The series of a subquery are not counted, because they were counted when the subquery was
-/// evaluated.
-fn counts(source: &RangeSource, grid: Grid, batch: &RangeBatch) -> Counts {
-    let series = if source.subquery().is_none() { batch.series_count() as u64 } else { 0 };
-    Counts { series, ..Counts::new(grid.steps) }
 }
 
 /// Returns the sample count to record in the query statistics. A float counts as one sample, and a

@@ -6,24 +6,23 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use varve_model::rollup::Windows;
-use varve_model::{
-    Error, FloatSamples, Histogram, HistogramSamples, Labels, ResetHint, Series, is_stale,
-};
+use varve_model::{Error, FloatSamples, Histogram, HistogramSamples, ResetHint, is_stale};
 
 use super::super::context::{Context, MemoryGuard};
 use super::super::histogram::{normalize_stored, stats, stripped};
 use super::super::omitted::{Estimator, Interpolation, Splits};
 use super::super::row::{Batch, Row, is_absent};
+use super::super::sample_stats::Counts;
 use crate::plan::{Grid, RangeFrom, RangeSource};
-use crate::source::{DecodedBatch, Reservation, SeriesBatch};
+use crate::source::{SeriesBatch, SeriesLabels, SeriesReader};
 
 /// A series prepared for range functions: stale markers are removed and histograms have float
 /// counts.
 #[derive(Debug)]
 pub(crate) struct RangeSeries {
-    pub(crate) labels: Labels,
+    pub(crate) labels: SeriesLabels,
     /// The labels of the stored series, for the result of a subquery in a shard.
-    pub(crate) origin: Option<Labels>,
+    pub(crate) origin: Option<SeriesLabels>,
     /// Whether an inner expression has already marked the metric name for removal.
     pub(crate) drop_name: bool,
     pub(crate) floats: FloatSamples,
@@ -38,12 +37,41 @@ pub(crate) struct RangeSeries {
 impl RangeSeries {
     /// Creates a series without rollup windows.
     pub(super) fn new(
-        labels: Labels,
+        labels: SeriesLabels,
         drop_name: bool,
         (floats, histograms): (FloatSamples, HistogramSamples),
     ) -> Self {
         let splits = Splits::default();
         Self { labels, origin: None, drop_name, floats, histograms, windows: None, splits }
+    }
+
+    /// Prepares the samples of a stored series.
+    fn prepare(
+        &mut self,
+        ctx: &Context<'_>,
+        (grid, source): (Grid, &RangeSource),
+        interpolation: Option<Interpolation>,
+    ) -> Result<(), Error> {
+        let RangeFrom::Series { stats_only, rollups, .. } = &source.from else { return Ok(()) };
+        let Self { floats, histograms, windows, splits, .. } = self;
+        let sums_histograms = rollups.needs.sum;
+        if let Some((windows, interpolation)) = windows.as_mut().zip(interpolation) {
+            let estimator =
+                Estimator { ranges: source.ranges(&grid), interpolation, sums_histograms };
+            *splits = estimator.insert(ctx, (floats, histograms), windows)?;
+        }
+        remove_stale(floats);
+        if !histograms.is_empty() {
+            let stored = std::mem::take(histograms);
+            *histograms = match stats_only {
+                true => without_stale_histograms(stats(stored, source.fetch(&grid)), Arc::clone),
+                false => without_stale_histograms(stored, normalize_stored),
+            };
+        }
+        if let Some(windows) = windows.as_ref().filter(|_| sums_histograms) {
+            *histograms = with_sums(histograms, &windows.histogram_sums, *stats_only);
+        }
+        Ok(())
     }
 
     /// Returns the memory used by the series, in bytes.
@@ -53,49 +81,70 @@ impl RangeSeries {
     }
 }
 
-/// A batch of series and the guards that account for its memory.
+/// A batch of series that are decoded and prepared one at a time.
 pub(crate) struct RangeBatch {
-    /// The series. Stored series are not prepared until they are taken.
-    series: Vec<RangeSeries>,
-    _charge: Option<Reservation>,
-    _guard: MemoryGuard,
+    series: BatchSeries,
+    /// The guard for the rows of a subquery, and for the samples of the largest series so far.
+    guard: MemoryGuard,
+}
+
+enum BatchSeries {
+    Stored(Box<dyn SeriesReader>),
+    /// The rows of a subquery with the given grid.
+    Rows(Grid, Vec<Row>),
 }
 
 impl RangeBatch {
-    /// Returns the number of series that have not been taken.
-    pub(super) fn series_count(&self) -> usize {
-        self.series.len()
+    /// Returns an upper bound on the number of series.
+    pub(super) fn max_series(&self) -> usize {
+        match &self.series {
+            BatchSeries::Stored(reader) => reader.remaining(),
+            BatchSeries::Rows(_, rows) => rows.len(),
+        }
     }
 
-    /// Removes the series and prepares them one at a time, so that only one series holds estimated
-    /// samples. If `interpolation` is `None`, the samples that rollups omitted are not estimated.
-    pub(super) fn take_series<'a>(
-        &'a mut self,
-        ctx: &'a Context<'_>,
-        (grid, source): (Grid, &'a RangeSource),
+    /// Calls `visit` with each series, and adds the samples that `visit` counts to the query's statistics.
+    /// If `interpolation` is `None`, the samples that rollups omitted are not estimated.
+    pub(super) fn for_each(
+        mut self,
+        ctx: &Context<'_>,
+        (grid, source): (Grid, &RangeSource),
         interpolation: Option<Interpolation>,
-    ) -> impl Iterator<Item = Result<RangeSeries, Error>> + 'a {
-        self.series.drain(..).map(move |mut s| {
-            ctx.check()?;
-            let RangeFrom::Series { stats_only, rollups, .. } = &source.from else { return Ok(s) };
-            let sums_histograms = rollups.needs.sum;
-            if let Some((windows, interpolation)) = s.windows.as_mut().zip(interpolation) {
-                let ranges = source.ranges(&grid);
-                let estimator = Estimator { ranges, interpolation, sums_histograms };
-                s.splits = estimator.insert(ctx, (&mut s.floats, &mut s.histograms), windows)?;
+        mut visit: impl FnMut(&RangeSeries, &mut Counts) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (mut counts, mut largest) = (Counts::new(grid.steps), 0);
+        let mut admit = |samples: u64, bytes_per_sample: u64| {
+            if samples > largest {
+                let more = samples - std::mem::replace(&mut largest, samples);
+                self.guard.merge(ctx.reserve((more * bytes_per_sample) as usize, more)?);
             }
-            s.floats = without_stale(s.floats);
-            s.histograms = match stats_only {
-                true => {
-                    without_stale_histograms(stats(s.histograms, source.fetch(&grid)), Arc::clone)
+            ctx.check()
+        };
+        match self.series {
+            // The series of a subquery were counted when the subquery was evaluated.
+            BatchSeries::Rows(inner, rows) => {
+                for row in rows {
+                    let samples = row.samples();
+                    admit(samples, size_of::<(i64, f64)>() as u64)?;
+                    ctx.profile(source.id).inspect(|profile| profile.count(1, samples));
+                    visit(&of_row(inner, row), &mut counts)?;
                 }
-                false => without_stale_histograms(s.histograms, normalize_stored),
-            };
-            if let Some(windows) = s.windows.as_ref().filter(|_| sums_histograms) {
-                s.histograms = with_sums(&s.histograms, &windows.histogram_sums, *stats_only);
             }
-            Ok(s)
-        })
+            BatchSeries::Stored(mut reader) => {
+                let mut buffer = FloatSamples::default();
+                while let Some(stored) = reader.read(buffer)? {
+                    admit(ctx.count_read(source.id, &stored), 0)?;
+                    counts.series += 1;
+                    let mut series =
+                        RangeSeries::new(stored.labels, false, (stored.floats, stored.histograms));
+                    series.windows = stored.windows;
+                    series.prepare(ctx, (grid, source), interpolation)?;
+                    visit(&series, &mut counts)?;
+                    buffer = series.floats;
+                }
+            }
+        }
+        ctx.count(source.scope, &counts)
     }
 }
 
@@ -139,35 +188,20 @@ pub(crate) fn series<'a>(
 }
 
 impl RangeInput {
-    /// Decodes or converts the input into a batch of [`RangeSeries`].
+    /// Opens the input as a batch of [`RangeSeries`].
     pub(crate) fn series(
         self,
         ctx: &Context<'_>,
         source: &RangeSource,
     ) -> Result<RangeBatch, Error> {
         match (self, &source.from) {
-            (Self::Rows(batch), RangeFrom::Subquery(node)) => {
-                let samples: u64 = batch.rows.iter().map(Row::samples).sum();
-                let guard = ctx.reserve(samples.saturating_mul(16) as usize, samples)?;
-                if let Some(profile) = ctx.profile(source.id) {
-                    profile.count(batch.rows.len(), samples);
-                }
-                let of = |row| ctx.check().map(|()| of_row(node.grid, row));
-                let series = batch.rows.into_iter().map(of).collect::<Result<_, _>>()?;
-                Ok(RangeBatch { series, _charge: None, _guard: guard })
+            (Self::Rows(Batch { rows, guard }), RangeFrom::Subquery(node)) => {
+                Ok(RangeBatch { series: BatchSeries::Rows(node.grid, rows), guard })
             }
-            (Self::Stored(batch), RangeFrom::Series { .. }) => {
-                let DecodedBatch { series, windows, reserved } = batch.decode()?;
-                let samples = ctx.count_read(source.id, &series, &windows);
-                let guard = ctx.reserve(0, samples)?;
-                let mut windows = windows.into_iter();
-                let of = |s: Series| RangeSeries {
-                    windows: windows.next().filter(|windows| !windows.is_empty()).map(Box::new),
-                    ..RangeSeries::new(s.labels, false, (s.floats, s.histograms))
-                };
-                let series = series.into_iter().map(of).collect();
-                Ok(RangeBatch { series, _charge: Some(reserved), _guard: guard })
-            }
+            (Self::Stored(batch), RangeFrom::Series { .. }) => Ok(RangeBatch {
+                series: BatchSeries::Stored(batch.into_reader()?),
+                guard: ctx.reserve(0, 0)?,
+            }),
             (Self::Rows(_), RangeFrom::Series { .. })
             | (Self::Stored(_), RangeFrom::Subquery(_)) => {
                 Err(Error::invalid("internal error: range input does not match its plan node"))
@@ -176,15 +210,15 @@ impl RangeInput {
     }
 }
 
-fn without_stale(mut floats: FloatSamples) -> FloatSamples {
+fn remove_stale(floats: &mut FloatSamples) {
     // Most series have no stale markers. A stale marker is a NaN, so first check for any NaN with a
     // fast, branch-free scan.
     if !floats.values.iter().fold(false, |any, v| any | v.is_nan()) {
-        return floats;
+        return;
     }
-    let Some(first) = floats.values.iter().position(|v| is_stale(*v)) else { return floats };
+    let Some(first) = floats.values.iter().position(|v| is_stale(*v)) else { return };
     // Usually only the last sample is a stale marker, because the series has ended.
-    let FloatSamples { times, values, starts } = &mut floats;
+    let FloatSamples { times, values, starts } = floats;
     let mut kept = first;
     for i in first + 1..values.len() {
         if !is_stale(values[i]) {
@@ -198,7 +232,6 @@ fn without_stale(mut floats: FloatSamples) -> FloatSamples {
     times.truncate(kept);
     values.truncate(kept);
     starts.truncate(kept);
-    floats
 }
 
 fn without_stale_histograms(

@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use futures::StreamExt;
 use varve_model::Error;
 
 use super::label_check::LabelCheck;
@@ -22,7 +21,7 @@ use crate::eval::binary::apply_vectors;
 use crate::eval::collect_vector;
 use crate::eval::context::{Context, Environment};
 use crate::eval::row::Batch;
-use crate::eval::stream::BatchStream;
+
 use crate::plan::{Node, NodeId, Op, VectorBinary, plan};
 
 /// The state of a shard of an aggregation while it is evaluated.
@@ -30,6 +29,8 @@ pub(crate) struct Shard<'a> {
     /// The encoded "one" side of each join, by its plan node.
     operands: &'a HashMap<NodeId, &'a [u8]>,
     labels: Mutex<LabelCheck>,
+    /// Whether the coordinator has requested the hashes of all label sets.
+    hash_labels: bool,
 }
 
 /// Evaluates a shard and returns its encoded output. `request` holds the bytes after the query.
@@ -51,7 +52,7 @@ pub(crate) async fn run(
     let target = target.ok_or_else(malformed)?;
     let (mut out, mut buffer_ranges) = (Vec::new(), false);
     loop {
-        let shard = Shard { operands: &operands, labels: Mutex::default() };
+        let shard = Shard { operands: &operands, labels: Mutex::default(), hash_labels };
         let ctx = Context::new(env, (query, &plan), buffer_ranges).for_shard(&shard);
         let error = match partial::encode(&ctx, target.node, target.aggregation).await {
             Ok(partial) => {
@@ -78,22 +79,13 @@ pub(crate) async fn run(
     }
 }
 
-/// Passes the batches of a node through, and records their labels if this is a shard.
-pub(crate) fn check_labels<'a>(
-    ctx: &'a Context<'a>,
-    node: &'a Node,
-    batches: BatchStream<'a>,
-) -> BatchStream<'a> {
+/// Records the labels of a node's batch if this is a shard.
+pub(crate) fn check_labels(ctx: &Context<'_>, node: &Node, batch: &Batch) -> Result<(), Error> {
     let Some(shard) = ctx.shard.filter(|_| !matches!(node.op, Op::Select(_))) else {
-        return batches;
+        return Ok(());
     };
-    let record = move |batch: Result<Batch, Error>| {
-        let batch = batch?;
-        let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
-        labels.record(ctx, node.id, &batch.rows)?;
-        Ok(batch)
-    };
-    batches.map(record).boxed()
+    let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
+    labels.record(ctx, node.id, &batch.rows, shard.hash_labels)
 }
 
 /// Joins the series of a shard with the operand that the coordinator sent.

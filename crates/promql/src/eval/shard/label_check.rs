@@ -48,16 +48,20 @@ impl Summary {
 }
 
 impl LabelCheck {
-    /// Records rows that a plan node produced in a shard.
+    /// Records rows that a plan node produced in a shard. Hashes may be omitted unless `with_hashes` is set.
     pub(super) fn record(
         &mut self,
         ctx: &Context<'_>,
         node_id: NodeId,
         rows: &[Row],
+        with_hashes: bool,
     ) -> Result<(), Error> {
-        self.reserve(ctx, rows.len())?;
         let summary = self.nodes.entry(node_id).or_default();
         let mut change = Vec::new();
+        let mut rows = rows;
+        if !with_hashes && !ctx.converts_histograms && rows.len() > 1 && have_one_change(rows) {
+            (rows, summary.is_partial) = (&rows[..1], true);
+        }
         for row in rows {
             ctx.check()?;
             summary.hashes.push(row.labels.hash64());
@@ -72,7 +76,7 @@ impl LabelCheck {
                 }
             }
         }
-        Ok(())
+        self.reserve(ctx, rows.len())
     }
 
     /// Encodes the summaries of a shard. Hashes are omitted for uniform changes, unless
@@ -132,6 +136,15 @@ impl LabelCheck {
         }
         Ok(())
     }
+}
+
+/// Returns whether the ranks show that all rows differ from their stored series in the same way.
+fn have_one_change(rows: &[Row]) -> bool {
+    rows.iter().all(|row| {
+        row.labels.rank().is_some_and(|set| {
+            (set.has_name || set.all.ranked.has_one_metric()) && set.is_like(&rows[0].labels)
+        })
+    })
 }
 
 /// Sets `change` to the names and stored values of the labels that differ between the two sets. The

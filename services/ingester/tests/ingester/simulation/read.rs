@@ -103,8 +103,8 @@ async fn head(
     while let Some(frame) = frames.next().await {
         let frame = frame.map_err(|e| format!("select: {e}"))?;
         let part = read_frame(frame).map_err(|e| format!("frame: {e}"))?;
-        released_at = part.released_at;
-        for series in part.series {
+        released_at = part.released_at.max(released_at);
+        for series in part.batch.to_series() {
             chunks.entry(series.labels).or_default().extend(series.chunks);
         }
     }
