@@ -14,8 +14,9 @@ all=(
   write write-series write-connections ha-pair replicas freshness
   bytes memory memory-million
   recent recent-shipped recent-million queries history rules alerts clusters bucket labels
+  wide wide-unshared wide-histograms
   cancellation restart outage consensus
-  fleet-writes fleet-queries fleet-compaction fleet-series
+  fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
   tenants large-bucket idle dashboard containers
   chunk rollup head large-cluster
 )
@@ -35,6 +36,7 @@ run() { # BENCHMARK
     recent-shipped) cost recent --half-shipped ;;
     recent-million) cost recent --series 1000000 --interval 60 --repetitions 3 ;;
     queries) cost queries --series 20000 ;;
+    wide-*) cost wide --data "${1#wide-}" ;;
     history) cost history "${thanos[@]}" ;;
     rules) cost rules --minutes 2 --idle 1 ;;
     clusters) cost clusters --repetitions 1 "${thanos[@]}" ;;

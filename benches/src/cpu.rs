@@ -49,7 +49,14 @@ pub fn baseline() -> Duration {
 
 /// Returns the user and system CPU time of a process, including threads that have exited.
 ///
-/// The resolution is 10 ms. Returns `None` if the process does not exist.
+/// Returns `None` if the process does not exist.
 pub fn process(pid: u32) -> Option<Duration> {
+    // The CPU clock counts nanoseconds, whereas `/proc` has a resolution of 10 ms.
+    #[cfg(target_os = "linux")]
+    {
+        let pid = nix::unistd::Pid::from_raw(pid.try_into().ok()?);
+        nix::time::clock_getcpuclockid(pid).ok()?.now().ok().map(Duration::from)
+    }
+    #[cfg(not(target_os = "linux"))]
     varve_testkit::ProcessStats::of(pid).map(|stats| stats.cpu_time)
 }

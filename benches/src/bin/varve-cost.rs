@@ -11,7 +11,7 @@ use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
     alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
     history, idle, labels, large_bucket, memory, outage, queries, recent, refresh, replicas,
-    restart, rules, tenants, write,
+    restart, rules, tenants, wide, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -41,6 +41,9 @@ enum Benchmark {
     Queries(queries::Params),
     /// Measure the cost of queries over the last hour.
     Recent(recent::Params),
+    /// Measure the CPU time and memory of queries over thousands of series. Server data is kept in
+    /// --temp and reused by later runs.
+    Wide(wide::Params),
     /// Measure the storage and query cost of a long history. Server data is kept in --temp and
     /// reused by later runs.
     History(history::Params),
@@ -80,6 +83,9 @@ enum Benchmark {
     FleetCompaction(fleet::compaction::Params),
     /// Measure writes, queries and a restart with millions of series.
     FleetSeries(fleet::series::Params),
+    /// Measure a count of millions of series. Server data is kept in --temp and reused by later
+    /// runs.
+    FleetCount(fleet::series::Params),
 }
 
 fn main() -> io::Result<()> {
@@ -99,6 +105,7 @@ fn main() -> io::Result<()> {
         Benchmark::Freshness(params) => freshness::run(all, params),
         Benchmark::Queries(params) => queries::run(all, params),
         Benchmark::Recent(params) => recent::run(all, params),
+        Benchmark::Wide(params) => wide::run(all, &params),
         Benchmark::History(params) => history::run(all, &params),
         Benchmark::Replicas(params) => replicas::run(builds, params),
         Benchmark::Rules(params) => rules::run(&all.only(|kind| kind != Kind::Victoria), params),
@@ -118,5 +125,6 @@ fn main() -> io::Result<()> {
         Benchmark::FleetQueries(params) => fleet::queries::run(builds, params),
         Benchmark::FleetCompaction(params) => fleet::compaction::run(builds, params),
         Benchmark::FleetSeries(params) => fleet::series::run(all, params),
+        Benchmark::FleetCount(params) => fleet::count::run(builds, params),
     }
 }

@@ -47,6 +47,9 @@ pub struct Bench {
     /// Directory for server data. The contents of its subdirectories are deleted.
     #[arg(long, global = true, default_value = "target/cost")]
     pub temp: PathBuf,
+    /// Share the data in --temp with other runs that set this flag, even if their binaries differ.
+    #[arg(long, global = true)]
+    pub reuse_data: bool,
     /// Directory to write reports to.
     #[arg(long, global = true, default_value = "target/cost-results")]
     pub results: PathBuf,
@@ -114,7 +117,7 @@ impl Bench {
     }
 
     /// Returns a copy that compares only the servers for which `keep` returns true.
-    pub fn only(&self, keep: fn(Kind) -> bool) -> Self {
+    pub fn only(&self, keep: impl Fn(Kind) -> bool) -> Self {
         let servers = self.servers.iter().copied().filter(|kind| keep(*kind)).collect();
         Self { servers, ..self.clone() }
     }
@@ -130,11 +133,13 @@ impl Bench {
 
     /// Returns the setup of a server with default settings.
     ///
-    /// The directory depends on `name` and on the binary, so that a build never reuses the data
-    /// that another build has loaded.
+    /// The directory depends on `name` and on the binary, so that a build reuses the data of another
+    /// build only with `--reuse-data`.
     pub fn default_setup(&self, kind: Kind, name: &str) -> Setup {
         let (program, mut build) = (self.program(kind), DefaultHasher::new());
-        program.metadata().ok().map(|file| (file.len(), file.modified().ok())).hash(&mut build);
+        if !self.reuse_data {
+            program.metadata().ok().map(|file| (file.len(), file.modified().ok())).hash(&mut build);
+        }
         let dir = format!("{name}-{}-{:08x}", kind.name().to_lowercase(), build.finish() as u32);
         Setup {
             kind,
@@ -161,6 +166,20 @@ impl Bench {
         });
         let setup = self.default_setup(kind, name).with(config);
         setup.with_seal_interval(self.seal_seconds).with_limits(json!({"partitions": 65536}))
+    }
+
+    /// Returns the end of the dataset `name` in Unix milliseconds. The first run saves `end_ms`, and
+    /// later runs reuse it.
+    ///
+    /// # Errors
+    /// Fails if the time cannot be saved or parsed.
+    pub fn end_of_data(&self, name: &str, end_ms: i64) -> io::Result<i64> {
+        std::fs::create_dir_all(&self.temp)?;
+        let file = self.temp.join(format!("{name}.end"));
+        match std::fs::read_to_string(&file) {
+            Ok(text) => text.trim().parse().map_err(io::Error::other),
+            Err(_) => std::fs::write(file, end_ms.to_string()).map(|()| end_ms),
+        }
     }
 
     /// Returns the list of servers, rotated by `rotation` positions. Benchmarks vary the rotation

@@ -48,4 +48,5 @@ pub mod server;
 pub mod setup;
 pub mod tenants;
 pub mod timing;
+pub mod wide;
 pub mod write;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use varve_testkit::free_port;
 
+use super::client::join;
 use super::process::empty_dir;
 use super::server::Server;
 use super::setup::Setup;
@@ -13,6 +14,7 @@ use super::setup::Setup;
 /// Period for which the cluster table of a converged cluster stays unchanged.
 const STABLE_PERIOD: Duration = Duration::from_secs(3);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(300);
+const QUERY_MEMORY_POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The processes of a cluster. Dropping the value kills them and deletes their data.
 #[derive(Debug)]
@@ -103,6 +105,26 @@ impl Nodes {
         work()?;
         let used = self.cpu().into_iter().zip(before).map(|(after, before)| after - before);
         Ok((used.collect(), started.elapsed().as_secs_f64()))
+    }
+
+    /// Returns the peak query memory of all nodes during `work`, in megabytes.
+    ///
+    /// The value is polled, so `work` must repeat a short query.
+    ///
+    /// # Errors
+    /// Fails if `work` fails or a node does not respond.
+    pub fn query_megabytes_during(
+        &self,
+        work: impl FnOnce() -> io::Result<()> + Send,
+    ) -> io::Result<f64> {
+        std::thread::scope(|scope| {
+            let (running, mut peak) = (scope.spawn(work), 0.0_f64);
+            while !running.is_finished() {
+                peak = peak.max(self.metric("varve_query_memory_bytes")?);
+                std::thread::sleep(QUERY_MEMORY_POLL_INTERVAL);
+            }
+            join(running).map(|()| peak / 1e6)
+        })
     }
 
     /// Returns the sum of [`Server::metric`] over all nodes.

@@ -51,6 +51,14 @@ impl Process {
         memory(self.pid(), "VmHWM").unwrap_or(0) as f64 / 1e6
     }
 
+    /// Resets the peak resident memory to the current value.
+    ///
+    /// # Errors
+    /// Fails if the process does not exist.
+    pub fn reset_peak(&self) -> io::Result<()> {
+        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5")
+    }
+
     /// Checks that the process is still running.
     ///
     /// # Errors

@@ -64,11 +64,9 @@ struct MeasuredServer {
 /// # Errors
 /// Fails if a server fails, a result is empty, or Varve's results differ from Prometheus' results.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
-    let end_ms = end_of_data(bench, params)?;
-    let setup = |kind: Kind| {
-        let name = format!("queries-{}-{}", params.series, params.hours);
-        Setup { caches: false, ..bench.setup(kind, &name) }
-    };
+    let name = format!("queries-{}-{}", params.series, params.hours);
+    let end_ms = bench.end_of_data(&name, now_ms() / 60_000 * 60_000)?;
+    let setup = |kind: Kind| Setup { caches: false, ..bench.setup(kind, &name) };
     let mut loads = Vec::new();
     for kind in bench.rotated_servers(0) {
         loads.push(load(bench, params, setup(kind), end_ms)?);
@@ -79,9 +77,8 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
         process::evict(&setup.dir)?;
         let server = Server::open(setup)?;
         server.wait_idle(Duration::from_secs(120));
-        let pid = server.process.pid();
-        std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
-        let rss = process::memory(pid, "VmRSS").unwrap_or(0);
+        server.process.reset_peak()?;
+        let rss = process::memory(server.process.pid(), "VmRSS").unwrap_or(0);
         let timings = vec![Timing::default(); PANELS.len()];
         all.push(MeasuredServer {
             server,
@@ -106,19 +103,6 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
         compare(&all, *i, params.hours >= 24)?;
     }
     write_report(bench, params, &all, &panels, &loads)
-}
-
-/// Returns the end of the data in Unix milliseconds. The first run saves the current minute, and
-/// later runs reuse it.
-fn end_of_data(bench: &Bench, params: Params) -> io::Result<i64> {
-    std::fs::create_dir_all(&bench.temp)?;
-    let file = bench.temp.join(format!("queries-{}-{}.end", params.series, params.hours));
-    if let Ok(text) = std::fs::read_to_string(&file) {
-        return text.trim().parse().map_err(io::Error::other);
-    }
-    let end = now_ms() / 60_000 * 60_000;
-    std::fs::write(file, end.to_string())?;
-    Ok(end)
 }
 
 /// Loads the data into a server, unless an earlier run already did. Returns a description of the
@@ -319,8 +303,7 @@ fn notes(
          compacted yet. The rest is in blocks (merged parts in VictoriaMetrics). Results caches \
          are disabled. All servers run at the same time and receive each query in turn. Cold is \
          the first run after a start with the server's files evicted from the page cache. Warm \
-         is the median of {} repetitions. CPU is the server's time per warm repetition, at the \
-         kernel's 10 ms resolution.",
+         is the median of {} repetitions. CPU is the server's time per warm repetition.",
         params.series,
         params.hours,
         params.head_hours(),

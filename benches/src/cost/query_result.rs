@@ -21,15 +21,20 @@ pub struct Difference {
 }
 
 impl QueryResult {
-    /// Parses the JSON body of a query response.
+    /// Parses the JSON body of a query response. Label values become series without points.
     ///
     /// # Errors
-    /// Fails if the body is an error response, or its result is not a vector or matrix.
+    /// Fails if the body is an error response, or its result is not a vector, matrix or list.
     pub fn parse(body: &str) -> io::Result<Self> {
         let invalid = || {
             io::Error::other(format!("unexpected query response: {}", &body[..body.len().min(300)]))
         };
         let json: Value = serde_json::from_str(body).map_err(io::Error::other)?;
+        if let Some(values) = json["data"].as_array() {
+            return Ok(Self(
+                values.iter().map(|value| (value.to_string(), BTreeMap::new())).collect(),
+            ));
+        }
         let result = json["data"]["result"].as_array().ok_or_else(invalid)?;
         let mut by_labels = BTreeMap::new();
         for series in result {

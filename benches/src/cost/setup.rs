@@ -73,6 +73,14 @@ impl Setup {
         self.with(json!({"ingester": {"seal_interval": format!("{seconds}s")}}))
     }
 
+    /// Postpones Varve's periodic seals, cuts and compactions, so that stored data keeps its layout.
+    pub fn without_storage_timers(self) -> Self {
+        self.with(json!({
+            "ingester": {"seal_interval": "1000h", "cut_delay": "100000h"},
+            "compactor": {"compaction_delay": "100000h"},
+        }))
+    }
+
     /// Sets the default limits of Varve's tenants.
     pub fn with_limits(self, limits: Value) -> Self {
         self.with(json!({"limits": {"inline": {"defaults": limits}}}))

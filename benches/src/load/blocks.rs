@@ -20,11 +20,18 @@ type Series = (Labels, Vec<Chunk>);
 
 /// Writes `blocks` consecutive blocks of `block_ms` each into subdirectories of `dir`.
 ///
-/// The first block contains the cluster's start time.
+/// The first block contains the cluster's start time. The blocks contain only the metrics whose
+/// names end with `suffix`.
 ///
 /// # Errors
 /// Fails if a file cannot be written.
-pub fn write(spec: &ClusterSpec, block_ms: i64, blocks: u64, dir: &Path) -> io::Result<()> {
+pub fn write(
+    spec: &ClusterSpec,
+    suffix: &str,
+    block_ms: i64,
+    blocks: u64,
+    dir: &Path,
+) -> io::Result<()> {
     let mut targets: Vec<Target> =
         (0..spec.pods).map(|number| Target::new(spec, number, 0)).collect();
     let processors = std::thread::available_parallelism()?.get();
@@ -36,7 +43,7 @@ pub fn write(spec: &ClusterSpec, block_ms: i64, blocks: u64, dir: &Path) -> io::
         let parts = std::thread::scope(|scope| {
             let spawn_scraper = |targets| {
                 let scrapes = scrapes.clone();
-                scope.spawn(move || scrape(spec, targets, &scrapes))
+                scope.spawn(move || scrape(spec, suffix, targets, &scrapes))
             };
             let handles: Vec<_> = targets.chunks_mut(pods_per_thread).map(spawn_scraper).collect();
             let panicked = |_| Err(io::Error::other("block generator thread panicked"));
@@ -71,12 +78,13 @@ struct Target {
 
 fn scrape(
     spec: &ClusterSpec,
+    suffix: &str,
     targets: &mut [Target],
     scrapes: &Range<u64>,
 ) -> io::Result<Vec<Series>> {
     let mut all = Vec::with_capacity(targets.len() * POD_SERIES);
     for target in targets {
-        target.scrape(spec, scrapes.clone(), &mut all)?;
+        target.scrape(spec, suffix, scrapes.clone(), &mut all)?;
     }
     Ok(all)
 }
@@ -92,6 +100,7 @@ impl Target {
     fn scrape(
         &mut self,
         spec: &ClusterSpec,
+        suffix: &str,
         scrapes: Range<u64>,
         all: &mut Vec<Series>,
     ) -> io::Result<()> {
@@ -101,12 +110,12 @@ impl Target {
             let generation = spec.generation(self.pod.number(), scrape);
             if generation != self.pod.generation() {
                 buffer.push(time, std::iter::repeat(f64::from_bits(STALE)));
-                buffer.finish(&self.labels, all)?;
+                buffer.finish(&self.labels, suffix, all)?;
                 *self = Self::new(spec, self.pod.number(), generation);
             }
             buffer.push(time, self.pod.step());
         }
-        buffer.finish(&self.labels, all)
+        buffer.finish(&self.labels, suffix, all)
     }
 }
 
@@ -130,13 +139,16 @@ impl SampleBuffer {
         }
     }
 
-    /// Encodes the buffered series, appends them to `all`, and clears the buffer.
-    fn finish(&mut self, labels: &[Labels], all: &mut Vec<Series>) -> io::Result<()> {
+    /// Appends the series whose metric names end with `suffix` to `all`, and clears the buffer.
+    fn finish(&mut self, labels: &[Labels], suffix: &str, all: &mut Vec<Series>) -> io::Result<()> {
         let no_histograms = HistogramSamples::default();
         let mut floats =
             FloatSamples { times: std::mem::take(&mut self.times), ..Default::default() };
         for (labels, column) in labels.iter().zip(&mut self.columns) {
             floats.values = std::mem::take(column);
+            if !labels.get("__name__").ends_with(suffix) {
+                continue;
+            }
             let encoded: Result<_, _> =
                 chunks(&floats, &no_histograms, StartTimestamps::Dropped).collect();
             all.push((labels.clone(), encoded.map_err(io::Error::other)?));
@@ -171,7 +183,7 @@ mod tests {
             replica: None,
         };
         let dir = tempfile::tempdir().unwrap();
-        write(&spec, HOUR, 2, dir.path()).unwrap();
+        write(&spec, "", HOUR, 2, dir.path()).unwrap();
         let mut all: BTreeMap<Labels, FloatSamples> = BTreeMap::new();
         for hour in [start, start + HOUR] {
             let id = Ulid::from_parts(hour as u64, 1).to_string();

@@ -23,19 +23,20 @@ pub struct NativeHistogram {
 }
 
 impl NativeHistogram {
+    /// Creates a series without observations. `labels` must already be encoded.
+    pub fn new(pod: u32, labels: Vec<u8>, random: Random) -> Self {
+        Self { pod, labels, random, buckets: [0; BUCKETS], zero: 0, sum: 0.0 }
+    }
+
     /// Creates the native histogram series of a pod. `mean_count` is the average number of series
     /// per pod and may be fractional.
     pub fn for_pod(pod: &Pod, spec: &ClusterSpec, mean_count: f64) -> Vec<Self> {
         let stream = u64::from(pod.number()) << 32 | u64::from(pod.generation());
         let mut random = Random::new(spec.seed ^ 0x4157, stream);
         let count = (mean_count + random.unit()) as u64;
-        let new_series = |n: u64| Self {
-            pod: pod.number(),
-            labels: pod.extra_series_labels(spec, &format!("native_latency_{n}_seconds")),
-            random: Random::new(spec.seed ^ (n + 1), stream),
-            buckets: [0; BUCKETS],
-            zero: 0,
-            sum: 0.0,
+        let new_series = |n: u64| {
+            let labels = pod.extra_series_labels(spec, &format!("native_latency_{n}_seconds"));
+            Self::new(pod.number(), labels, Random::new(spec.seed ^ (n + 1), stream))
         };
         (0..count).map(new_series).collect()
     }

@@ -9,7 +9,6 @@ use varve_model::WINDOW_MS;
 
 use crate::clock::{DAY_MS, now_ms, start_of_yesterday_ms};
 use crate::cost::bench::{Bench, maximum};
-use crate::cost::client::join;
 use crate::cost::dashboards::range_path;
 use crate::cost::figures::{self, Figures};
 use crate::cost::nodes::Nodes;
@@ -145,18 +144,11 @@ fn memory(
     nodes.all[0].post("/api/v1/admin/compact")?;
     // The restart resets the peak RSS.
     nodes.all[0].restart()?;
-    let (node, mut peak) = (&nodes.all[0], 0.0_f64);
-    std::thread::scope(|scope| {
-        let running = scope.spawn(|| query.run(node));
-        while !running.is_finished() {
-            peak = peak.max(node.metric("varve_query_memory_bytes")?);
-            sleep(Duration::from_millis(5));
-        }
-        join(running)
-    })?;
+    let node = &nodes.all[0];
+    let peak = nodes.query_megabytes_during(|| query.run(node))?;
     // Measure the CPU time in a second run, because polling the metrics also costs CPU time.
     let (cpu, seconds) = nodes.cpu_during(|| query.run(node))?;
-    figures.add("Long query: peak query memory (MB)", peak / 1e6);
+    figures.add("Long query: peak query memory (MB)", peak);
     figures.add("Long query: peak RSS (MB)", node.process.peak_megabytes());
     figures.add("Long query: CPU (s)", cpu[0]);
     figures.add("Long query: latency (s)", seconds);

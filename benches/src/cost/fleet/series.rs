@@ -13,7 +13,8 @@ use crate::cost::server::Server;
 
 const INTERVAL_SECONDS: i64 = 60;
 const SCRAPES: i64 = 7;
-const COUNT_QUERY: &str = "count({__name__=~\".+\"})";
+/// The query that counts all active series.
+pub(super) const COUNT_QUERY: &str = "count({__name__=~\".+\"})";
 const TOP_QUERY: &str = "topk(10, count by (__name__) ({__name__=~\".+\"}))";
 /// The phases: a name, a range of scrapes, and Varve's concurrent administrative requests.
 const PHASES: [(&str, [i64; 2], &[&str]); 4] = [
@@ -46,15 +47,8 @@ pub fn run(bench: &Bench, Params { series }: Params) -> io::Result<()> {
     figures::compare(bench, report, |kind| {
         let mut server = Server::start(bench.default_setup(kind, "fleet-series"))?;
         let (end_ms, mut figures) = (now_ms(), Figures::default());
-        for (name, [first, end], operations) in PHASES {
-            let flags = [
-                format!("--series={series}"),
-                format!("--interval={INTERVAL_SECONDS}"),
-                "--churn=0.1".to_owned(),
-                format!("--start={}", end_ms - SCRAPES * INTERVAL_SECONDS * 1000),
-                format!("--skip={first}"),
-                format!("--scrapes={end}"),
-            ];
+        for (name, scrapes, operations) in PHASES {
+            let flags = load_flags(series, scrapes, SCRAPES, end_ms);
             let (before, load) =
                 (server.process.cpu(), bench.start_load(&server.write_url(), &flags)?);
             let mut operations = operations.iter().filter(|_| kind.is_varve());
@@ -81,9 +75,26 @@ pub fn run(bench: &Bench, Params { series }: Params) -> io::Result<()> {
     })
 }
 
+/// Returns the load generator's flags for a range of scrapes, out of `total` that end at `end_ms`.
+pub(super) fn load_flags(
+    series: u32,
+    [first, end]: [i64; 2],
+    total: i64,
+    end_ms: i64,
+) -> [String; 6] {
+    [
+        format!("--series={series}"),
+        format!("--interval={INTERVAL_SECONDS}"),
+        "--churn=0.1".to_owned(),
+        format!("--start={}", end_ms - total * INTERVAL_SECONDS * 1000),
+        format!("--skip={first}"),
+        format!("--scrapes={end}"),
+    ]
+}
+
 /// Returns the first value of an instant query and its latency in seconds. Both are NaN if the query
 /// fails.
-fn query(server: &Server, expr: &str, time_ms: i64) -> (f64, f64) {
+pub(super) fn query(server: &Server, expr: &str, time_ms: i64) -> (f64, f64) {
     let started = Instant::now();
     let body = server.client().get(&instant_path(expr, time_ms));
     let value = body.inspect_err(|error| log_progress(&error.to_string())).ok().and_then(|body| {

@@ -36,6 +36,8 @@ pub(super) struct Dataset {
     pub(super) block_hours: u32,
     /// Whether each pod is replaced daily. Otherwise, a third of the pods are replaced per month.
     pub(super) daily_churn: bool,
+    /// Suffix of the metric names to store. An empty suffix selects all series.
+    pub(super) metric_suffix: &'static str,
 }
 
 /// The Prometheus blocks of a dataset.
@@ -51,7 +53,10 @@ impl Dataset {
     /// Returns a name for use in directory names.
     pub(super) fn name(&self) -> String {
         let churn = if self.daily_churn { "-churn" } else { "" };
-        format!("history-{}-{}s-{}d{churn}", self.series, self.interval, self.days)
+        format!(
+            "history-{}-{}s-{}d{churn}{}",
+            self.series, self.interval, self.days, self.metric_suffix
+        )
     }
 
     /// Returns a human-readable description.
@@ -61,7 +66,11 @@ impl Dataset {
             seconds => format!("{seconds} s"),
         };
         let churn = if self.daily_churn { ", pods replaced daily" } else { "" };
-        format!("{} series, {} days, {interval} interval{churn}", self.series, self.days)
+        let metrics = match self.metric_suffix {
+            "" => String::new(),
+            suffix => format!(", only `*{suffix}`"),
+        };
+        format!("{} series, {} days, {interval} interval{churn}{metrics}", self.series, self.days)
     }
 
     /// Returns the dataset's blocks, generating them on first use.
@@ -83,7 +92,7 @@ impl Dataset {
             let start = latest.div_euclid(TWO_WEEKS_MS) * TWO_WEEKS_MS;
             let block_ms = i64::from(self.block_hours) * HOUR_MS;
             let count = (days * DAY_MS / block_ms) as u64;
-            blocks::write(&self.cluster(start), block_ms, count, &partial)?;
+            blocks::write(&self.cluster(start), self.metric_suffix, block_ms, count, &partial)?;
             std::fs::rename(&partial, &dir)?;
         }
         Blocks::open(dir)

@@ -7,6 +7,7 @@
 //! ```text
 //! dataset ─▶ populate ─┬▶ months ──┬─ runner ◀─ queries ─┐
 //!                      ├▶ rollups ─┘                     ├▶ report
+//!                      ├▶ rate_interval ─▶ runner ───────┤
 //!                      ├▶ compactors ─▶ bytes ───────────┤
 //!                      └▶ cold ──────────────────────────┘
 //! ```
@@ -18,6 +19,7 @@ mod dataset;
 mod months;
 mod populate;
 mod queries;
+mod rate_interval;
 mod report;
 mod rollups;
 mod runner;
@@ -28,6 +30,7 @@ use std::io;
 use self::dataset::Dataset;
 use super::bench::{Bench, log_progress};
 use super::setup::Kind;
+use crate::load::kube::POD_SERIES;
 
 /// Parameters of the history benchmark.
 #[derive(Clone, Debug, clap::Args)]
@@ -36,7 +39,7 @@ pub struct Params {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "compactors,months,rollups,bytes,cold-month,cold-year"
+        default_value = "compactors,months,rollups,rate-interval,bytes,cold-month,cold-year"
     )]
     pub parts: Vec<Part>,
     /// Series counts to test. The parts other than months and bytes use the first count.
@@ -54,6 +57,9 @@ pub struct Params {
     /// Number of active series in the long history whose pods are replaced daily.
     #[arg(long, default_value_t = 400)]
     pub churning_series: u32,
+    /// Number of pods in the rate-interval part. Each pod has 12 request counters.
+    #[arg(long, default_value_t = 20)]
+    pub rate_pods: u32,
     /// Number of warm repetitions of each query. Queries slower than about one second are
     /// repeated fewer times.
     #[arg(long, default_value_t = 5)]
@@ -70,6 +76,8 @@ pub enum Part {
     Months,
     /// Queries served from rollups, over a month and over a year.
     Rollups,
+    /// A query over 90 days with Grafana's `$__rate_interval`.
+    RateInterval,
     /// Stored size of raw samples and rollups.
     Bytes,
     /// First queries over a month on a bucket with latency, compared with Thanos.
@@ -80,9 +88,10 @@ pub enum Part {
 
 impl Part {
     /// All parts, in report order.
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Months,
         Self::Rollups,
+        Self::RateInterval,
         Self::ColdMonth,
         Self::ColdYear,
         Self::Compactors,
@@ -94,6 +103,7 @@ impl Part {
             Self::Compactors => "compactors",
             Self::Months => "months",
             Self::Rollups => "rollups",
+            Self::RateInterval => "rate-interval",
             Self::Bytes => "bytes",
             Self::ColdMonth => "cold-month",
             Self::ColdYear => "cold-year",
@@ -105,7 +115,14 @@ impl Params {
     /// Returns a dataset of one month with a 60 s scrape interval. Each block covers one day, as
     /// after compaction in Prometheus.
     fn month(&self, series: u32) -> Dataset {
-        Dataset { series, interval: 60, days: self.days, block_hours: 24, daily_churn: false }
+        Dataset {
+            series,
+            interval: 60,
+            days: self.days,
+            block_hours: 24,
+            daily_churn: false,
+            metric_suffix: "",
+        }
     }
 
     /// Returns a month with the first series count, whose pods are replaced daily.
@@ -128,7 +145,7 @@ impl Params {
     /// like the blocks that ingesters upload.
     fn shipped(&self) -> Dataset {
         let series = self.series.first().copied().unwrap_or(1000);
-        Dataset { series, interval: 30, days: self.days, block_hours: 2, daily_churn: false }
+        Dataset { interval: 30, block_hours: 2, ..self.month(series) }
     }
 
     /// Returns a dataset of about one year with three scrapes per hour.
@@ -136,13 +153,13 @@ impl Params {
     /// With three scrapes, a one-hour rollup stores as many samples as it would for a frequently
     /// scraped counter. A higher scrape rate would only add raw data.
     fn long(&self) -> Dataset {
-        Dataset {
-            series: self.long_series,
-            interval: 1200,
-            days: self.long_days,
-            block_hours: 24,
-            daily_churn: false,
-        }
+        Dataset { interval: 1200, days: self.long_days, ..self.month(self.long_series) }
+    }
+
+    /// Returns 90 days of request counters with a 30 s scrape interval.
+    fn quarter(&self) -> Dataset {
+        let month = self.month(self.rate_pods * POD_SERIES as u32);
+        Dataset { interval: 30, days: 90, metric_suffix: "_http_requests_total", ..month }
     }
 }
 
@@ -158,6 +175,7 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
             Part::Compactors => compactors::run(builds, params),
             Part::Months => months::run(bench, params),
             Part::Rollups => rollups::run(builds, params),
+            Part::RateInterval => rate_interval::run(builds, params),
             Part::Bytes => bytes::run(bench, params),
             Part::ColdMonth => cold::run(builds, &params.churning_month()),
             Part::ColdYear => cold::run(builds, &params.churning_year()),

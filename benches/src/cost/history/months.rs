@@ -27,8 +27,7 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
         server.wait_idle(Duration::from_secs(60));
         servers.push(server);
     }
-    let target = |server| QueryTarget { name: name(server), server, parameters: "" };
-    let targets: Vec<QueryTarget<'_>> = servers.iter().map(target).collect();
+    let targets: Vec<QueryTarget<'_>> = servers.iter().map(QueryTarget::new).collect();
     let blocks = data.blocks(bench)?;
     let all = runner::measure(
         &targets,
@@ -46,10 +45,6 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     }
     servers.into_iter().try_for_each(Server::stop)?;
     Ok(section)
-}
-
-fn name(server: &Server) -> String {
-    server.setup.kind.name().to_owned()
 }
 
 fn section(data: &Dataset, samples: u64, servers: &[Server], all: &[Measurements]) -> Section {

@@ -44,8 +44,7 @@ pub(super) fn write(bench: &Bench, part: Part, sections: &[Section]) -> io::Resu
          are replaced per month. The data is generated once as Prometheus blocks. \
          Varve imports them with `varve tools \
          import`, Prometheus uses them directly, and VictoriaMetrics receives their samples \
-         through remote write. Results caches are disabled. CPU time covers the whole process, \
-         at the kernel's 10 ms resolution."
+         through remote write. Results caches are disabled. CPU time covers the whole process."
             .to_owned(),
         "To repeat the benchmark, build the peers as described in benches/README.md, and run the \
          command below without `--parts`."

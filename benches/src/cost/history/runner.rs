@@ -19,6 +19,13 @@ pub(super) struct QueryTarget<'a> {
     pub(super) parameters: &'static str,
 }
 
+impl<'a> QueryTarget<'a> {
+    /// Creates a target with the server's name and no extra parameters.
+    pub(super) fn new(server: &'a Server) -> Self {
+        Self { name: server.setup.kind.name().to_owned(), server, parameters: "" }
+    }
+}
+
 /// The timings and results of one target, indexed by query.
 pub(super) struct Measurements {
     pub(super) name: String,
