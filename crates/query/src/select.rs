@@ -80,7 +80,7 @@ impl Session {
         if let Some(rename) = renamed {
             reserved.grow((0..count).map(|rank| ranked.text_size(rank as u32)).sum())?;
             order.iter_mut().for_each(|(labels, rank)| {
-                *labels = Some(rename(&ranked.table().labels(*rank as u32)))
+                *labels = Some(rename(&ranked.table().labels(*rank as u32)));
             });
             order = sorted(order, Ord::cmp, yield_point).await?;
         }

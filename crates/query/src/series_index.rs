@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_block::{ChunkBatch, IdCursor, SourceId};
+use varve_block::{BlockEntry, ChunkBatch, IdCursor, SourceId};
 use varve_model::{Error, ErrorKind, LabelTable, Labels};
 use varve_promql::source::{MemoryBudget, RankedLabels, Ranker, Reservation};
 use varve_store_rpc::known::KnownSeries;
@@ -63,12 +63,18 @@ impl SeriesIndex {
 
     /// Lists the series of the scope's blocks for a request, or the series of all heads if it has no blocks.
     pub(crate) fn known(&self, scope: &v1::Scope) -> Vec<v1::KnownSeries> {
-        let is_read = |source: &SourceId| match source {
-            SourceId::Head(_) => scope.blocks.is_empty(),
-            SourceId::Block(id) => scope.blocks.iter().any(|block| block[..] == id.to_be_bytes()),
+        let (heads, blocks) = (..SourceId::Block(0), SourceId::Block(0)..);
+        if scope.blocks.is_empty() {
+            return self.sources.range(heads).map(|(_, series)| series.message.clone()).collect();
+        }
+        if self.sources.range(blocks).next().is_none() {
+            return Vec::new();
+        }
+        let of_block = |json: &[u8]| {
+            let entry: BlockEntry = serde_json::from_slice(json).ok()?;
+            Some(self.sources.get(&SourceId::of_block(entry.id))?.message.clone())
         };
-        let sources = self.sources.iter().filter(|(source, _)| is_read(source));
-        sources.map(|(_, series)| series.message.clone()).collect()
+        scope.blocks.iter().filter_map(|json| of_block(json)).collect()
     }
 
     /// Builds the labels of one series of a batch.
