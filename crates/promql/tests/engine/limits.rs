@@ -46,6 +46,19 @@ fn subqueries_with_huge_step_counts_fail_before_allocating_memory() {
 }
 
 #[test]
+fn window_bounds_of_rates_count_toward_the_memory_limit() {
+    // The subquery has a million steps, and all of them have samples.
+    let run = |function: &str| {
+        let text = format!("count_over_time({function}(a{{x=\"1\"}}[5m])[1000s:1ms])");
+        let query = Query::instant(&text, 3_600_000);
+        run_query(&engine(false), memory(56_000_000), &query, Cancel::default())
+    };
+    assert!(run("last_over_time").is_ok());
+    let error = run("rate").unwrap_err();
+    assert!(error.message.contains("memory limit"), "{error}");
+}
+
+#[test]
 fn max_samples_is_enforced() {
     let options = EngineOptions { max_samples: 100, ..EngineOptions::default() };
     let query = Query::range("a", 0, 3_600_000, 60_000);

@@ -51,10 +51,11 @@ pub(super) fn rates(
     omitted: impl FnMut((i64, i64), Range<usize>) -> usize,
     counts: &mut Counts,
     cells: &mut [f64],
-) {
+) -> Result<(), Error> {
     let mut buffers = RateSteps::default();
-    let steps = buffers.of_rollups(scope, call, &series.0.floats.times, omitted);
+    let steps = buffers.of_rollups(scope, call, &series.0.floats.times, omitted)?;
     apply(scope, call, series, &steps, counts, cells);
+    Ok(())
 }
 
 /// Computes the results from the values.
@@ -118,7 +119,7 @@ fn plain_steps(
         }
         match before_reset.get(lo..hi) {
             Some(&[first, .., last]) if !may_reach_zero(first, last - first) => {
-                cells[i] = (last - first) * factors[i]
+                cells[i] = (last - first) * factors[i];
             }
             _ => return Some(i),
         }

@@ -24,6 +24,8 @@ const MAX_SAMPLES_PER_STEP: usize = 8;
 const MAX_BYTES: usize = 2 << 20;
 /// Number of bytes that are reserved at a time.
 const RESERVATION_BYTES: usize = 32 << 10;
+/// The memory that computing one step needs, in bytes.
+const STEP_BYTES: usize = 60;
 
 /// The consecutive steps at which a series can have a result.
 pub(super) struct Steps<'a> {
@@ -54,6 +56,8 @@ pub(super) struct RateSteps {
     /// The index of each step's run.
     runs: Vec<u32>,
     guards: Vec<MemoryGuard>,
+    /// The size of all `guards`, in bytes.
+    reserved: usize,
 }
 
 #[derive(Clone)]
@@ -82,15 +86,12 @@ impl RateSteps {
         if !is_cached || self.memory() >= MAX_BYTES {
             self.clear();
         }
-        let mut entry = self.add_bounds(call, times);
+        let mut entry = self.add_bounds(scope, call, times)?;
         self.add_factors(scope, call, times, &entry);
         if let Some(key) = key {
             entry.times = self.times.len()..self.times.len() + times.len();
             self.times.extend_from_slice(times);
             self.entries.insert(key, entry.clone());
-            while self.guards.len() < self.memory() / RESERVATION_BYTES {
-                self.guards.push(scope.ctx.reserve(RESERVATION_BYTES, 0)?);
-            }
         }
         Ok(self.view(entry))
     }
@@ -105,18 +106,29 @@ impl RateSteps {
         call: (&RangeCall, Grid),
         times: &[i64],
         mut omitted: impl FnMut((i64, i64), Range<usize>) -> usize,
-    ) -> Steps<'_> {
-        let entry = self.add_bounds(call, times);
+    ) -> Result<Steps<'_>, Error> {
+        let entry = self.add_bounds(scope, call, times)?;
         let samples = self.starts.iter().zip(&self.ends).map(|(lo, hi)| *lo as usize..*hi as usize);
         self.omitted.extend(samples.zip(entry.first..).map(|(samples, step)| {
             if samples.len() < 2 { 0 } else { omitted(range_of(call, step), samples) }
         }));
         self.add_factors(scope, call, times, &entry);
-        self.view(entry)
+        Ok(self.view(entry))
     }
 
-    fn add_bounds(&mut self, (call, grid): (&RangeCall, Grid), times: &[i64]) -> Entry {
+    /// Reserves the memory of a new entry, and finds the samples of its steps.
+    fn add_bounds(
+        &mut self,
+        scope: &Scope<'_>,
+        (call, grid): (&RangeCall, Grid),
+        times: &[i64],
+    ) -> Result<Entry, Error> {
         let (active, offset) = (call.source.steps_with(&grid, [times]), self.starts.len());
+        let missing = (self.memory() + active.len() * STEP_BYTES).saturating_sub(self.reserved);
+        if missing >= RESERVATION_BYTES {
+            self.guards.push(scope.ctx.reserve(missing, 0)?);
+            self.reserved += missing;
+        }
         let (end, step) = call.source.lookup.progression(&grid, active.start);
         count_up_to(
             times,
@@ -125,7 +137,7 @@ impl RateSteps {
             &mut self.starts,
         );
         count_up_to(times, (end, step), active.len(), &mut self.ends);
-        Entry { first: active.start, times: 0..0, steps: offset..self.starts.len() }
+        Ok(Entry { first: active.start, times: 0..0, steps: offset..self.starts.len() })
     }
 
     /// Computes the factors with SIMD, because each needs several divisions. With regular timestamps,

@@ -213,8 +213,14 @@ pub(super) fn cells(
     if is_fast_rate && s.splits.is_empty() {
         let before = direct::omitted_before(windows, &s.floats.times);
         let omitted = |_, samples: Range<usize>| before[samples.end] - before[samples.start];
-        fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
-        return Ok(());
+        return fast_rate::rates(
+            scope,
+            (call, grid),
+            (s, resets),
+            omitted,
+            counts,
+            &mut row.floats,
+        );
     }
     let (source, func) = (&call.source, call.func);
     let mut rollup = RollupCursor::new(s, windows);
@@ -228,8 +234,14 @@ pub(super) fn cells(
             let floats = rollup.splits(range).map(|split| split.map_or(0, |s| s.floats));
             rollup.floats.omitted(&windows.floats, moved, floats, indexes)
         };
-        fast_rate::rates(scope, (call, grid), (s, resets), omitted, counts, &mut row.floats);
-        return Ok(());
+        return fast_rate::rates(
+            scope,
+            (call, grid),
+            (s, resets),
+            omitted,
+            counts,
+            &mut row.floats,
+        );
     }
     let access = RollupAccess::of(func);
     let complete = access.exact && windows.has(access.needs);
