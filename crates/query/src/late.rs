@@ -8,10 +8,6 @@ use varve_model::{Error, Labels, TimeRange, TimeRanges, WINDOW_MS};
 use crate::resolution_plan::{ResolutionPlan, whole_rows};
 use crate::series_index::SeriesIndex;
 
-/// Maximum number of series hashes in a request. With more late series, the raw samples of all
-/// series are read instead.
-const MAX_HASHES: usize = 1 << 14;
-
 /// The series that are read from raw blocks at times for which the plan uses rollups.
 #[derive(Debug, Default)]
 pub(crate) struct LateSeries {
@@ -91,9 +87,8 @@ impl RawRead {
         self.hashes.len() as u64 * length.div_ceil(WINDOW_MS as u64)
     }
 
-    /// Returns the hashes to send in the request for raw samples. An empty slice selects all
-    /// series.
+    /// Returns the sorted hashes of the series.
     pub(crate) fn hashes(&self) -> &[u64] {
-        if self.hashes.len() > MAX_HASHES { &[] } else { &self.hashes }
+        &self.hashes
     }
 }
