@@ -15,7 +15,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::engine::Cancel;
 use crate::number::open_metrics;
-use crate::source::{DecodedBatch, Reservation};
+use crate::source::{DecodedBatch, Reservation, Selection};
 
 /// Memory size of a float sample with a start timestamp, in bytes.
 const SAMPLE_BYTES: usize = 24;
@@ -26,28 +26,29 @@ const SERIES_BYTES: usize = 256;
 type Columns = Vec<(String, FloatSamples)>;
 
 impl Conversion {
-    /// Converts a batch of native series that was read for `range`. Also returns an annotation if
-    /// the conversion of a rollup window is approximate.
+    /// Converts a batch of native series that was read for `selection`. Also returns an annotation
+    /// if the conversion of a rollup window is approximate.
     ///
     /// # Errors
     /// Fails if the query is canceled or exceeds its memory limit.
     pub(crate) fn convert(
         &self,
         native: &DecodedBatch,
-        range: TimeRange,
+        selection: &Selection,
         cancel: &Cancel,
     ) -> Result<(DecodedBatch, Option<Annotation>), Error> {
         let reserved = Reservation::new(native.reserved.budget(), 0)?;
         let mut out = DecodedBatch { series: Vec::new(), windows: Vec::new(), reserved };
         let (no_windows, mut approximated) = (Windows::default(), None);
+        let has_tails = selection.rollups.has_tails();
         for (i, series) in native.series.iter().enumerate() {
             let windows = native.windows.get(i).unwrap_or(&no_windows);
             // A rollup window must keep its samples even if it extends beyond the range.
-            let range = if windows.is_empty() { range } else { TimeRange::ALL };
+            let range = if windows.is_empty() { selection.range } else { TimeRange::ALL };
             let mut columns = |samples| self.columns(samples, range, &mut out.reserved, cancel);
             let mut sums: HashMap<_, _> = columns(&windows.histogram_sums)?.into_iter().collect();
             let kept = columns(&series.histograms)?;
-            let rollup = NativeRollup { kept: &series.histograms, windows };
+            let rollup = NativeRollup { kept: &series.histograms, windows, has_tails };
             let hides_decreases =
                 self.component == Component::Sum && rollup.may_hide_sum_decreases();
             for (bound, floats) in kept {

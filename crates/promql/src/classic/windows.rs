@@ -18,6 +18,8 @@ pub(super) const WINDOW_BYTES: usize = 60;
 pub(super) struct NativeRollup<'a> {
     pub(super) kept: &'a HistogramSamples,
     pub(super) windows: &'a Windows,
+    /// Whether the query has ranges that start in the tail of a window.
+    pub(super) has_tails: bool,
 }
 
 impl NativeRollup<'_> {
@@ -51,7 +53,7 @@ impl NativeRollup<'_> {
             let own_ms = self.duration_of_runs(&sums.times, *range);
             let all_ms = self.duration_of_runs(&self.windows.histogram_sums.times, *range);
             is_exact &= own_ms == 0 || own_ms == all_ms;
-            is_exact &= !hides_dense_tail(&kept.times, &sums.times, *range);
+            is_exact &= !(self.has_tails && hides_dense_tail(&kept.times, &sums.times, *range));
             let count = values.len() as u32 + (omitted * own_ms / all_ms.max(1)) as u32;
             let sum: f64 = values.iter().chain(&sums.values[within(&sums.times, *range)]).sum();
             out.ranges.push(*range);

@@ -304,15 +304,17 @@ impl<'a> Context<'a> {
             return self.source.select(request);
         };
         let selection = conversion.native_selection(&request.selection);
-        let (range, native_request) =
-            (selection.range, SelectRequest { selection, ..request.clone() });
-        let state = (conversion, self.cancel.clone(), Arc::clone(&self.annotations));
+        let native_request = SelectRequest { selection: selection.clone(), ..request.clone() };
+        let state =
+            Arc::new((conversion, selection, self.cancel.clone(), Arc::clone(&self.annotations)));
         let convert = move |native: SeriesBatch| {
-            let (conversion, cancel, annotations) = state.clone();
+            let state = Arc::clone(&state);
             SeriesBatch::lazy(move || {
-                let (batch, annotation) = conversion.convert(&native.decode()?, range, &cancel)?;
+                let (conversion, selection, cancel, annotations) = &*state;
+                let (batch, annotation) =
+                    conversion.convert(&native.decode()?, selection, cancel)?;
                 if let Some(annotation) = annotation {
-                    locked(&annotations).add(annotation);
+                    locked(annotations).add(annotation);
                 }
                 Ok(batch)
             })

@@ -1,5 +1,6 @@
 //! Tests for classic series that are converted from the rollups of native histograms.
 
+use varve_model::Series;
 use varve_model::rollup::Resolution;
 use varve_promql::engine::Query;
 
@@ -10,17 +11,22 @@ use crate::store::series;
 
 const HOUR: i64 = 3_600_000;
 
-/// Returns 91 samples of a growing histogram with the given bounds.
-fn samples(bounds: &str) -> String {
+/// Returns `count` samples of a growing histogram with the given bounds.
+fn samples(bounds: &str, count: usize) -> String {
     let h = format!("{{{{schema:-53 count:4 sum:6 custom_values:[{bounds}] buckets:[1 2 1]}}}}");
-    format!("{h}+{h}x90")
+    format!("{h}+{h}x{}", count - 1)
+}
+
+/// Like [`check_series`] for a histogram that is reset in the middle of a window.
+fn check(text: &str, bounds_after_reset: &str, is_approximate: bool) {
+    let samples = format!("h {} {}", samples("1 2", 91), samples(bounds_after_reset, 91));
+    check_series(text, &series(&[&samples]), is_approximate);
 }
 
 /// Asserts that a result from rollups is annotated, or else equals the result from raw samples.
-fn check(text: &str, bounds_after_reset: &str, is_approximate: bool) {
-    let series = series(&[&format!("h {} {}", samples("1 2"), samples(bounds_after_reset))]);
+fn check_series(text: &str, series: &[Series], is_approximate: bool) {
     let query = Query::range(text, HOUR, 3 * HOUR, HOUR);
-    let run = |choice| run_query(&query, false, &series, choice).expect(text);
+    let run = |choice| run_query(&query, false, series, choice).expect(text);
     let (raw, rolled_up) =
         (run(ResolutionChoice::Raw), run(ResolutionChoice::Only(Resolution::Hour)));
     assert_eq!(
@@ -47,6 +53,14 @@ fn converted_rollups_match_raw_samples() {
         }
     }
     check("rate(h_bucket{le='1.0'}[1h])", "1 3", false);
+}
+
+#[test]
+fn bucket_that_ends_in_a_tail_is_exact_for_aligned_ranges() {
+    // The samples are 30 s apart, and the last sample of the second hour has new bounds.
+    let mut series = series(&[&format!("h {} {}", samples("1 2", 240), samples("1 3", 121))]);
+    series[0].histograms.times.iter_mut().for_each(|time| *time /= 2);
+    check_series("rate(h_bucket[1h])", &series, false);
 }
 
 #[test]
