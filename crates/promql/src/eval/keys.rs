@@ -74,15 +74,11 @@ impl<'a> Keys<'a> {
     }
 
     pub(super) fn of_text(&mut self, labels: &Labels) -> usize {
-        self.find(labels)
-            .unwrap_or_else(|| self.texts.number(labels.filter(|name| self.names.contains(name))))
-    }
-
-    /// Returns the number of a series' key, without adding a new key.
-    pub(super) fn find(&mut self, labels: &Labels) -> Option<usize> {
+        let is_key = |name: &str| self.names.contains(name);
         self.text_buffer.clear();
-        labels.filter_into(|name| self.names.contains(name), &mut self.text_buffer);
-        self.texts.numbers.get(self.text_buffer.as_slice()).copied()
+        labels.filter_into(is_key, &mut self.text_buffer);
+        let known = self.texts.numbers.get(self.text_buffer.as_slice()).copied();
+        known.unwrap_or_else(|| self.texts.number(labels.filter(is_key)))
     }
 
     fn of_rank(&mut self, set: Rank<'_>, added: Option<&Arc<Labels>>) -> usize {

@@ -34,7 +34,7 @@ fn filter(
     }
     for row in rows.iter_mut() {
         ctx.check()?;
-        let partner = keys.find(&row.labels).map(|key| &presence[key]);
+        let partner = presence.get(keys.of(&row.labels));
         for step in 0..row.floats.len() {
             if partner.is_some_and(|p| p[step]) != keep_matched {
                 row.clear(step);
