@@ -64,10 +64,15 @@ impl LabelTable {
         })
     }
 
-    /// Adds a pair of another table and returns its ID in this table.
+    /// Adds a set of another table and returns its index in this table.
+    ///
+    /// `copied` has one element for each pair of `from`, which is the ID of the pair's copy.
     #[inline]
-    pub fn copy_pair(&mut self, from: &Self, id: u32) -> u32 {
-        self.pairs.push(from.pairs.get(id as usize))
+    pub fn copy_set(&mut self, from: &Self, set: u32, copied: &mut [Option<u32>]) -> u32 {
+        self.push_set(from.sets.get(set as usize), |to, id| {
+            let copy = || to.pairs.push(from.pairs.get(*id as usize));
+            Some(*copied[*id as usize].get_or_insert_with(copy))
+        })
     }
 
     /// Adds a set and returns its index. `pair_of` returns the pair ID for each key, or `None` to

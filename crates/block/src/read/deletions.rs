@@ -10,7 +10,10 @@ use varve_model::{Column, Deletion, Exemplar, Labels, TimeRange, TimeRanges};
 
 use super::BlockReader;
 use crate::merge::merge_chunks;
-use crate::{BlockEntry, ChunkBatch, EncodedChunk, EncodedRollup, EncodedSeries, Result};
+use crate::{
+    BatchBuilder, BatchColumns, BlockEntry, ChunkBatch, EncodedChunk, EncodedRollup, EncodedSeries,
+    Result,
+};
 
 /// The deletions that apply to one block.
 #[derive(Default)]
@@ -62,9 +65,17 @@ impl Deletions {
         if self.is_empty() {
             return Ok(batch);
         }
-        let mut all = batch.to_series();
-        all.iter_mut().try_for_each(|series| self.apply(series))?;
-        Ok(all.into_iter().filter(|series| !series.chunks.is_empty()).collect())
+        let BatchColumns { labels, label_sets, .. } = batch.columns();
+        let (mut builder, mut copied) = (BatchBuilder::default(), vec![None; labels.pairs().len()]);
+        for (mut series, set) in batch.to_series().into_iter().zip(label_sets.iter().flatten()) {
+            self.apply(&mut series)?;
+            if !series.chunks.is_empty() {
+                series.chunks.iter().for_each(|chunk| builder.push_chunk(chunk.view()));
+                let set = builder.labels().copy_set(labels, *set, &mut copied);
+                builder.end_series(0, Some(set));
+            }
+        }
+        Ok(builder.finish())
     }
 
     /// Marks the deleted time ranges in a rollup, so that decoding drops the affected windows.

@@ -152,9 +152,7 @@ impl<'a> Assembler<'a> {
         if !self.table.replace(from).is_some_and(|previous| Arc::ptr_eq(previous, from)) {
             self.copied = vec![None; from.pairs().len()];
         }
-        self.builder.labels().push_set(from.sets().get(set as usize), |to, id| {
-            Some(*self.copied[*id as usize].get_or_insert_with(|| to.copy_pair(from, *id)))
-        })
+        self.builder.labels().copy_set(from, set, &mut self.copied)
     }
 
     fn finish(mut self) -> Vec<ChunkBatch> {

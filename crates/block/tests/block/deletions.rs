@@ -11,7 +11,7 @@ use varve_model::{
     Column, Deletion, Labels, MatchOp, Matcher, PageBuilder, TimeRange, TimeRanges, WINDOW_MS,
 };
 
-use crate::common::{Input, SMALL, run};
+use crate::common::{self, Input, SMALL, WINDOW, run};
 use crate::compact::{Fixture, any_series, read, read_with_deletions, reader};
 use crate::rollups::{normalize, select};
 
@@ -143,4 +143,23 @@ proptest! {
         let actual = outputs.first().map(|block| select(&crate::compact::reader(block), TimeRange::ALL, WITHOUT_MOMENTS));
         prop_assert_eq!(&actual.unwrap_or_default(), &expected);
     }
+}
+
+#[test]
+fn batches_with_deletions_store_shared_labels_once() {
+    let long = "x".repeat(4000);
+    let series = |i: usize| {
+        let labels = common::labels(&[("__name__", "m"), ("i", &i.to_string()), ("long", &long)]);
+        common::floats(labels, &[1000], |_| 1.0)
+    };
+    let mut fixture = Fixture::new();
+    let block = write(&mut fixture, (0..2000).map(series).collect(), Layout::default());
+    let selectors = vec![vec![Matcher::equal("i", "7")]];
+    let reader =
+        reader(&block).with_deletions(&[Deletion { version: 1, selectors, range: WINDOW }]);
+    let batches = reader.select_batches(Vec::new(), WINDOW.into(), [].into(), [].into());
+    let batches: Vec<_> = run(batches.try_collect()).expect("select");
+    assert_eq!(batches.iter().map(|batch| batch.len()).sum::<usize>(), 1999);
+    let bytes: usize = batches.iter().map(|batch| batch.memory()).sum();
+    assert!(bytes < 1 << 20, "{bytes} bytes");
 }
