@@ -31,6 +31,8 @@ const MAX_CACHE_BYTES: usize = 8 << 20;
 const MIN_RANGE_ROWS: usize = 256;
 /// The maximum length of such a range per row.
 const MAX_VECTORS_PER_ROW: usize = 4;
+/// The maximum size of such a range in bytes, estimated from the average size of a vector.
+const MAX_RANGE_BYTES: u64 = 2 << 20;
 
 /// A map from vector ID to the vector's number of elements and its encoded bytes.
 pub(super) type VectorsById = HashMap<i32, (u32, Bytes), RandomState>;
@@ -85,6 +87,7 @@ impl ChunkReader {
                 self.timestamps.as_ref().filter(|source| source.page_cache.is_some())
             && first >= 0
             && ids.len() >= MIN_RANGE_ROWS.max((last - first) as usize / MAX_VECTORS_PER_ROW)
+            && vector_bytes(source).saturating_mul((last - first) as u64) <= MAX_RANGE_BYTES
         {
             let range = first as u64..last as u64 + 1;
             let [values] =
@@ -149,6 +152,13 @@ impl VectorCache {
         }
         Ok(vectors)
     }
+}
+
+/// Returns the average uncompressed size of a vector, in bytes.
+fn vector_bytes(source: &Source) -> u64 {
+    let groups = source.metadata.metadata().row_groups().iter();
+    let sizes = groups.map(|group| u64::try_from(group.total_byte_size()).unwrap_or(0));
+    sizes.fold(0, u64::saturating_add) / source.rows().max(1)
 }
 
 /// Reads vectors from `source`, which is either `timestamps.parquet` or `vectors.parquet`.

@@ -92,6 +92,32 @@ fn selective_reads_fetch_a_small_part_of_the_block() {
 }
 
 #[test]
+fn repeated_select_does_not_fetch_unused_timestamp_vectors() {
+    // The two metrics of each pod share a vector of about 3 kB.
+    // The selected pods use the first and the last vectors.
+    let series = |i: i64| {
+        let (name, pod) = (["a", "b"][i as usize % 2], i / 2);
+        let jitter = |t: i64| (noise(t * 2000 + pod).to_bits() % 4000) as i64;
+        let times: Vec<i64> = (1..1700).map(|t| t * 4096 + jitter(t)).collect();
+        let (pod, is_selected) = (format!("{pod:04}"), !(150..1450).contains(&pod));
+        let group = if is_selected { "selected" } else { "other" };
+        floats(labels(&[("__name__", name), ("pod", &pod), ("zone", group)]), &times, |_| 1.0)
+    };
+    let dir = tempfile::tempdir().expect("dir");
+    let block = write(dir.path(), WINDOW, &mut (0..3200).map(series).collect::<Vec<_>>());
+    let (pool, files) = (Arc::new(ReaderPool::new(1 << 30)), CountingFiles::new(dir.path(), 0));
+    let reader = BlockReader::with_pool(pool, block.entry.clone(), files.clone());
+    let fetched = || {
+        let selected = select(&reader, &[Matcher::equal("zone", "selected")], WINDOW);
+        assert_eq!(selected.expect("select").len(), 600);
+        files.take().1
+    };
+    fetched();
+    let bytes = fetched() + fetched();
+    assert!(bytes < block.entry.size() / 4, "{bytes} of {} bytes", block.entry.size());
+}
+
+#[test]
 fn store_errors_propagate_unchanged_and_end_the_stream() {
     let mut inputs: Vec<_> = (0..100)
         .map(|i| floats(labels(&[("__name__", "m"), ("i", &i.to_string())]), &[1, 2], |_| 1.0))
