@@ -31,14 +31,21 @@ impl ChunkRef<'_> {
     /// Decodes a [`ChunkKind::Stream`] chunk and appends its samples to `out`. Appends fewer than
     /// `count` samples if the chunk is corrupt.
     pub(crate) fn decode_stream(&self, out: &mut FloatSamples) {
-        let mut previous = None;
-        for (time, value, _) in chunk::Samples::new(self.values, self.min_time, self.count) {
+        // Each sample has at least one byte.
+        let (old_len, count) = (out.times.len(), self.values.len().min(self.count as usize));
+        out.times.resize(old_len + count, 0);
+        out.values.resize(old_len + count, 0.0);
+        let slots = out.times[old_len..].iter_mut().zip(&mut out.values[old_len..]);
+        let samples = chunk::Samples::new(self.values, self.min_time, self.count);
+        let (mut len, mut previous) = (old_len, None);
+        for (slot, (time, value, _)) in slots.zip(samples) {
             if previous.replace(time) >= Some(time) || time > self.max_time {
-                return;
+                break;
             }
-            out.times.push(time);
-            out.values.push(value);
+            (*slot.0, *slot.1, len) = (time, value, len + 1);
         }
+        out.times.truncate(len);
+        out.values.truncate(len);
     }
 
     /// Returns whether the chunk's time span overlaps `range`.

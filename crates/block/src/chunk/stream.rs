@@ -17,6 +17,8 @@
 //! Samples are re-encoded as columns before they are stored. Ingesters send this encoding to
 //! queriers, so a change needs a new chunk kind.
 
+use std::hint::select_unpredictable;
+
 use bytes::Bytes;
 use varve_model::FloatSamples;
 
@@ -233,27 +235,36 @@ fn exact_integer(bits: u64) -> Option<i64> {
 /// An iterator over the samples of a [`FloatStream`].
 pub struct Samples<'a> {
     bytes: &'a [u8],
+    /// The last eight bytes of the stream, as a little-endian integer.
+    tail: u64,
     left: u32,
     state: State,
+    /// The previous value, rounded toward zero.
+    integer: i64,
 }
 
 impl<'a> Samples<'a> {
     /// Creates an iterator over `count` encoded samples, the first of which has the timestamp
     /// `first`.
     pub(crate) fn new(bytes: &'a [u8], first: i64, count: u32) -> Self {
-        Self { bytes, left: count, state: State { time: first, ..State::default() } }
+        let tail = match bytes.last_chunk() {
+            Some(eight) => u64::from_le_bytes(*eight),
+            None => bytes.iter().fold(0, |all, byte| all >> 8 | u64::from(*byte) << 56),
+        };
+        let state = State { time: first, ..State::default() };
+        Self { bytes, tail, left: count, state, integer: 0 }
     }
 
-    /// Reads `n` bytes as a sign-extended little-endian integer.
+    /// Reads `n` bytes as a sign-extended little-endian integer. Returns 0 if `n` is 0.
     #[inline(always)]
     fn take(&mut self, n: usize) -> i64 {
         let eight = match self.bytes.first_chunk() {
             Some(eight) => i64::from_le_bytes(*eight),
-            None => self.bytes.iter().rev().fold(0, |all, byte| all << 8 | i64::from(*byte)),
+            None => self.tail.unbounded_shr(64 - 8 * self.bytes.len() as u32) as i64,
         };
         self.bytes = self.bytes.get(n..).unwrap_or_default();
         let unused = 64 - 8 * n as u32;
-        eight.wrapping_shl(unused).wrapping_shr(unused)
+        eight.unbounded_shl(unused).wrapping_shr(unused)
     }
 }
 
@@ -265,8 +276,8 @@ impl Iterator for Samples<'_> {
         self.left = self.left.checked_sub(1)?;
         let (&control, rest) = self.bytes.split_first()?;
         self.bytes = rest;
+        // Jitter and idle counters make the field sizes unpredictable, so a size of 0 has no branch.
         self.state.step = match control & 3 {
-            0 => self.state.step,
             3 => self.take(8),
             n => self.state.step.wrapping_add(self.take(usize::from(n))),
         };
@@ -274,17 +285,15 @@ impl Iterator for Samples<'_> {
         if control & 4 != 0 {
             self.state.start = self.take(8);
         }
-        self.state.value = match usize::from(control >> 3 & 15) {
-            0 => self.state.value,
-            n @ 1..=8 => {
-                let low = self.take(n) as u64;
-                self.state.value ^ (low & (u64::MAX >> (64 - 8 * n as u32)))
-            }
-            n => {
-                let before = f64::from_bits(self.state.value) as i64;
-                (before.wrapping_add(self.take(n - 8)) as f64).to_bits()
-            }
-        };
+        let code = usize::from(control >> 3 & 15);
+        if (1..=8).contains(&code) {
+            self.state.value ^= self.take(code) as u64 & (u64::MAX >> (64 - 8 * code));
+            self.integer = f64::from_bits(self.state.value) as i64;
+        } else {
+            self.integer = self.integer.wrapping_add(self.take(code & 7));
+            let changed = (self.integer as f64).to_bits();
+            self.state.value = select_unpredictable(code == 0, self.state.value, changed);
+        }
         Some((self.state.time, f64::from_bits(self.state.value), self.state.start))
     }
 }
