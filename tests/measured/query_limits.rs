@@ -59,36 +59,32 @@ const EXPENSIVE_QUERY: &str =
 fn query_over_memory_budget_fails_alone_and_reports_largest_plan_node() {
     let _guard = exclusive_machine();
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = "querier: {reads: {max_memory_per_query: 6MiB}, sharding: {enabled: false}}\n";
+    let config = "querier: {reads: {max_memory_per_query: 4MiB}, sharding: {enabled: false}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     fill(&varve, &["a"]);
-    let stop = AtomicBool::new(false);
+    let check = |query: &str, plan_node: &str| {
+        let response = range(&client("a"), &varve, query, &[]);
+        assert_eq!(response.status, 422, "{query} stayed within the limit");
+        let error =
+            response.json()["error"].as_str().expect("the response has an error").to_owned();
+        let limit = "the query memory limit of 4194304 bytes would be exceeded";
+        assert!(error.contains(limit), "{query}: {error}");
+        let setting = "(setting querier.reads.max_memory_per_query)";
+        assert!(error.contains(setting), "{query}: {error}");
+        assert!(error.ends_with(&format!("held by {plan_node}")), "{query}: {error}");
+    };
     std::thread::scope(|scope| {
-        let others = scope.spawn(|| {
-            let (client, mut completed) = (client("a"), 0);
-            while !stop.load(Ordering::Relaxed) || completed == 0 {
-                let data = client.query(&varve.url(""), "count(load{id=~'1.?'})", END_S - 1);
-                let data = data.unwrap_or_else(|r| panic!("{}: {}", r.status, r.body));
-                assert_eq!(data["result"][0]["value"][1], "11");
-                completed += 1;
-            }
-            completed
+        let large = scope.spawn(|| {
+            check("load", "load");
+            check("1 + sum by (id) (rate(load[1m]))", "load[1m]");
         });
-        let check = |query: &str, plan_node: &str| {
-            let response = range(&client("a"), &varve, query, &[]);
-            assert_eq!(response.status, 422, "{query}: {}", response.body);
-            let error =
-                response.json()["error"].as_str().expect("the response has an error").to_owned();
-            let limit = "the query memory limit of 6291456 bytes would be exceeded";
-            assert!(error.contains(limit), "{query}: {error}");
-            let setting = "(setting querier.reads.max_memory_per_query)";
-            assert!(error.contains(setting), "{query}: {error}");
-            assert!(error.ends_with(&format!("held by {plan_node}")), "{query}: {error}");
-        };
-        check("load", "load");
-        check("1 + sum by (id) (rate(load[1m]))", "load[1m]");
-        stop.store(true, Ordering::Relaxed);
-        let completed = others.join().expect("other queries succeed");
+        let (client, mut completed) = (client("a"), 0);
+        while !large.is_finished() || completed == 0 {
+            let data = client.query(&varve.url(""), "count(load{id=~'1.?'})", END_S - 1);
+            let data = data.unwrap_or_else(|r| panic!("{}: {}", r.status, r.body));
+            assert_eq!(data["result"][0]["value"][1], "11");
+            completed += 1;
+        }
         report(format!("{completed} other queries succeeded concurrently"));
     });
     assert_eq!(metric(&varve, "varve_query_memory_bytes"), 0.0);
