@@ -25,6 +25,20 @@ fn single_value(text: &str) -> Result<String, String> {
 }
 
 #[test]
+fn invalid_quantile_warning_refers_to_the_argument_of_the_last_step() {
+    // The second quantile is 2 only at the first step.
+    let query = Query::range(
+        "histogram_quantiles(missing, 'q', 2, scalar(vector(time()) < bool 1) * 2)",
+        0,
+        60_000,
+        60_000,
+    );
+    let output = run_unlimited(&engine(false), Vec::new(), &query).expect("valid query");
+    let expected = "PromQL warning: quantile value should be between 0 and 1, got 2 (1:35)";
+    assert_eq!(output.warnings, [expected]);
+}
+
+#[test]
 fn edge_case_results_match_prometheus() {
     let trimmed = "operator \">/\" not allowed for Scalar operations";
     for (text, want) in [

@@ -3,6 +3,8 @@
 //! Classic buckets are grouped by their labels once, and only their counts are collected per step.
 //! If a classic and a native histogram have the same labels, neither produces a result.
 
+use std::slice;
+
 use futures::StreamExt;
 use varve_model::{Error, Histogram, LabelMap, Labels};
 
@@ -180,9 +182,15 @@ fn quantile_of(
     }
 }
 
-fn check_quantiles(ctx: &Context<'_>, node: &Node, quantiles: &Scalars, span: Span) {
-    for q in quantiles.values().iter().filter(|q| !(0.0..=1.0).contains(*q)) {
-        ctx.annotate(Annotation::invalid_quantile(*q, span).emitted_by(node.span));
+/// Warns about quantiles outside of `[0, 1]`. As in Prometheus, the last step with an invalid value
+/// determines the argument that the warning refers to.
+fn check_quantiles(ctx: &Context<'_>, node: &Node, args: &[Node], values: &[Scalars]) {
+    for step in 0..values.iter().map(|values| values.values().len()).min().unwrap_or(0) {
+        for (arg, q) in args.iter().zip(values.iter().map(|values| values.at(step))) {
+            if !(0.0..=1.0).contains(&q) {
+                ctx.annotate(Annotation::invalid_quantile(q, arg.span).emitted_by(node.span));
+            }
+        }
     }
 }
 
@@ -195,7 +203,7 @@ pub(crate) fn quantile<'a>(
 ) -> BatchStream<'a> {
     let stream = futures::stream::once(async move {
         let quantiles = scalar(ctx, q).await?;
-        check_quantiles(ctx, node, &quantiles, q.span);
+        check_quantiles(ctx, node, slice::from_ref(q), slice::from_ref(&quantiles));
         let Batch { rows, guard: _guard } =
             collect_batch(ctx, crate::eval::vector(ctx, arg)).await?;
         let grouped = GroupedHistograms::of(ctx, rows, arg.span, node.grid.steps);
@@ -221,10 +229,9 @@ pub(crate) fn quantiles<'a>(
         let all = scalars_after(ctx, arg, async {
             let mut all = Vec::with_capacity(qs.len());
             for q in qs {
-                let quantiles = scalar(ctx, q).await?;
-                check_quantiles(ctx, node, &quantiles, q.span);
-                all.push(quantiles);
+                all.push(scalar(ctx, q).await?);
             }
+            check_quantiles(ctx, node, qs, &all);
             Ok(all)
         });
         let all = all.await?;
