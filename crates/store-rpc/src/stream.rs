@@ -4,9 +4,10 @@
 //! would mistake the partial result for a complete one. Each channel therefore reserves a slot for
 //! a final error, which is sent unless the task signals that it has finished.
 
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use varve_runtime::{spawn_blocking, trace};
 
 /// A guard that ends the stream with an error if it is dropped before [`StreamEnd::finish`] is
 /// called.
@@ -34,23 +35,32 @@ pub struct BlockingSender<T> {
     end: StreamEnd<T>,
 }
 
-impl<T> BlockingSender<T> {
+impl<T: Send + 'static> BlockingSender<T> {
     /// Creates a [`channel`] and returns both sides.
     pub fn new() -> (Self, ReceiverStream<Result<T, Status>>) {
         let (send, end, frames) = channel();
         (Self { send, end }, ReceiverStream::new(frames))
     }
 
-    /// Sends all frames and finishes the stream. Blocks only while the buffer is full, and stops
-    /// producing frames once the reader is gone.
-    pub fn send_all(self, frames: impl IntoIterator<Item = Result<T, Status>>) {
-        let put = |frame| match self.send.try_send(frame) {
-            Err(TrySendError::Full(frame)) => self.send.blocking_send(frame).is_ok(),
-            sent => sent.is_ok(),
-        };
-        if frames.into_iter().all(put) {
-            self.end.finish();
+    /// Sends all frames and finishes the stream. Stops producing frames once the reader is gone.
+    ///
+    /// Returns when the buffer is full, so a slow reader occupies no thread. Another blocking thread
+    /// continues after the reader has taken a frame.
+    pub fn send_all(self, mut frames: impl Iterator<Item = Result<T, Status>> + Send + 'static) {
+        while let Ok(slot) = self.send.try_reserve() {
+            let Some(frame) = frames.next() else { return self.end.finish() };
+            slot.send(frame);
         }
+        tokio::spawn(trace::inherit(async move {
+            if self.send.reserve().await.is_ok() {
+                drop(spawn_blocking(move || self.send_all(frames)));
+            }
+        }));
+    }
+
+    /// Finishes the stream without any frames.
+    pub fn finish(self) {
+        self.end.finish();
     }
 }
 
@@ -76,7 +86,17 @@ impl<T> Drop for StreamEnd<T> {
 
 #[cfg(test)]
 mod tests {
+    use futures::TryStreamExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn producer_returns_before_a_slow_reader_has_read_its_frames() {
+        let (sender, frames) = BlockingSender::new();
+        sender.send_all((0..100).map(Ok));
+        let received: Vec<u8> = frames.try_collect().await.expect("the stream is complete");
+        assert!(received.into_iter().eq(0..100));
+    }
 
     #[tokio::test]
     async fn panicking_producer_ends_the_stream_with_an_error() {

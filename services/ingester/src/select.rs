@@ -42,7 +42,7 @@ impl Ingester {
             let selections = match scope.cpu.run(|| scope.select(&matchers, &known, &mut permit)) {
                 Ok(selections) => selections,
                 Err(error) => {
-                    second.send_all(None);
+                    second.finish();
                     return Box::new(once(Err(error.into())));
                 }
             };
@@ -62,7 +62,7 @@ impl Ingester {
                 let state = Arc::clone(&state);
                 drop(spawn_blocking(move || second.send_all(state.parts())));
             } else {
-                second.send_all(None);
+                second.finish();
             }
             Box::new(state.parts())
         };

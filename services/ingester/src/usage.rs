@@ -27,23 +27,23 @@ impl Ingester {
         // limit.
         let permit = self.permit(&scope, "usage request").await?;
         let (outlet, receive) = BlockingSender::new();
-        drop(varve_runtime::spawn_blocking(move || {
-            let _permit = permit;
-            let partitions = scope.partitions.iter();
-            let frames = partitions.flat_map(|one| frames(one, &scope, &matchers, &request));
-            outlet.send_all(frames.map(Ok));
-        }));
+        let frames = scope.partitions.clone().into_iter().flat_map(move |partition| {
+            let _permit = &permit;
+            frames(&partition, &scope, &matchers, &request)
+        });
+        drop(varve_runtime::spawn_blocking(move || outlet.send_all(frames.map(Ok))));
         Ok(receive)
     }
 }
 
 /// Returns the frames of one partition. The last frame has the header and the hash range.
-fn frames<'a>(
-    partition: &'a Partition,
-    scope: &'a Scope,
+fn frames(
+    partition: &Partition,
+    scope: &Scope,
     matchers: &[Matcher],
-    request: &'a v1::UsageRequest,
-) -> impl Iterator<Item = v1::UsageFrame> + use<'a> {
+    request: &v1::UsageRequest,
+) -> impl Iterator<Item = v1::UsageFrame> + use<> {
+    let (by, with_hashes) = (request.by.clone(), !request.count_only);
     let selection = partition.find(&scope.tenant, matchers, scope.hash_range);
     // The range is read between the selection and the snapshots, so it contains every counted series.
     let hash_range = partition.hash_range(&scope.tenant).filter(|_| !selection.is_empty());
@@ -60,7 +60,7 @@ fn frames<'a>(
             return rest;
         };
         released_at = read.released_at.max(released_at);
-        for (value, hash, estimate) in read.usage(&request.by, !request.count_only) {
+        for (value, hash, estimate) in read.usage(&by, with_hashes) {
             frames.add(value, hash, estimate);
         }
         frames.take_full()
