@@ -1,5 +1,6 @@
 //! Typed access to the columns of a decoded Arrow record batch.
 
+use std::hint::black_box;
 use std::ops::RangeInclusive;
 
 use arrow_array::types::Int32Type;
@@ -95,6 +96,12 @@ impl<'a> DictionaryColumn<'a> {
     pub(super) fn span(&self) -> RangeInclusive<i32> {
         let min_key = self.keys.iter().min().copied().unwrap_or(0);
         min_key..=self.keys.iter().max().copied().unwrap_or(-1)
+    }
+
+    /// Loads the values of `keys` into the CPU cache. The loads are independent, so the CPU waits for
+    /// several at once.
+    pub(super) fn prefetch(&self, keys: impl Iterator<Item = i32>) {
+        keys.for_each(|key| _ = black_box(self.binary(key).last().copied()));
     }
 
     /// Returns the string for `key`, or an empty string if the column is binary.

@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use varve_model::rollup::Resolution;
 
+use super::row_selection::group_selections;
 use super::sample_table::{SampleRow, read_rows};
-use super::samples::group_selections;
 use super::{BlockReader, pages};
 use crate::Result;
 use crate::schema::SAMPLES;

@@ -10,7 +10,7 @@ use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{Exemplar, Labels, Metadata, MetricType, TimeRange};
 
 use super::column::{column, longs};
-use super::samples::group_selections;
+use super::row_selection::group_selections;
 use super::source::{Source, batches, from_parquet};
 use crate::schema::{EXEMPLARS, METADATA};
 use crate::{BlockError, Result};

@@ -23,6 +23,7 @@ mod prefetch;
 mod prune;
 mod retained;
 mod rollups;
+mod row_selection;
 mod rows;
 mod sample_table;
 mod samples;

@@ -8,12 +8,13 @@ use hashbrown::HashMap;
 use varve_model::{LabelTable, Labels};
 
 use super::column::{DictionaryColumn, ints, longs};
-use super::sample_table::SampleRow;
-use crate::schema::{LABEL_PREFIX, REST, SAMPLES, SERIES};
+use crate::schema::{LABEL_PREFIX, REST, SERIES};
 use crate::{BlockError, Result};
 
 /// The columns that locate a series' rows in `samples.parquet`.
 pub(super) const LOCATION_COLUMNS: [&str; 3] = ["series", "row", "rows"];
+/// The number of values up to which a dictionary is assumed to be in the CPU cache.
+const MAX_SMALL_DICTIONARY: usize = 1024;
 
 /// A series that satisfied the matchers.
 #[derive(Clone, Debug)]
@@ -33,15 +34,6 @@ impl<L> MatchedSeries<L> {
     /// Returns the series' row range in `samples.parquet`.
     pub(super) fn sample_rows(&self) -> Range<u64> {
         self.row as u64..self.row as u64 + self.rows as u64
-    }
-
-    /// Checks that a sample row belongs to this series.
-    pub(super) fn check_row(&self, number: u64, row: &SampleRow) -> Result<()> {
-        if row.series == self.series {
-            return Ok(());
-        }
-        let detail = format!("row {number} unexpectedly belongs to series {}", row.series);
-        Err(BlockError::corrupt(SAMPLES, detail))
     }
 }
 
@@ -151,10 +143,11 @@ impl<'a> LabelRows<'a> {
         let dedicated = self.columns.first().map(|(_, column)| column);
         let Some(column) = dedicated.or(self.rest.as_ref()) else { return Ok(()) };
         let mut is_seen = vec![false; column.values.len()];
-        for key in rows.iter().map(|row| column.keys[*row]) {
-            if std::mem::replace(&mut is_seen[key as usize], true) {
-                continue;
-            }
+        let keys = rows.iter().map(|row| column.keys[*row]);
+        let keys: Vec<_> =
+            keys.filter(|key| !std::mem::replace(&mut is_seen[*key as usize], true)).collect();
+        column.prefetch(keys.iter().copied());
+        for key in keys {
             match dedicated {
                 Some(_) => add(column.text(key)),
                 None => add(parse_rest(column.binary(key))?.get(name)),
@@ -166,7 +159,12 @@ impl<'a> LabelRows<'a> {
     /// Returns a table with one label set for each of `rows`.
     pub(super) fn to_table(&self, rows: &[usize]) -> Result<LabelTable> {
         let mut table = LabelTable::default();
-        let mut pairs: HashMap<(usize, i32), Option<u32>> = HashMap::default();
+        let mut pairs: HashMap<(usize, i32), Option<u32>> = HashMap::with_capacity(rows.len());
+        for (_, column) in
+            self.columns.iter().filter(|(_, c)| c.values.len() > MAX_SMALL_DICTIONARY)
+        {
+            column.prefetch(rows.iter().map(|row| column.keys[*row]));
+        }
         // The key of each column in the previous row, and its pair. Adjacent rows share most labels.
         let mut previous = vec![(-1, None); self.columns.len()];
         let mut is_too_long = false;

@@ -14,8 +14,8 @@ use varve_runtime::memory::Lease;
 
 use super::budget::try_borrow;
 use super::column::{column, ints, longs};
+use super::row_selection::group_selections;
 use super::rows::MatchedSeries;
-use super::samples::{LocatedRow, group_selections};
 use super::source::{Source, batches, from_parquet};
 use crate::schema::SAMPLES;
 use crate::{BlockError, Result};
@@ -43,6 +43,32 @@ pub(super) struct SampleRow {
 impl SampleRow {
     pub(super) fn overlaps(&self, times: &TimeRanges) -> bool {
         times.overlaps(TimeRange::between(self.min_time, self.max_time))
+    }
+}
+
+/// The metadata of a row of `samples.parquet`, with its row number and the series that it belongs
+/// to.
+#[derive(Clone, Copy)]
+pub(super) struct LocatedRow {
+    /// The index of the series in the caller's list.
+    pub(super) at: usize,
+    /// The row number in the file.
+    pub(super) number: u64,
+    pub(super) row: SampleRow,
+}
+
+impl LocatedRow {
+    /// Checks that `row` belongs to `series`, whose index in the caller's list is `at`.
+    pub(super) fn new<L>(
+        (at, series): (usize, &MatchedSeries<L>),
+        number: u64,
+        row: SampleRow,
+    ) -> Result<Self> {
+        if row.series == series.series {
+            return Ok(Self { at, number, row });
+        }
+        let detail = format!("row {number} unexpectedly belongs to series {}", row.series);
+        Err(BlockError::corrupt(SAMPLES, detail))
     }
 }
 
@@ -75,8 +101,8 @@ impl SampleTable {
                     return Ok(None);
                 };
                 let row = page[(number % PAGE_ROWS) as usize];
-                one.check_row(number, &row)?;
-                out.extend(row.overlaps(times).then_some(LocatedRow { at, number, row }));
+                let located = LocatedRow::new((at, one), number, row)?;
+                out.extend(row.overlaps(times).then_some(located));
             }
         }
         Ok(Some(out))

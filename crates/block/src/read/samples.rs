@@ -5,21 +5,20 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow_array::{BooleanArray, RecordBatch};
-use arrow_schema::ArrowError;
+use arrow_array::RecordBatch;
 use bytes::Bytes;
 use futures::lock::Mutex;
 use futures::stream::TryStreamExt;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowPredicateFn, RowFilter, RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
-use varve_model::{TimeRange, TimeRanges};
+use varve_model::TimeRanges;
 
 use super::column::{Blobs, ints, longs};
 use super::pages;
 use super::prefetch::Prefetch;
+use super::row_selection::group_selections;
 use super::rows::MatchedSeries;
-use super::sample_table::{SampleRow, SampleTable, read_rows};
+use super::sample_table::{LocatedRow, SampleRow, SampleTable, read_rows};
 use super::source::{Source, batches, from_parquet};
 use super::vectors::{SharedVectors, VectorCache};
 use crate::schema::{INLINE, SAMPLES};
@@ -27,6 +26,8 @@ use crate::{BlockError, ChunkKind, ChunkRef, EncodedChunk, EncodedSeries, Result
 
 /// The number of rows per decoded batch.
 const BATCH_ROWS: usize = 1024;
+/// The maximum number of unneeded rows whose metadata is decoded, because skipping them costs more.
+const MAX_DECODED_GAP: u64 = 48;
 
 /// A reader that assembles chunks from `samples.parquet` and `timestamps.parquet`.
 #[derive(Clone)]
@@ -39,17 +40,6 @@ pub(super) struct ChunkReader {
     /// Whether rows may have a *time mask*: a bitmap that selects some of the timestamps in a
     /// shared sequence. Only rollups use time masks.
     pub(super) has_time_masks: bool,
-}
-
-/// The metadata of a row of `samples.parquet`, with its row number and the series that it belongs
-/// to.
-#[derive(Clone, Copy)]
-pub(super) struct LocatedRow {
-    /// The index of the series in the caller's list.
-    pub(super) at: usize,
-    /// The row number in the file.
-    pub(super) number: u64,
-    pub(super) row: SampleRow,
 }
 
 /// A receiver of the chunks of one read.
@@ -91,11 +81,10 @@ impl ChunkReader {
     /// `matched`. The chunks of a series are consecutive.
     ///
     /// If `table` has the series' row metadata, only the `chunk` column is fetched, plus the `times`
-    /// and `starts` columns if any row needs them. Otherwise all columns are fetched, and the
-    /// table is filled from the same bytes.
+    /// and `starts` columns if any row needs them. Otherwise the metadata is fetched in the same round trip.
     ///
-    /// Set `filter` if some rows may be outside `times`. Those rows are then skipped before they
-    /// are decoded.
+    /// Set `filter` if some rows may be outside `times`. Large chunks are then fetched only after
+    /// their metadata.
     pub(super) async fn read<L: Sync>(
         &self,
         matched: &[MatchedSeries<L>],
@@ -103,36 +92,48 @@ impl ChunkReader {
         (times, filter): (&TimeRanges, bool),
         sink: &mut (impl ChunkSink + Send),
     ) -> Result<()> {
-        if let Some(rows) = table.locate(matched, times)? {
-            let ([values, times, starts], shared) =
-                futures::try_join!(self.read_columns(&rows), self.vectors_of(&rows))?;
-            sink.begin(rows.len(), values.bytes());
-            return rows.iter().enumerate().try_for_each(|(i, LocatedRow { at, row, .. })| {
-                let columns = [times.slice(i), values.slice(i), starts.slice(i)];
-                sink.push(*at, Self::view(row, columns, |id, end| shared.times(id, end))?)
-            });
-        }
+        let uncached;
+        let (reader, rows) = match table.locate(matched, times)? {
+            Some(rows) => (self, rows),
+            None => {
+                uncached = Self { samples: self.samples.remembering(), ..self.clone() };
+                (&uncached, uncached.load(matched, table, (times, filter)).await?)
+            }
+        };
+        let ([values, times, starts], shared) =
+            futures::try_join!(reader.read_columns(&rows), reader.vectors_of(&rows))?;
+        sink.begin(rows.len(), values.bytes());
+        rows.iter().enumerate().try_for_each(|(i, LocatedRow { at, row, .. })| {
+            let columns = [times.slice(i), values.slice(i), starts.slice(i)];
+            sink.push(*at, Self::view(row, columns, |id, end| shared.times(id, end))?)
+        })
+    }
+
+    /// Fetches the pages of a read, and returns the rows that overlap `times`. Adds the rows to `table`
+    /// unless its budget is exhausted.
+    async fn load<L: Sync>(
+        &self,
+        matched: &[MatchedSeries<L>],
+        table: &SampleTable,
+        (times, filter): (&TimeRanges, bool),
+    ) -> Result<Vec<LocatedRow>> {
         let missing = table.missing_pages(matched)?;
         let mut prefetch = Prefetch::new(matched);
         let with_chunks = !filter || prefetch.has_short_series(self);
         prefetch.add_samples(self, (table, &missing), with_chunks)?;
         prefetch.run().await?;
-        let reader = Self { samples: self.samples.remembering(), ..self.clone() };
-        let rows = reader.rows(matched, times, filter).await?;
-        let shared = reader.shared(rows.iter().map(|(_, row, _)| row.ts_id)).await?;
-        sink.begin(rows.len(), rows.iter().map(|(.., columns)| columns.values.len()).sum());
-        for (at, row, EncodedColumns { times, values, starts }) in rows {
-            sink.push(
-                at,
-                Self::view(&row, [&times, &values, &starts], |id, end| Ok(shared.times(id, end)?))?,
-            )?;
+        table.load(&self.samples, missing).await?;
+        if let Some(rows) = table.locate(matched, times)? {
+            return Ok(rows);
         }
-        table.load(&reader.samples, missing).await
+        let mut rows = self.locate(matched).await?;
+        rows.retain(|located| located.row.overlaps(times));
+        Ok(rows)
     }
 
     /// Reads all chunks of the series, without a cache.
     pub(super) async fn read_all(&self, matched: Vec<MatchedSeries>) -> Result<Vec<EncodedSeries>> {
-        let rows = self.rows(&matched, &TimeRange::ALL.into(), false).await?;
+        let rows = self.rows(&matched).await?;
         let shared = self.shared(rows.iter().map(|(_, row, _)| row.ts_id)).await?;
         let mut out = SeriesBuilder::new(matched);
         for (at, row, parts) in rows {
@@ -170,15 +171,26 @@ impl ChunkReader {
     }
 
     /// Reads the row metadata of the given series, without their samples.
-    pub(super) async fn locate(&self, matched: &[MatchedSeries]) -> Result<Vec<LocatedRow>> {
-        let ranges: Vec<Range<u64>> = matched.iter().map(MatchedSeries::sample_rows).collect();
-        let selections = group_selections(&self.samples, &ranges)?;
-        let mut read = read_rows(&self.samples, selections).await?.into_iter();
-        let mut out = Vec::new();
-        for (at, (one, numbers)) in matched.iter().zip(ranges).enumerate() {
-            for (number, row) in numbers.zip(read.by_ref()) {
-                one.check_row(number, &row)?;
-                out.push(LocatedRow { at, number, row });
+    pub(super) async fn locate<L: Sync>(
+        &self,
+        matched: &[MatchedSeries<L>],
+    ) -> Result<Vec<LocatedRow>> {
+        let is_near = |a: &MatchedSeries<L>, b: &MatchedSeries<L>| {
+            let gap = b.sample_rows().start.checked_sub(a.sample_rows().end);
+            gap.is_some_and(|gap| gap <= MAX_DECODED_GAP)
+        };
+        let span = |run: &[MatchedSeries<L>]| {
+            run[0].sample_rows().start..run[run.len() - 1].sample_rows().end
+        };
+        let spans: Vec<_> = matched.chunk_by(is_near).map(span).collect();
+        let read = read_rows(&self.samples, group_selections(&self.samples, &spans)?).await?;
+        let mut read = spans.into_iter().flatten().zip(read);
+        let mut out = Vec::with_capacity(matched.len());
+        for (at, one) in matched.iter().enumerate() {
+            for number in one.sample_rows() {
+                let missing = || BlockError::corrupt(SAMPLES, format!("row {number} is missing"));
+                let (_, row) = read.find(|(other, _)| *other == number).ok_or_else(missing)?;
+                out.push(LocatedRow::new((at, one), number, row)?);
             }
         }
         Ok(out)
@@ -192,11 +204,9 @@ impl ChunkReader {
         size / self.samples.rows().max(1)
     }
 
-    async fn rows<L: Sync>(
+    async fn rows(
         &self,
-        matched: &[MatchedSeries<L>],
-        times: &TimeRanges,
-        filter: bool,
+        matched: &[MatchedSeries],
     ) -> Result<Vec<(usize, SampleRow, EncodedColumns)>> {
         let ranges: Vec<Range<u64>> = matched.iter().map(MatchedSeries::sample_rows).collect();
         let positions: HashMap<i64, usize> =
@@ -204,22 +214,12 @@ impl ChunkReader {
         let selections = group_selections(&self.samples, &ranges)?;
         let metadata = self.samples.metadata.clone();
         let described = metadata.parquet_schema();
-        let mut builder = ParquetRecordBatchStreamBuilder::new_with_metadata(
+        let builder = ParquetRecordBatchStreamBuilder::new_with_metadata(
             self.samples.clone(),
             metadata.clone(),
         )
         .with_batch_size(BATCH_ROWS)
         .with_row_group_selections(selections);
-        if filter {
-            let mask = ProjectionMask::columns(described, ["min_time", "max_time"]);
-            let times = times.clone();
-            let keep = move |batch: RecordBatch| {
-                overlapping(&batch, &times).map_err(|e| ArrowError::ExternalError(Box::new(e)))
-            };
-            builder = builder
-                .with_row_filter(RowFilter::new(vec![Box::new(ArrowPredicateFn::new(mask, keep))]))
-                .with_max_predicate_cache_size(0);
-        }
         let mask = ProjectionMask::columns(
             described,
             [
@@ -231,7 +231,7 @@ impl ChunkReader {
         let mut stream = batches(SAMPLES, stream);
         let mut out = Vec::new();
         while let Some(batch) = stream.try_next().await? {
-            self.parse(&batch, &positions, times, &mut out)?;
+            self.parse(&batch, &positions, &mut out)?;
         }
         Ok(out)
     }
@@ -240,7 +240,6 @@ impl ChunkReader {
         &self,
         batch: &RecordBatch,
         positions: &HashMap<i64, usize>,
-        wanted: &TimeRanges,
         out: &mut Vec<(usize, SampleRow, EncodedColumns)>,
     ) -> Result<()> {
         let (series, kind) = (longs(SAMPLES, batch, "series")?, ints(SAMPLES, batch, "kind")?);
@@ -271,9 +270,7 @@ impl ChunkReader {
                 values: values.get(i),
                 starts: starts.get(i),
             };
-            if row.overlaps(wanted) {
-                out.push((at, row, parts));
-            }
+            out.push((at, row, parts));
         }
         Ok(())
     }
@@ -336,50 +333,4 @@ pub(super) fn row_ranges(rows: &[LocatedRow]) -> Vec<Range<u64>> {
         }
     }
     out
-}
-
-fn overlapping(batch: &RecordBatch, times: &TimeRanges) -> Result<BooleanArray> {
-    let (min, max) = (longs(SAMPLES, batch, "min_time")?, longs(SAMPLES, batch, "max_time")?);
-    let spans = min.iter().zip(max).map(|(min, max)| TimeRange::between(*min, *max));
-    let keep = spans.map(|span| times.overlaps(span));
-    Ok(BooleanArray::from(keep.collect::<Vec<_>>()))
-}
-
-/// Converts sorted, disjoint row ranges of a file into per-row-group selections.
-pub(super) fn group_selections(
-    source: &Source,
-    ranges: &[Range<u64>],
-) -> Result<Vec<RowGroupSelection>> {
-    let mut out = Vec::new();
-    let (mut start, mut next) = (0u64, 0);
-    for (g, group) in source.metadata.metadata().row_groups().iter().enumerate() {
-        let end = start + u64::try_from(group.num_rows()).unwrap_or(0);
-        let mut local: Vec<Range<usize>> = Vec::new();
-        while let Some(range) = ranges.get(next).filter(|r| r.start < end) {
-            let part = range.start.max(start)..range.end.min(end);
-            if part.start < part.end {
-                local.push((part.start - start) as usize..(part.end - start) as usize);
-            }
-            if range.end > end {
-                break;
-            }
-            next += 1;
-        }
-        if local.windows(2).any(|w| w[0].end > w[1].start) {
-            return Err(BlockError::corrupt(source.name, "rows of two series overlap"));
-        }
-        if !local.is_empty() {
-            let rows = (end - start) as usize;
-            let selection = RowSelection::from_consecutive_ranges(local.into_iter(), rows);
-            out.push(RowGroupSelection::new(g, Some(selection)));
-        }
-        start = end;
-    }
-    match ranges.last() {
-        Some(last) if last.end > start => {
-            let detail = format!("requested rows up to {}, but the file has {start}", last.end);
-            Err(BlockError::corrupt(source.name, detail))
-        }
-        _ => Ok(out),
-    }
 }

@@ -146,11 +146,15 @@ impl Source {
     }
 
     /// Loads byte ranges of the page data into the file cache. Ignores damage, because the read that
-    /// follows retries and reports it.
+    /// follows retries and reports it. A [remembering](Self::remembering) source also keeps the bytes.
     pub(super) async fn prefetch(&self, mut ranges: Vec<Range<u64>>) -> Result<()> {
         ranges.retain(|range| range.end <= self.pages);
         let load = |range| async move {
-            match self.files.prefetch(self.name, range).await {
+            let loaded = match self.fetched {
+                Some(_) => self.fetch_checked(range).await.map(drop),
+                None => self.files.prefetch(self.name, range).await,
+            };
+            match loaded {
                 Err(error) if error.is_damage() => Ok(()),
                 result => result,
             }
