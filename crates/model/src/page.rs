@@ -56,13 +56,17 @@ impl PageBuilder {
     /// Returns `false` if the string is past the end of the page, in which case a caller with
     /// sorted input can stop.
     pub fn add(&mut self, string: &str) -> bool {
-        if self.cutoff.as_deref().is_some_and(|cutoff| string >= cutoff) {
+        self.add_bytes(string.as_bytes())
+    }
+
+    fn add_bytes(&mut self, string: &[u8]) -> bool {
+        if self.cutoff.as_ref().is_some_and(|cutoff| string >= cutoff.as_bytes()) {
             return false;
         }
-        if string <= &*self.after {
+        if string <= self.after.as_bytes() {
             return true;
         }
-        self.members.intern(string.as_bytes());
+        self.members.intern(string);
         // The first overflow sets the cutoff, which stops a caller with sorted input.
         let slack = if self.cutoff.is_some() { 2 } else { 1 };
         let (count, text) = (self.members.lists().len(), self.members.lists().items().len());
@@ -111,6 +115,22 @@ impl PageBuilder {
         }
     }
 
+    /// Adds the strings of a builder that has the same cursor and limits, without sorting them.
+    pub fn absorb(&mut self, mut other: Self) {
+        if other.candidates().len() > self.candidates().len() {
+            std::mem::swap(self, &mut other);
+        }
+        if let Some(cutoff) = other.cutoff.take() {
+            self.truncate_at(cutoff);
+        }
+        other.candidates().for_each(|string| _ = self.add_bytes(string));
+    }
+
+    /// Returns the strings that may belong in the page, in any order.
+    pub fn candidates(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.members.lists().iter()
+    }
+
     fn truncate_at(&mut self, bound: String) {
         if self.cutoff.as_ref().is_none_or(|cutoff| bound < *cutoff) {
             self.cutoff = Some(bound);
@@ -151,6 +171,7 @@ mod tests {
                 proptest::collection::vec("[ab]{0,6}", 0..40), 1..4),
             count in 1_usize..9,
             bytes in 1_usize..300,
+            absorbs in any::<bool>(),
         ) {
             let all: BTreeSet<&String> =
                 sources.iter().flatten().filter(|s| !s.is_empty()).collect();
@@ -162,7 +183,7 @@ mod tests {
                     for s in source {
                         own.add(s);
                     }
-                    page.merge(&own.into_page());
+                    if absorbs { page.absorb(own) } else { page.merge(&own.into_page()) }
                 }
                 let page = page.into_page();
                 prop_assert!(page.values.len() <= count);

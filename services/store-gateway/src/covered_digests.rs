@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
-use varve_model::{ListInterner, Page};
+use varve_model::{ListInterner, Page, PageBuilder};
 
 /// Maximum number of vocabulary checks that fail to skip a block. The check is then disabled,
 /// because either most blocks add new values or the selector matches few of the values.
@@ -46,12 +46,12 @@ impl CoveredDigests {
     /// empty or the check is disabled.
     pub(crate) async fn covers<E>(
         &self,
-        vocabulary: impl Future<Output = Result<Page, E>>,
+        vocabulary: impl Future<Output = Result<PageBuilder, E>>,
     ) -> Result<bool, E> {
         if !self.with(|state| !state.strings.lists().is_empty() && state.misses < MAX_MISSES) {
             return Ok(false);
         }
-        let Page { values, more } = vocabulary.await?;
+        let Page { values, more } = vocabulary.await?.into_page();
         Ok(self.with(|state| {
             // If the page is incomplete, the remaining values are unknown.
             let all = !more && values.iter().all(|value| state.strings.contains(value.as_bytes()));
@@ -61,10 +61,10 @@ impl CoveredDigests {
     }
 
     /// Records the values returned by a block, unless the vocabulary check is disabled.
-    pub(crate) fn add(&self, page: &Page) {
+    pub(crate) fn add(&self, page: &PageBuilder) {
         self.with(|state| {
             if state.misses < MAX_MISSES {
-                page.values.iter().for_each(|value| _ = state.strings.intern(value.as_bytes()));
+                page.candidates().for_each(|value| _ = state.strings.intern(value));
             } else {
                 state.strings = ListInterner::default();
             }
@@ -84,19 +84,18 @@ mod tests {
 
     use futures::executor::block_on;
     use proptest::prelude::*;
-    use varve_model::PageBuilder;
 
     use super::*;
 
     /// A block's label values, each paired with a flag for whether the selector matches it.
     type Block = Vec<(String, bool)>;
 
-    fn page(block: &Block, limit: usize, selected: bool) -> Page {
+    fn page(block: &Block, limit: usize, selected: bool) -> PageBuilder {
         let mut page = PageBuilder::new("", limit, usize::MAX);
         for (string, _) in block.iter().filter(|(_, matched)| *matched || !selected) {
             page.add(string);
         }
-        page.into_page()
+        page
     }
 
     /// Returns a digest of the block's set of strings.
@@ -123,7 +122,7 @@ mod tests {
             }
             let result = page(block, limit, true);
             covered.iter().for_each(|covered| covered.add(&result));
-            all.merge(&result);
+            all.absorb(result);
             scanned += 1;
         }
         (all.into_page(), scanned)

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 use varve_block::{BlockReader, Estimate};
-use varve_model::{Matcher, Page, PageBuilder};
+use varve_model::{Matcher, PageBuilder};
 use varve_runtime::trace;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
@@ -115,7 +114,7 @@ impl Gateway {
         scope: Option<v1::Scope>,
         label: Option<String>,
         matchers: Vec<Matcher>,
-        all: PageBuilder,
+        mut all: PageBuilder,
     ) -> Result<v1::LabelsResponse, Status> {
         let scope = self.open(scope, &[&matchers]).await?;
         let (page, covered) = (all.clone(), Arc::new(CoveredDigests::default()));
@@ -123,7 +122,7 @@ impl Gateway {
         // With matchers, the strings of earlier blocks can save the scans of later blocks. A page
         // holds the smallest strings of all blocks, so its limit saves no block.
         let selects = !matchers.is_empty();
-        let pages = read_lookup(scope.untimed(), selects, move |reader, send| {
+        let mut pages = read_lookup(scope.untimed(), selects, move |reader, send| {
             let (label, matchers) = (label.clone(), matchers.clone());
             let (page, covered) = (page.clone(), Arc::clone(&covered));
             async move {
@@ -152,7 +151,10 @@ impl Gateway {
                 put(&send, items).await
             }
         });
-        merged(pages, all).await
+        while let Some(page) = pages.try_next().await? {
+            all.absorb(page);
+        }
+        Ok(lists::page_response(0, all))
     }
 
     pub(crate) async fn run_exemplars(
@@ -192,28 +194,11 @@ async fn read(
     label: Option<&str>,
     matchers: Vec<Matcher>,
     mut page: PageBuilder,
-) -> Result<Page, StopReason> {
+) -> Result<PageBuilder, StopReason> {
     let read = match label {
         None => reader.label_names(matchers, &mut page).await,
         Some(name) => reader.label_values(name, matchers, &mut page).await,
     };
     read.map_err(failed)?;
-    Ok(page.into_page())
-}
-
-/// Merges the pages of all blocks into one.
-async fn merged(
-    mut pages: BoxStream<'static, Result<Page, Status>>,
-    mut all: PageBuilder,
-) -> Result<v1::LabelsResponse, Status> {
-    let mut last = Page::default();
-    while let Some(page) = pages.next().await {
-        let page = page?;
-        // Consecutive blocks usually return the same page.
-        if page != last {
-            all.merge(&page);
-            last = page;
-        }
-    }
-    Ok(lists::page_response(0, all))
+    Ok(page)
 }
