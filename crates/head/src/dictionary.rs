@@ -3,6 +3,7 @@
 //! A series needs four bytes per label, regardless of label length. Pages are copy-on-write, so
 //! readers resolve the pairs of a snapshot without a lock.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use varve_model::Labels;
@@ -38,6 +39,14 @@ impl Dictionary {
 
     pub(crate) fn get(&self, id: PairId) -> Option<&Pair> {
         self.pages.get(id as usize / PAGE)?.get(id as usize % PAGE)?.as_ref()
+    }
+
+    /// Loads the values of several pairs into the CPU cache. The loads are independent, so the CPU
+    /// waits for all of them at once.
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = PairId> + Clone) {
+        let values = ids.filter_map(|id| self.get(id)).map(|pair| pair.value.as_bytes());
+        values.clone().for_each(|value| _ = black_box(value.len()));
+        values.for_each(|value| _ = black_box((value.first().copied(), value.last().copied())));
     }
 
     /// Appends a pair. Its ID is the previous length.

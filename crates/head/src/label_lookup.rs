@@ -25,6 +25,8 @@ use crate::tenant::Tenant;
 /// Maximum number of series without samples in the range that an index lookup checks before it
 /// falls back to a scan. Tests use a smaller value.
 const MAX_MISSES: usize = if cfg!(test) { 3 } else { 1 << 14 };
+/// Number of series whose cache misses overlap.
+const PREFETCH_SERIES: usize = 128;
 
 /// Adds the values of label `name` to `page`, or all label names if `name` is `None`.
 ///
@@ -72,18 +74,27 @@ fn add_values(
         let id = *series.pairs.get(position)?;
         Some((position, id, dictionary.get(id).filter(|pair| *pair.name == *name)?))
     };
-    // These loads are independent, so their cache misses overlap.
-    all.iter().for_each(|series| _ = black_box(series.pairs.last().copied()));
-    for series in all {
-        // The label usually has the same position as in the previous series.
-        if series.pairs.get(position).is_some_and(|id| seen.contains(id)) {
-            continue;
+    for group in all.chunks(PREFETCH_SERIES) {
+        // The label usually has the same position as in the previous series. The loads of each of
+        // these three steps are independent, so their cache misses overlap.
+        for series in group {
+            black_box((series.pairs.len(), series.newest, series.open.is_some()));
         }
-        let mut positions = once(position).chain(0..series.pairs.len());
-        let Some((at, id, pair)) = positions.find_map(|at| pair_at(series, at)) else { continue };
-        position = at;
-        if is_in_range(series) && seen.insert(id) {
-            page.add(&pair.value);
+        let likely = group.iter().filter_map(|series| series.pairs.get(position).copied());
+        likely.clone().for_each(|id| _ = black_box(id));
+        dictionary.prefetch(likely);
+        for series in group {
+            if series.pairs.get(position).is_some_and(|id| seen.contains(id)) {
+                continue;
+            }
+            let mut positions = once(position).chain(0..series.pairs.len());
+            let Some((at, id, pair)) = positions.find_map(|at| pair_at(series, at)) else {
+                continue;
+            };
+            position = at;
+            if is_in_range(series) && seen.insert(id) {
+                page.add(&pair.value);
+            }
         }
     }
 }

@@ -71,8 +71,9 @@ impl LabelSets {
         self.done = Some(self.done.unwrap_or(0) + slice.len());
         let state = self.shared.state.read();
         let Some(tenant) = state.tenants.get(&self.tenant) else { return Some(0) };
-        let series = slice.iter().filter_map(|reference| tenant.series.get(*reference));
-        visit(&state, tenant.index.dictionary(), &series.collect::<Vec<_>>());
+        let mut series = Vec::with_capacity(slice.len());
+        series.extend(tenant.series.get_all(slice));
+        visit(&state, tenant.index.dictionary(), &series);
         Some(tenant.released_at)
     }
 }

@@ -54,6 +54,18 @@ impl SeriesMap {
         page.series.get(page.at(reference).ok()?)
     }
 
+    /// Returns the existing series among `references`. Adjacent references share a page lookup.
+    pub(crate) fn get_all(&self, references: &[u64]) -> impl Iterator<Item = &Series> {
+        let mut last = (u64::MAX, None);
+        references.iter().filter_map(move |reference| {
+            if last.0 != reference / 64 {
+                last = (reference / 64, self.pages.get(&(reference / 64)));
+            }
+            let page = last.1?;
+            page.series.get(page.at(*reference).ok()?)
+        })
+    }
+
     pub(crate) fn get_mut(&mut self, reference: u64) -> Option<&mut Series> {
         self.get_with_activity(reference).map(|(series, _)| series)
     }
@@ -180,6 +192,7 @@ mod tests {
             let all: Vec<u64> = map.in_pages(&pages).map(references).collect();
             prop_assert_eq!(&all, &model.iter().copied().collect::<Vec<_>>());
             prop_assert_eq!(map.values_mut().count(), model.len());
+            prop_assert!(map.get_all(&Vec::from_iter(0..300)).map(references).eq(all));
             for reference in 0..300 {
                 prop_assert_eq!(map.contains(reference), model.contains(&reference));
                 prop_assert_eq!(map.get_mut(reference).map(|s| s.reference), map.get(reference).map(references));

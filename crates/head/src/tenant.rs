@@ -42,6 +42,8 @@ pub(crate) const DEFAULT_OUT_OF_ORDER: i64 = WINDOW_MS;
 const MAX_RELEASED_CUTS: usize = 16;
 /// Maximum number of metric families whose metadata is stored.
 const MAX_FAMILIES: usize = 100_000;
+/// Number of series whose hashes a select loads at a time.
+const FILTER_GROUP_SERIES: usize = 256;
 
 /// One tenant's series and their index.
 #[derive(Debug)]
@@ -208,13 +210,21 @@ impl Tenant {
         if self.hash_counts.get(hashes) == 0 {
             return Vec::new();
         }
-        let mut references = self.index.select(matchers, |r| Some(&*self.series.get(r)?.pairs));
-        if hashes != HashRange::ALL {
-            let is_inside = |series: &Series| hashes.contains(series.first_hash());
-            references.retain(|reference| self.series.get(*reference).is_some_and(is_inside));
-            references.shrink_to_fit();
+        let references = self.index.select(matchers, |r| Some(&*self.series.get(r)?.pairs));
+        if hashes == HashRange::ALL {
+            return references;
         }
-        references
+        let (mut inside, mut group) = (Vec::new(), Vec::new());
+        for references in references.chunks(FILTER_GROUP_SERIES) {
+            // No branch depends on these loads, so their cache misses overlap.
+            group.extend(
+                self.series.get_all(references).map(|series| (series, series.first_hash())),
+            );
+            let matching = group.drain(..).filter(|(_, hash)| hashes.contains(*hash));
+            inside.extend(matching.map(|(series, _)| series.reference));
+        }
+        inside.shrink_to_fit();
+        inside
     }
 
     /// Returns the labels of a series, or empty labels if it does not exist.

@@ -54,11 +54,13 @@ impl HashRange {
     }
 
     /// Returns the highest hash in the range.
+    #[inline]
     pub fn last(self) -> u64 {
         self.first | (u64::MAX >> self.bits)
     }
 
     /// Returns whether `hash` is in the range.
+    #[inline]
     pub fn contains(self, hash: u64) -> bool {
         (self.first..=self.last()).contains(&hash)
     }

@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 use varve_block::{BatchBuilder, ChunkBatch, ChunkRef};
 
-use super::slice::{Slice, SliceChunk};
+use super::slice::{PREFETCH_SERIES, Slice, SliceChunk};
 use crate::Result;
 use crate::chunk::ChunkPayload;
 use crate::sealed::Row;
@@ -29,10 +29,14 @@ impl Slice {
             self.chunks.items().len(),
             self.data.len(),
         );
-        let mut copied = HashMap::new();
+        let mut copied = HashMap::with_capacity(self.pairs.len());
         for series in first..count {
             self.chunks.get(series).iter().for_each(|chunk| builder.push_chunk(self.view(chunk)));
             let labels = self.label_sets[series].map(|set| {
+                if (set as usize).is_multiple_of(PREFETCH_SERIES) {
+                    let sets = (set as usize..self.pairs.len()).take(PREFETCH_SERIES);
+                    self.dictionary.prefetch(sets.flat_map(|set| self.pairs.get(set)).copied());
+                }
                 builder.labels().push_set(self.pairs.get(set as usize), |table, id| {
                     let copy = || {
                         self.dictionary

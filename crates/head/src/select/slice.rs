@@ -21,7 +21,7 @@ pub(super) const MAX_SLICE_SERIES: usize = if cfg!(test) { 2 } else { 2048 };
 /// Size of the chunks at which a slice ends early, in bytes.
 const MAX_SLICE_BYTES: usize = 512 << 10;
 /// Number of series whose cache misses overlap.
-const PREFETCH_SERIES: usize = 32;
+pub(super) const PREFETCH_SERIES: usize = 32;
 
 /// The data that a slice includes.
 pub(super) struct SliceRequest<'a> {
@@ -108,8 +108,7 @@ impl Slice {
         let mut known = IdCursor::new(request.known);
         for group in references[..count].chunks(PREFETCH_SERIES) {
             *references = &references[group.len()..];
-            let group: SmallVec<[_; PREFETCH_SERIES]> =
-                group.iter().filter_map(|reference| tenant.series.get(*reference)).collect();
+            let group: SmallVec<[_; PREFETCH_SERIES]> = tenant.series.get_all(group).collect();
             prefetch(&group, request);
             for series in group {
                 let before = slice.chunks.items().len();
