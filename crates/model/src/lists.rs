@@ -1,8 +1,12 @@
 //! Many short lists in one buffer, which is the layout of an Arrow list array.
 
 use std::hash::{BuildHasher, Hash};
+use std::hint::black_box;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+
+/// Number of lookups whose cache misses overlap.
+const OVERLAPPING_LOOKUPS: usize = 32;
 
 /// A growable sequence of lists that share one allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,9 +159,39 @@ impl<T: Copy + Eq + Hash> ListInterner<T> {
     /// Returns the index of `list`, which is added if it is new.
     #[inline]
     pub fn intern(&mut self, list: &[T]) -> u32 {
-        let Self { lists, index, hasher } = self;
-        let half = (hasher.hash_one(list) >> 32) as u32;
+        self.intern_hashed(list, self.hash(list))
+    }
 
+    /// Calls [`Self::intern`] with each list, and returns the indexes.
+    ///
+    /// A lookup in a large set waits for memory three times. This method lets the waits of several
+    /// lookups overlap.
+    pub fn intern_all(&mut self, all: &[&[T]]) -> Vec<u32> {
+        let mut indexes = Vec::with_capacity(all.len());
+        for group in all.chunks(OVERLAPPING_LOOKUPS) {
+            let halves: [u32; OVERLAPPING_LOOKUPS] =
+                std::array::from_fn(|i| group.get(i).map_or(0, |list| self.hash(list)));
+            let candidates = halves.map(|half| self.index.find(widen(half), |_| true));
+            for (_, index) in candidates.into_iter().flatten() {
+                let list = self.lists.get(*index as usize);
+                black_box((list.first().copied(), list.last().copied()));
+            }
+            indexes.extend(
+                group.iter().zip(halves).map(|(list, half)| self.intern_hashed(list, half)),
+            );
+        }
+        indexes
+    }
+
+    /// Returns the upper half of a list's hash.
+    #[inline]
+    fn hash(&self, list: &[T]) -> u32 {
+        (self.hasher.hash_one(list) >> 32) as u32
+    }
+
+    #[inline]
+    fn intern_hashed(&mut self, list: &[T], half: u32) -> u32 {
+        let Self { lists, index, .. } = self;
         let is_equal = |entry: &(u32, u32)| entry.0 == half && lists.get(entry.1 as usize) == list;
         let entry = index.entry(widen(half), is_equal, |entry| widen(entry.0));
         entry.or_insert_with(|| (half, lists.push(list))).get().1
@@ -165,7 +199,7 @@ impl<T: Copy + Eq + Hash> ListInterner<T> {
 
     /// Returns whether the set has `list`.
     pub fn contains(&self, list: &[T]) -> bool {
-        let half = (self.hasher.hash_one(list) >> 32) as u32;
+        let half = self.hash(list);
         self.index.find(widen(half), |entry| self.lists.get(entry.1 as usize) == list).is_some()
     }
 

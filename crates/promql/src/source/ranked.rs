@@ -7,6 +7,9 @@ use varve_model::{LabelTable, ListInterner, Lists, METRIC_NAME, is_metadata_labe
 
 use crate::order::sorted;
 
+/// Number of label sets whose pair IDs are translated at a time.
+const TRANSLATED_SETS: usize = 256;
+
 /// Distinct label sets in label order, with distinct pairs in the order of their names and values.
 #[derive(Debug, Default)]
 pub struct RankedLabels {
@@ -132,15 +135,18 @@ impl Ranker {
             .copied()
             .flat_map(|set| table.sets().get(set as usize))
             .for_each(|id| is_used[*id as usize] = true);
-        let intern = |(pair, is_used)| if is_used { self.pairs.intern(pair) } else { 0 };
-        let ids: Vec<u32> = table.pairs().iter().zip(is_used).map(intern).collect();
-        let mut buffer = Vec::new();
-        let number = |set: u32| {
-            buffer.clear();
-            buffer.extend(table.sets().get(set as usize).iter().map(|id| ids[*id as usize]));
-            self.sets.intern(&buffer)
-        };
-        sets.iter().copied().map(number).collect()
+        let used = || (0..is_used.len()).filter(|id| is_used[*id]);
+        let pairs: Vec<_> = used().map(|id| table.pairs().get(id)).collect();
+        let mut ids = vec![0; is_used.len()];
+        used().zip(self.pairs.intern_all(&pairs)).for_each(|(old, new)| ids[old] = new);
+        let mut numbers = Vec::with_capacity(sets.len());
+        for sets in sets.chunks(TRANSLATED_SETS) {
+            let mut translated = Lists::default();
+            sets.iter().for_each(|set| _ = translated.push(table.sets().get(*set as usize)));
+            translated.items_mut().iter_mut().for_each(|id| *id = ids[*id as usize]);
+            numbers.extend(self.sets.intern_all(&translated.iter().collect::<Vec<_>>()));
+        }
+        numbers
     }
 
     /// Returns the approximate peak memory usage in bytes, if `sets` new sets of `table` are added.
