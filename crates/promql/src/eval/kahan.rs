@@ -86,6 +86,7 @@ impl Accumulator for Mean {
 
 /// Computes `N` Kahan-compensated sums in one pass, one for each array position in `rows`. The
 /// results are bit-for-bit identical to using `Sum::add`.
+#[inline(always)]
 pub(crate) fn sums<const N: usize>(rows: impl Iterator<Item = [f64; N]> + Clone) -> [Sum; N] {
     let (mut sums, mut errors) = ([0.0; N], [0.0_f64; N]);
     // Knuth's two-sum algorithm computes the rounding error without a branch. The error is invalid

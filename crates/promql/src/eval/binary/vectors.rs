@@ -90,7 +90,6 @@ pub(super) fn combine(
     let (active, mut rows) = (active.collect(), Vec::with_capacity(many.len()));
     let mut combine = VectorJoin {
         added: AddedLabels::new(ctx)?,
-
         b,
         many,
         one,

@@ -1,7 +1,7 @@
 //! The fast path of `rate`, `increase` and `delta` for series that contain only floats.
 //!
 //! The fast path does not handle histograms, start timestamps or annotations. With the samples and
-//! the factor of each step (`rate_steps`), a result is one subtraction and one multiplication. The `rate`
+//! the factor of each step (`steps`), a result is one subtraction and one multiplication. The `rate`
 //! module has the formulas.
 
 use std::ops::Range;
@@ -9,35 +9,20 @@ use std::ops::Range;
 use varve_model::Error;
 
 use super::rate::{Edges, Kind, Resets, zero};
-use super::rate_steps::{RateSteps, Steps, range_of};
+use super::steps::{StepCache, Steps, range_of};
 use super::{RangeSeries, Scope};
-use crate::eval::row::vectorized;
 use crate::eval::sample_stats::Counts;
-use crate::plan::{Grid, RangeCall, RangeFn, RangeFrom};
+use crate::plan::{Grid, RangeCall};
 
 /// Returns whether [`rates`] supports this call and series.
 pub(super) fn supports(call: &RangeCall, s: &RangeSeries, resets: &Resets) -> bool {
-    matches!(call.func, RangeFn::Rate | RangeFn::Increase | RangeFn::Delta)
+    Kind::extrapolates(call.func)
         && call.source.extended.is_none()
         && s.histograms.is_empty()
         && (!resets.starts || s.floats.starts.is_empty())
 }
 
-/// Like [`rates`] for a series without rollups. Series with equal timestamps share their steps.
-pub(super) fn shared_rates(
-    scope: &Scope<'_>,
-    call: (&RangeCall, Grid),
-    series: (&RangeSeries, &Resets),
-    cache: &mut RateSteps,
-    counts: &mut Counts,
-    cells: &mut [f64],
-) -> Result<(), Error> {
-    let steps = cache.of_raw(scope, call, &series.0.floats.times)?;
-    apply(scope, call, series, &steps, counts, cells);
-    Ok(())
-}
-
-/// Evaluates `rate`, `increase` or `delta` for one series at every step of the grid.
+/// Evaluates `rate`, `increase` or `delta` for one series with rollups at every step of the grid.
 ///
 /// Each result is written to the step's element of `cells`. The elements of steps without a result
 /// are left unchanged. The samples used are added to the query statistics in `counts`.
@@ -52,24 +37,21 @@ pub(super) fn rates(
     counts: &mut Counts,
     cells: &mut [f64],
 ) -> Result<(), Error> {
-    let mut buffers = RateSteps::default();
+    let mut buffers = StepCache::default();
     let steps = buffers.of_rollups(scope, call, &series.0.floats.times, omitted)?;
-    apply(scope, call, series, &steps, counts, cells);
+    steps.count(call.0, counts);
+    apply(scope, call, series, &steps, cells);
     Ok(())
 }
 
 /// Computes the results from the values.
-fn apply(
+pub(super) fn apply(
     scope: &Scope<'_>,
     call: (&RangeCall, Grid),
     (s, resets): (&RangeSeries, &Resets),
     steps: &Steps<'_>,
-    counts: &mut Counts,
     cells: &mut [f64],
 ) {
-    if matches!(call.0.source.from, RangeFrom::Series { .. }) {
-        count(steps, counts);
-    }
     let (values, cells, kind) =
         (&s.floats.values[..], &mut cells[steps.first..], Kind::of(call.0.func));
     // The list of resets is always empty for `delta`, which does not correct for them.
@@ -87,7 +69,7 @@ fn apply(
         let increase =
             within.fold(values[hi - 1] - values[lo], |sum, reset| sum + reset.correction);
         let mut factor = steps.factors[i];
-        if may_reach_zero(values[lo], increase) {
+        if may_reach_zero(values[lo], increase, hi - lo) {
             let (range, omitted) =
                 (range_of(call, steps.first + i), steps.omitted.get(i).copied().unwrap_or(0));
             let edges = Edges::of(range, &s.floats.times[lo..hi], omitted, 0);
@@ -118,7 +100,7 @@ fn plain_steps(
             continue;
         }
         match before_reset.get(lo..hi) {
-            Some(&[first, .., last]) if !may_reach_zero(first, last - first) => {
+            Some(&[first, .., last]) if !may_reach_zero(first, last - first, hi - lo) => {
                 cells[i] = (last - first) * factors[i];
             }
             _ => return Some(i),
@@ -128,28 +110,8 @@ fn plain_steps(
 }
 
 /// Returns whether extrapolation could take a counter below zero, which changes the factor. The
-/// extrapolation is less than 1.1 times the sampled duration.
+/// extrapolation is less than 1.1 times the average interval between the `samples`.
 #[inline(always)]
-fn may_reach_zero(first: f64, increase: f64) -> bool {
-    first < 2.0 * increase
-}
-
-fn count(&Steps { first, starts, ends, .. }: &Steps<'_>, counts: &mut Counts) {
-    let (touched, read) = (&mut counts.touched[first..], &mut counts.read[first..]);
-    let Some((start, end)) = starts.first().zip(ends.first()) else { return };
-    read[0] += u64::from(end - start);
-    vectorized(
-        starts.len(),
-        #[inline(always)]
-        || {
-            for ((touched, start), end) in touched.iter_mut().zip(starts).zip(ends) {
-                *touched += u64::from(end - start);
-            }
-            for (((read, start), end), seen) in
-                read[1..].iter_mut().zip(&starts[1..]).zip(&ends[1..]).zip(ends)
-            {
-                *read += u64::from(end - *start.max(seen));
-            }
-        },
-    );
+fn may_reach_zero(first: f64, increase: f64, samples: usize) -> bool {
+    first * (0.5 * f64::from(samples as u32 - 1)) < increase
 }

@@ -12,10 +12,10 @@ mod fast_rate;
 mod integral;
 mod over_time;
 mod rate;
-mod rate_steps;
 mod regression;
 mod rollup;
 mod source;
+mod steps;
 mod window;
 
 use std::sync::{Arc, Mutex};
@@ -24,8 +24,8 @@ use futures::StreamExt;
 use futures::TryStreamExt;
 use varve_model::{Error, Histogram};
 
-use self::rate_steps::RateSteps;
 use self::source::{RangeInput, inputs};
+use self::steps::{StepCache, range_of};
 pub(crate) use absent::absent;
 pub(crate) use extended::interpolate;
 pub(crate) use rate::{Edges, Kind as RateKind, is_start_reset, overlaps as starts_overlap};
@@ -176,7 +176,7 @@ fn unique<'a>(ctx: &'a Context<'a>, grid: Grid, mut consumer: Consumer<'a>) -> C
 /// The memory that one thread reuses for its series.
 #[derive(Default)]
 struct Buffers {
-    steps: RateSteps,
+    steps: StepCache,
     scratch: Vec<f64>,
 }
 
@@ -213,29 +213,39 @@ fn row(
         rollup::cells(&scope, call, all, param, (counts, scratch), &mut row)?;
         return Ok(row);
     }
-    if fast_rate::supports(call, s, &prepared) {
-        let (call, all) = ((call, grid), (s, &prepared));
-        fast_rate::shared_rates(&scope, call, all, steps, counts, &mut row.floats)?;
-        return Ok(row);
-    }
-    let mut slide = WindowCursor::new(s);
     let mut seen = 0;
-    for step in source.steps_with(&grid, [&s.floats.times, &s.histograms.times]) {
-        let window = slide.window(source, grid.time(step));
-        if window.is_empty() {
-            continue;
-        }
+    let mut evaluate = |step: usize, window: &Window<'_>| {
         seen += window.floats.len() + HISTOGRAM_WORK * window.histograms.len();
         if seen >= CANCEL_CHECK_SAMPLES {
             seen = 0;
             ctx.check()?;
         }
-        count(counts, grid, source, step, &window);
-        let output = apply(&scope, call, &window, &prepared, |i| param(i, step), scratch)?;
-        match output {
+        match apply(&scope, call, window, &prepared, |i| param(i, step), scratch)? {
             Output::Empty => {}
             Output::Float(v) => row.floats[step] = v,
             Output::Histogram(h) => row.set_histogram(step, h),
+        }
+        Ok::<_, Error>(())
+    };
+    if s.histograms.is_empty() && source.extended.is_none() {
+        let steps = steps.of_raw(&scope, (call, grid), &s.floats.times)?;
+        steps.count(call, counts);
+        if fast_rate::supports(call, s, &prepared) {
+            fast_rate::apply(&scope, (call, grid), (s, &prepared), &steps, &mut row.floats);
+            return Ok(row);
+        }
+        for (step, floats) in steps.iter().filter(|(_, (lo, hi))| lo < hi) {
+            let range = range_of((call, grid), step);
+            evaluate(step, &Window::new(s, grid.time(step), range, floats, (0, 0)))?;
+        }
+        return Ok(row);
+    }
+    let mut slide = WindowCursor::new(s);
+    for step in source.steps_with(&grid, [&s.floats.times, &s.histograms.times]) {
+        let window = slide.window(source, grid.time(step));
+        if !window.is_empty() {
+            count(counts, grid, source, step, &window);
+            evaluate(step, &window)?;
         }
     }
     Ok(row)

@@ -26,6 +26,11 @@ pub(crate) struct Kind {
 }
 
 impl Kind {
+    /// Returns whether `func` is `rate`, `increase` or `delta`.
+    pub(super) fn extrapolates(func: RangeFn) -> bool {
+        matches!(func, RangeFn::Rate | RangeFn::Increase | RangeFn::Delta)
+    }
+
     /// Returns the properties of `func`, which must be `rate`, `increase` or `delta`.
     pub(super) fn of(func: RangeFn) -> Self {
         Self { counter: func != RangeFn::Delta, per_second: func == RangeFn::Rate }

@@ -5,6 +5,7 @@
 use super::{Floats, Output, Scope, Window};
 use crate::annotations::Annotation;
 use crate::eval::kahan::{Sum, sums};
+use crate::eval::row::vectorized;
 use crate::number::NAN;
 use varve_model::Error;
 
@@ -19,7 +20,12 @@ fn linear(f: &Floats<'_>, intercept_time: i64) -> (f64, f64) {
         let x = (t - intercept_time) as f64 / 1e3;
         [x, *y, x * x, x * y]
     });
-    let [x, y, xx, xy] = sums(terms).map(Sum::value);
+    let [x, y, xx, xy] = vectorized(
+        f.len(),
+        #[inline(always)]
+        || sums(terms),
+    )
+    .map(Sum::value);
     let covariance = xy - x * y / n;
     let variance = xx - x * x / n;
     let slope = covariance / variance;

@@ -74,7 +74,33 @@ pub(crate) struct Window<'a> {
     pub(crate) omitted: OmittedCounts,
 }
 
-impl Window<'_> {
+impl<'a> Window<'a> {
+    /// Creates the window for the step at `time`, from the start and end indexes of its samples.
+    #[inline]
+    pub(super) fn new(
+        s: &'a RangeSeries,
+        time: i64,
+        (start, end): (i64, i64),
+        floats: (usize, usize),
+        histograms: (usize, usize),
+    ) -> Self {
+        let (lo, hi) = floats;
+        let floats = Floats {
+            first: lo,
+            times: &s.floats.times[lo..hi],
+            values: &s.floats.values[lo..hi],
+            starts: s.floats.starts.get(lo..hi).unwrap_or_default(),
+        };
+        let (lo, hi) = histograms;
+        let histograms = Histograms {
+            first: lo,
+            times: &s.histograms.times[lo..hi],
+            values: &s.histograms.values[lo..hi],
+            starts: s.histograms.starts.get(lo..hi).unwrap_or_default(),
+        };
+        Self { time, start, end, floats, histograms, omitted: OmittedCounts::default() }
+    }
+
     /// Returns whether the range has no samples, including samples omitted by rollups.
     pub(crate) fn is_empty(&self) -> bool {
         self.count() == 0
@@ -146,21 +172,9 @@ impl<'a> WindowCursor<'a> {
     ) -> Window<'a> {
         let (from, to) = (start.saturating_sub(before), end.saturating_add(after));
         let s = self.series;
-        let (lo, hi) = self.floats.advance(&s.floats.times, from, to);
-        let floats = Floats {
-            first: lo,
-            times: &s.floats.times[lo..hi],
-            values: &s.floats.values[lo..hi],
-            starts: s.floats.starts.get(lo..hi).unwrap_or_default(),
-        };
-        let (lo, hi) = self.histograms.advance(&s.histograms.times, from, to);
-        let histograms = Histograms {
-            first: lo,
-            times: &s.histograms.times[lo..hi],
-            values: &s.histograms.values[lo..hi],
-            starts: s.histograms.starts.get(lo..hi).unwrap_or_default(),
-        };
-        Window { time, start, end, floats, histograms, omitted: OmittedCounts::default() }
+        let floats = self.floats.advance(&s.floats.times, from, to);
+        let histograms = self.histograms.advance(&s.histograms.times, from, to);
+        Window::new(s, time, (start, end), floats, histograms)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The part of `rate`, `increase` and `delta` that depends only on timestamps: the samples and the
-//! extrapolation factor of each step.
+//! The part of a range function that depends only on timestamps: the samples of each step, and the
+//! extrapolation factors of `rate`, `increase` and `delta`.
 //!
 //! The series of a scrape target have equal timestamps, so this part is cached. The key is the merged
 //! vector of a series, regardless of how chunks divide it or whether stale markers were removed.
@@ -14,6 +14,7 @@ use super::rate::{Extrapolation, Kind};
 use crate::eval::context::MemoryGuard;
 use crate::eval::cursor::count_up_to;
 use crate::eval::row::vectorized;
+use crate::eval::sample_stats::Counts;
 use crate::plan::{Grid, RangeCall};
 
 /// Minimum number of steps at which a lookup is cheaper than the computation.
@@ -35,15 +36,48 @@ pub(super) struct Steps<'a> {
     pub(super) starts: &'a [u32],
     /// The index after the last sample.
     pub(super) ends: &'a [u32],
-    /// The extrapolation factor, unless the series is a counter near zero.
+    /// The extrapolation factor, unless the series is a counter near zero. Empty if the function
+    /// does not extrapolate.
     pub(super) factors: &'a [f64],
     /// The number of samples that rollups omitted from each range. Empty for raw samples.
     pub(super) omitted: &'a [usize],
 }
 
+impl Steps<'_> {
+    /// Returns each step with the indexes of its samples.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, (usize, usize))> {
+        let bounds = self.starts.iter().zip(self.ends);
+        (self.first..).zip(bounds.map(|(lo, hi)| (*lo as usize, *hi as usize)))
+    }
+
+    /// Adds the samples of all steps to the query statistics, unless they are the result of a subquery.
+    pub(super) fn count(&self, call: &RangeCall, counts: &mut Counts) {
+        let Self { first, starts, ends, .. } = *self;
+        if starts.is_empty() || call.source.subquery().is_some() {
+            return;
+        }
+        let (touched, read) = (&mut counts.touched[first..], &mut counts.read[first..]);
+        read[0] += u64::from(ends[0] - starts[0]);
+        vectorized(
+            starts.len(),
+            #[inline(always)]
+            || {
+                for ((touched, start), end) in touched.iter_mut().zip(starts).zip(ends) {
+                    *touched += u64::from(end - start);
+                }
+                for (((read, start), end), seen) in
+                    read[1..].iter_mut().zip(&starts[1..]).zip(&ends[1..]).zip(ends)
+                {
+                    *read += u64::from(end - *start.max(seen));
+                }
+            },
+        );
+    }
+}
+
 /// The steps for the recent timestamp vectors of one function call.
 #[derive(Default)]
-pub(super) struct RateSteps {
+pub(super) struct StepCache {
     /// The entries by a checksum of their timestamps. A new entry replaces one with the same checksum.
     entries: HashMap<i64, Entry>,
     times: Vec<i64>,
@@ -67,7 +101,7 @@ struct Entry {
     steps: Range<usize>,
 }
 
-impl RateSteps {
+impl StepCache {
     /// Returns the steps of a series with raw samples.
     #[inline]
     pub(super) fn of_raw(
@@ -86,8 +120,11 @@ impl RateSteps {
         if !is_cached || self.memory() >= MAX_BYTES {
             self.clear();
         }
-        let mut entry = self.add_bounds(scope, call, times)?;
-        self.add_factors(scope, call, times, &entry);
+        let key_bytes = key.map_or(0, |_| size_of_val(times));
+        let mut entry = self.add_bounds(scope, call, times, key_bytes)?;
+        if Kind::extrapolates(call.0.func) {
+            self.add_factors(scope, call, times, &entry);
+        }
         if let Some(key) = key {
             entry.times = self.times.len()..self.times.len() + times.len();
             self.times.extend_from_slice(times);
@@ -107,7 +144,7 @@ impl RateSteps {
         times: &[i64],
         mut omitted: impl FnMut((i64, i64), Range<usize>) -> usize,
     ) -> Result<Steps<'_>, Error> {
-        let entry = self.add_bounds(scope, call, times)?;
+        let entry = self.add_bounds(scope, call, times, 0)?;
         let samples = self.starts.iter().zip(&self.ends).map(|(lo, hi)| *lo as usize..*hi as usize);
         self.omitted.extend(samples.zip(entry.first..).map(|(samples, step)| {
             if samples.len() < 2 { 0 } else { omitted(range_of(call, step), samples) }
@@ -122,9 +159,11 @@ impl RateSteps {
         scope: &Scope<'_>,
         (call, grid): (&RangeCall, Grid),
         times: &[i64],
+        key_bytes: usize,
     ) -> Result<Entry, Error> {
         let (active, offset) = (call.source.steps_with(&grid, [times]), self.starts.len());
-        let missing = (self.memory() + active.len() * STEP_BYTES).saturating_sub(self.reserved);
+        let missing =
+            (self.memory() + key_bytes + active.len() * STEP_BYTES).saturating_sub(self.reserved);
         if missing >= RESERVATION_BYTES {
             self.guards.push(scope.ctx.reserve(missing, 0)?);
             self.reserved += missing;
@@ -197,12 +236,14 @@ impl RateSteps {
     #[inline]
     fn view(&self, Entry { first, steps, .. }: Entry) -> Steps<'_> {
         let (starts, ends) = (&self.starts[steps.clone()], &self.ends[steps.clone()]);
-        Steps { first, starts, ends, factors: &self.factors[steps], omitted: &self.omitted }
+        let factors = self.factors.get(steps).unwrap_or_default();
+        Steps { first, starts, ends, factors, omitted: &self.omitted }
     }
 
     fn memory(&self) -> usize {
         size_of_val(&*self.times)
-            + 2 * size_of_val(&*self.factors)
+            + 2 * size_of_val(&*self.starts)
+            + size_of_val(&*self.factors)
             + self.entries.len() * size_of::<Entry>()
     }
 
