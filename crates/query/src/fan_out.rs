@@ -13,7 +13,7 @@ use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
 
 use crate::block_request::Purpose;
-use crate::peer::{CallTimeout, Peer};
+use crate::peer::{CallTimeout, Peer, Target};
 use crate::seam::{self, SeamAction};
 use crate::stores::BlockPlan;
 use crate::{Session, error};
@@ -136,11 +136,11 @@ impl Session {
     /// Calls one source, adds its name to any error, and records metrics.
     pub(crate) async fn call_source<T>(
         &self,
-        (kind, address): (&'static str, &Address),
+        target: &Target<'_>,
         scope: v1::Scope,
         call: &SourceCall<T>,
     ) -> Result<SourceResponse<T>, Error> {
-        let name = format!("{} {address}", kind.replace('_', "-"));
+        let address = target.address;
         let client = self.client(address)?;
         let in_process =
             self.reader.in_process.clone().filter(|_| self.reader.pool.is_own(address));
@@ -149,16 +149,16 @@ impl Session {
             Span::start_call(if scope.blocks.is_empty() { "read heads" } else { "read blocks" });
         span.set_text("server.address", address);
         span.set_number("varve.blocks", scope.blocks.len());
-        let peer = Peer { client, in_process, call_timeout };
+        let peer = Peer { client, in_process, call_timeout, blocks: target.blocks.clone() };
         let response = span.clone().instrument(call(peer, scope)).await;
-        let response = response.map_err(|e| Error::new(e.kind, format!("{name}: {e}")));
+        let response = response.map_err(|e| Error::new(e.kind, format!("{target}: {e}")));
         // An ingester that refuses a probe as too large has not failed.
         let has_failed = response.as_ref().is_err_and(|e| e.kind != ErrorKind::TooLarge);
         if let Some(error) = response.as_ref().err().filter(|_| has_failed) {
             span.fail(error);
         }
         let outcome = if has_failed { "error" } else { "ok" };
-        self.reader.metrics.calls.with_label_values(&[kind, outcome]).inc();
+        self.reader.metrics.calls.with_label_values(&[target.role(), outcome]).inc();
         response
     }
 

@@ -12,6 +12,7 @@ use varve_wire::v1;
 
 use crate::Session;
 use crate::fan_out::{SourceCall, SourceResponse};
+use crate::peer::Target;
 
 /// Maximum number of attempts when an ingester fails during the read.
 const MAX_ATTEMPTS: usize = 5;
@@ -33,11 +34,12 @@ impl Session {
             self.check_epoch()?;
             // The leaders may have been found with a newer topology than the session started with.
             self.note_losses(range);
-            let calls = leaders.iter().map(|(address, replicas)| {
+            let calls = leaders.iter().map(|(address, replicas)| async move {
+                let ingester = Target { address, blocks: Vec::new() };
                 let scope =
                     v1::Scope { catalog_version, replicas: replicas.clone(), ..self.scope(range) };
                 // Monitor the ingester's liveness if another replica could take over.
-                self.call_with_liveness(("ingester", address), scope, call, !replicas.is_empty())
+                self.call_with_liveness(&ingester, scope, call, !replicas.is_empty()).await
             });
             let responses = future::try_join_all(calls).await;
             let may_help = leaders.iter().any(|(_, replicas)| !replicas.is_empty());

@@ -12,6 +12,7 @@ use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
 
 use crate::fan_out::{SourceCall, SourceResponse};
+use crate::peer::Target;
 use crate::{Meter, Reader, Session};
 
 /// Interval between liveness probes of a source with a pending call. A probe times out after twice
@@ -25,17 +26,16 @@ impl Session {
     /// the call fails as soon as the source fails a liveness probe.
     pub(crate) async fn call_with_liveness<T>(
         &self,
-        (kind, address): (&'static str, &Address),
+        target: &Target<'_>,
         scope: v1::Scope,
         call: &SourceCall<T>,
         has_others: bool,
     ) -> Result<SourceResponse<T>, Error> {
         tokio::select! {
             biased;
-            response = self.call_source((kind, address), scope, call) => response,
-            () = self.reader.wait_until_dead(address), if has_others => {
-                let text = format!("{} {address} stopped responding", kind.replace('_', "-"));
-                Err(Error::new(ErrorKind::Unavailable, text))
+            response = self.call_source(target, scope, call) => response,
+            () = self.reader.wait_until_dead(target.address), if has_others => {
+                Err(Error::new(ErrorKind::Unavailable, format!("{target} stopped responding")))
             }
         }
     }

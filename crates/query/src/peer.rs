@@ -1,11 +1,13 @@
 //! A source of series: an ingester or a store-gateway, in this process or another one.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tonic::Status;
-use varve_cluster::Channel;
+use varve_block::SourceId;
+use varve_cluster::{Address, Channel};
 use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::store_client::StoreClient;
@@ -21,6 +23,28 @@ pub(crate) struct Peer {
     pub in_process: Option<Arc<dyn InProcessSource>>,
     /// The timeout for each response or frame.
     pub call_timeout: CallTimeout,
+    /// See [`Target::blocks`].
+    pub blocks: Vec<SourceId>,
+}
+
+/// The destination of a call.
+pub(crate) struct Target<'a> {
+    pub address: &'a Address,
+    /// The blocks that a store-gateway must read. Empty for an ingester.
+    pub blocks: Vec<SourceId>,
+}
+
+impl Target<'_> {
+    /// Returns the role of the destination, as a metric label.
+    pub(crate) fn role(&self) -> &'static str {
+        if self.blocks.is_empty() { "ingester" } else { "store_gateway" }
+    }
+}
+
+impl fmt::Display for Target<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.role().replace('_', "-"), self.address)
+    }
 }
 
 /// The timeout for a call's response, or for the next frame of a streamed response. The time that

@@ -27,6 +27,8 @@ use crate::{Meter, Session, error};
 const MAX_ATTEMPTS: usize = 3;
 /// Maximum number of concurrent reads of the raw samples that replace rollups.
 const MAX_CONCURRENT_RAW_READS: usize = 8;
+/// Size of the parts after which a read yields, so that it can be canceled, in bytes.
+const BYTES_PER_YIELD: usize = 256 << 10;
 
 /// The memory budget and the read statistics to which a select is charged.
 #[derive(Clone)]
@@ -237,7 +239,7 @@ fn select_call(
     Arc::new(move |peer, scope| {
         let request = v1::SelectRequest {
             accepts_batches: true,
-            known: account.known.known(&scope),
+            known: account.known.known(&peer.blocks),
             scope: Some(scope),
             matchers: matchers.clone(),
             hashes: hashes.clone(),
@@ -251,16 +253,19 @@ fn select_call(
             let call_timeout = peer.call_timeout;
             let mut parts = call_timeout.wait(peer.select(request)).await?;
             let mut reserved = Reservation::new(&budget, 0)?;
-            let (mut all, mut released_at) = (Vec::new(), 0);
+            let (mut all, mut released_at, mut yielded_at) = (Vec::new(), 0, 0);
             while let Some(part) = call_timeout.wait(parts.try_next()).await? {
-                // Yield, because parts may arrive so fast that this loop never waits.
-                tokio::task::yield_now().await;
                 released_at = part.released_at.max(released_at);
                 let bytes = part.memory();
                 reads.record_bytes(bytes);
                 meter.add_bytes(bytes);
                 reserved.grow(bytes)?;
                 all.push(part);
+                // Parts may arrive so fast that this loop never waits.
+                if reserved.bytes() >= yielded_at + BYTES_PER_YIELD {
+                    yielded_at = reserved.bytes();
+                    tokio::task::yield_now().await;
+                }
             }
             record_in_span(&all);
             Ok(SourceResponse { released_at, value: (all, reserved) })

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_block::{BlockEntry, ChunkBatch, IdCursor, SourceId};
+use varve_block::{ChunkBatch, IdCursor, SourceId};
 use varve_model::{Error, ErrorKind, LabelTable, Labels};
 use varve_promql::source::{MemoryBudget, RankedLabels, Ranker, Reservation};
 use varve_store_rpc::known::KnownSeries;
@@ -61,20 +61,11 @@ impl SeriesIndex {
         self.labels.memory() + self.sources.values().map(of_source).sum::<usize>()
     }
 
-    /// Lists the series of the scope's blocks for a request, or the series of all heads if it has no blocks.
-    pub(crate) fn known(&self, scope: &v1::Scope) -> Vec<v1::KnownSeries> {
-        let (heads, blocks) = (..SourceId::Block(0), SourceId::Block(0)..);
-        if scope.blocks.is_empty() {
-            return self.sources.range(heads).map(|(_, series)| series.message.clone()).collect();
-        }
-        if self.sources.range(blocks).next().is_none() {
-            return Vec::new();
-        }
-        let of_block = |json: &[u8]| {
-            let entry: BlockEntry = serde_json::from_slice(json).ok()?;
-            Some(self.sources.get(&SourceId::of_block(entry.id))?.message.clone())
-        };
-        scope.blocks.iter().filter_map(|json| of_block(json)).collect()
+    /// Lists the series of `blocks` for a request, or the series of all heads if there are no blocks.
+    pub(crate) fn known(&self, blocks: &[SourceId]) -> Vec<v1::KnownSeries> {
+        let heads = self.sources.range(..SourceId::Block(0)).filter(|_| blocks.is_empty());
+        let blocks = blocks.iter().filter_map(|block| self.sources.get_key_value(block));
+        heads.chain(blocks).map(|(_, series)| series.message.clone()).collect()
     }
 
     /// Builds the labels of one series of a batch.

@@ -28,7 +28,7 @@ pub struct Reader {
     pub(crate) topology: watch::Receiver<Arc<Topology>>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) in_process: Option<Arc<dyn InProcessSource>>,
     /// The addresses of failed store-gateways, which have the lowest priority.
     pub(crate) deprioritized: Arc<Mutex<BTreeSet<String>>>,
@@ -64,7 +64,7 @@ impl Reader {
             topology,
             pool,
             catalog,
-            metrics,
+            metrics: Arc::new(metrics),
             in_process,
             deprioritized,
             queriers: Arc::new(RoleMembers::default),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future;
-use varve_block::BlockEntry;
+use varve_block::{BlockEntry, SourceId};
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
 use varve_model::rollup::{Resolution, Resolutions};
@@ -21,6 +21,7 @@ use varve_wire::{convert, v1};
 
 use crate::block_request::{BlockRequest, Purpose};
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
+use crate::peer::Target;
 use crate::resolution_plan::ResolutionPlan;
 use crate::{Session, error};
 
@@ -249,9 +250,11 @@ impl Session {
             }
             let (plan, has_others) = (&plan, preference + 1 < gateways.len());
             let calls = groups.into_iter().map(|(at, blocks)| async move {
-                let gateway = ("store_gateway", &gateways[at]);
+                let ids =
+                    blocks.iter().map(|block| SourceId::of_block(plan.blocks[*block].id)).collect();
+                let gateway = Target { address: &gateways[at], blocks: ids };
                 let response = match self.scope_of(plan, &blocks) {
-                    Ok(scope) => self.call_with_liveness(gateway, scope, call, has_others).await,
+                    Ok(scope) => self.call_with_liveness(&gateway, scope, call, has_others).await,
                     Err(e) => Err(e),
                 };
                 (at, blocks, response)

@@ -73,7 +73,7 @@ impl SeriesReader for ResultReader {
             if rank.is_multiple_of(PREFETCH_SERIES) {
                 prefetch(result, rank..self.ranks.end.min(rank + PREFETCH_SERIES));
             }
-            let mut chunks: SmallVec<[_; 6]> = SmallVec::new();
+            let mut chunks: SmallVec<[_; 10]> = SmallVec::new();
             for (batch, series) in result.raw.get(rank) {
                 chunks.extend(result.batches[*batch as usize].chunks(*series as usize));
             }
