@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::middleware::{from_fn_with_state, map_request_with_state, map_response};
+use axum::middleware::from_fn_with_state;
 use axum::{Extension, Router};
+use tower::util::{MapRequest, MapResponseLayer};
 use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
@@ -125,18 +126,22 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         clock,
         denials: Default::default(),
     };
-    let app = app
-        .layer(CatchPanicLayer::custom(panic_response))
-        .layer(map_response(mark_large))
-        .layer(CompressionLayer::new().compress_when(should_compress()))
-        .layer(from_fn_with_state(delivery, deliver))
-        .layer(from_fn_with_state(Arc::new(browser_guard), guard))
-        .layer(from_fn_with_state(Arc::new(auditor), audit))
-        .layer(Extension(tenant_sources))
-        .layer(from_fn_with_state(instrumentation, instrument));
+    // Each call of `Router::layer` adds a box that every request clones, so the layers are combined.
+    // The first layer is the outermost.
+    let app = app.layer((
+        from_fn_with_state(instrumentation, instrument),
+        Extension(tenant_sources),
+        from_fn_with_state(Arc::new(auditor), audit),
+        from_fn_with_state(Arc::new(browser_guard), guard),
+        from_fn_with_state(delivery, deliver),
+        CompressionLayer::new().compress_when(should_compress()),
+        MapResponseLayer::new(mark_large),
+        CatchPanicLayer::custom(panic_response),
+    ));
     // A router's layers run after routing, so rewriting the path requires an outer router.
-    let normalize = map_request_with_state(Prefix::new(&services.path_prefix), normalize_path);
-    Ok(Router::new().fallback_service(app).layer(normalize))
+    let prefix = Prefix::new(&services.path_prefix);
+    let normalize = move |request| normalize_path(&prefix, request);
+    Ok(Router::new().fallback_service(MapRequest::new(app.with_state(()), normalize)))
 }
 
 /// Selects the responses to compress. Streamed remote read is excluded, as in Prometheus, because

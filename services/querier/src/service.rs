@@ -25,7 +25,7 @@ use crate::{Config, CostLimits};
 /// The querier, which implements [`varve_service::Querier`].
 #[derive(Clone)]
 pub struct Service {
-    pub(crate) config: Config,
+    pub(crate) config: Arc<Config>,
     pub(crate) limits: Arc<dyn CostLimits>,
     /// The tenants that exist. Requests for other names must leave no state.
     pub(crate) tenant_registry: Arc<TenantRegistry>,
@@ -36,7 +36,7 @@ pub struct Service {
     pub(crate) concurrency: Arc<FairSemaphore>,
     /// The slots for rules and built-in features, which dashboards must not be able to use up.
     pub(crate) internal_concurrency: Arc<FairSemaphore>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) log: Option<Arc<QueryLog>>,
     pub(crate) last_queried: Arc<LastQueried>,
     pub(crate) activity: Arc<Activity>,
@@ -115,7 +115,7 @@ pub fn start(
     let sharding = config.sharding.clone();
     let shards = ShardService::new(sharding, reader.clone(), engine.clone(), config.max_concurrent);
     Ok(Arc::new(Service {
-        config,
+        config: Arc::new(config),
         limits,
         tenant_registry,
         engine,
@@ -124,7 +124,7 @@ pub fn start(
         cache,
         concurrency,
         internal_concurrency,
-        metrics,
+        metrics: Arc::new(metrics),
         log,
         last_queried,
         activity: Arc::new(activity),

@@ -101,7 +101,7 @@ impl Delivery {
 }
 
 /// Marks the responses that [`deliver`] handles. Must run before compression hides the body size.
-pub(crate) async fn mark_large(mut response: Response) -> Response {
+pub(crate) fn mark_large<B: HttpBody>(mut response: Response<B>) -> Response<B> {
     if response.body().size_hint().upper().is_none_or(|size| size > MAX_SMALL_BODY as u64) {
         response.extensions_mut().insert(LargeBody);
     }

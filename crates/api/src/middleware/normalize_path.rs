@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{OriginalUri, Request, State};
+use axum::extract::{OriginalUri, Request};
 use http::Uri;
 use http::uri::PathAndQuery;
 
@@ -28,11 +28,8 @@ impl Prefix {
 pub(crate) struct UnnormalizedUri(pub(crate) Uri);
 
 /// Removes redundant slashes and the prefix from the path of a request.
-pub(crate) async fn normalize_path(
-    State(Prefix(prefix)): State<Prefix>,
-    mut request: Request,
-) -> Request {
-    if let Some(uri) = normalized_uri(request.uri(), &prefix) {
+pub(crate) fn normalize_path(Prefix(prefix): &Prefix, mut request: Request) -> Request {
+    if let Some(uri) = normalized_uri(request.uri(), prefix) {
         request.extensions_mut().insert(OriginalUri(uri.clone()));
         let original = std::mem::replace(request.uri_mut(), uri);
         request.extensions_mut().insert(UnnormalizedUri(original));

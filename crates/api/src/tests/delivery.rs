@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::middleware::{from_fn_with_state, map_response};
+use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Request};
@@ -50,7 +50,7 @@ async fn delivered(body: Body, stall_timeout: Duration, budget: Arc<Scarcity>) -
     let delivery = Arc::new(Delivery::new(stall_timeout, &Registry::new()).unwrap());
     let router = Router::new()
         .fallback(move || std::future::ready(response.lock().take().unwrap()))
-        .layer(map_response(mark_large))
+        .layer(tower::util::MapResponseLayer::new(mark_large))
         .layer(from_fn_with_state((delivery, RequestPool::default()), deliver));
     router.oneshot(Request::new(Body::empty())).await.unwrap().into_body()
 }

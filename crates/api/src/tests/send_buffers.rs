@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::middleware::{from_fn_with_state, map_response};
+use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::get;
 use futures::{StreamExt, stream};
@@ -51,7 +51,7 @@ async fn request(pool: &RequestPool, path: &str, version: Version, encoding: &st
         .route("/tiny", get(|| async { "a".repeat(1000) }))
         .route("/small", get(|| async { "a".repeat(SMALL_BODY_BYTES) }))
         .route("/endless", get(endless))
-        .layer(map_response(mark_large))
+        .layer(tower::util::MapResponseLayer::new(mark_large))
         .layer(CompressionLayer::new())
         .layer(from_fn_with_state((Arc::new(delivery()), pool.clone()), deliver));
     let mut request = Request::get(path).version(version).header(ACCEPT_ENCODING, encoding);

@@ -1,6 +1,6 @@
 //! The CPU time of one tenant, and the work that waits for it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -25,6 +25,8 @@ pub(super) static TICK: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static RUNNING: RefCell<Option<Computation>> = const { RefCell::new(None) };
+    /// The tick at this thread's last [`checkpoint`].
+    static CHECKED_TICK: Cell<u64> = const { Cell::new(0) };
 }
 
 /// A handle through which a tenant's work reports CPU time and waits for turns.
@@ -113,9 +115,17 @@ impl Computation {
 
 /// Reports the CPU time of the enclosing [`CpuShare::run`], and waits for the tenant's next turn if
 /// the thread [may block](may_block). Most calls only compare two numbers.
+#[inline]
 pub fn checkpoint() {
+    let tick = TICK.load(Ordering::Relaxed);
+    if CHECKED_TICK.replace(tick) != tick {
+        report_and_wait(tick);
+    }
+}
+
+#[cold]
+fn report_and_wait(tick: u64) {
     RUNNING.with_borrow_mut(|running| {
-        let tick = TICK.load(Ordering::Relaxed);
         let Some(running) = running.as_mut().filter(|r| r.reported.0 != tick) else { return };
         running.report();
         if may_block()

@@ -62,7 +62,10 @@ impl Coordinator {
         let plans = try_join_all(pending).await?;
         let plans: HashMap<_, _> = targets.iter().map(|target| target.node.id).zip(plans).collect();
         let may_be_sharded = targets.iter().filter(|t| plans.get(&t.node.id) != Some(&None));
-        let selectors = may_be_sharded.map(|target| target.selector).collect();
+        let selectors: HashSet<_> = may_be_sharded.map(|target| target.selector).collect();
+        if selectors.is_empty() {
+            return Ok(());
+        }
         ctx.coordinator.get_or_init(|| Self {
             sharder: Arc::clone(sharder),
             encoded_query: encode_query(ctx.options, query),
