@@ -139,7 +139,10 @@ impl Generator {
         };
         let step = if self.random.percent(80) { self.subquery_step() } else { String::new() };
         let text = format!("{}[{}:{step}]", inner.parenthesized(), self.range());
-        self.add_modifiers(text, None)
+        let modifiers = self.add_modifiers(String::new(), None);
+        // Prometheus can misplace `@` below a negative offset (decision 6).
+        let sign = if text.contains('@') { "" } else { "-" };
+        text + &modifiers.replace("offset -", &format!("offset {sign}"))
     }
 
     /// Generates a duration of a few rollup windows, or returns `None` if the query is not aligned.
