@@ -12,6 +12,10 @@ use varve_model::rollup::Resolution;
 
 use crate::ast::Span;
 
+/// The start of the annotation for a result that is approximated from rollups.
+pub(crate) const APPROXIMATED: &str =
+    "raw samples have expired or max_source_resolution is set, so the result is approximated";
+
 /// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Severity {
@@ -282,10 +286,7 @@ impl Annotation {
 
     /// Creates the info for a result that was approximated from rollups.
     pub fn approximate(resolution: Resolution, metric: &str, span: Span) -> Self {
-        let text = format!(
-            "raw samples have expired or max_source_resolution is set, so the result is \
-             approximated from the nearest {resolution} rollup windows"
-        );
+        let text = format!("{APPROXIMATED} from the nearest {resolution} rollup windows");
         Self::info(span, with_metric_name(&text, metric))
     }
 

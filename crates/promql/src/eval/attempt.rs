@@ -66,7 +66,7 @@ pub(super) async fn evaluate<'a>(
             None if ctx.memory.is_exhausted() || error.kind.is_retryable() => {
                 return Err(shard_error.unwrap_or(error));
             }
-            None => return Err(error),
+            None => return Err(ctx.note_approximation(error)),
         }
     }
 }

@@ -18,7 +18,7 @@ use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
 use super::shard::{Coordinator, Shard};
 use super::workers::Workers;
-use crate::annotations::{Annotation, Annotations, Severity};
+use crate::annotations::{APPROXIMATED, Annotation, Annotations, Severity};
 use crate::classic::{self, Conversion};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
@@ -262,6 +262,18 @@ impl<'a> Context<'a> {
     /// limit or a failure.
     pub(super) fn is_promql_error(&self, error: &Error) -> bool {
         error.kind == ErrorKind::Execution && !self.memory.is_exhausted()
+    }
+
+    /// Adds a note to a PromQL error that approximated values may have caused. An error response
+    /// has no annotations.
+    pub(super) fn note_approximation(&self, mut error: Error) -> Error {
+        if self.is_promql_error(&error)
+            && locked(&self.annotations).any_contains(APPROXIMATED)
+            && !error.message.contains(APPROXIMATED)
+        {
+            error.message = format!("{} ({APPROXIMATED} from rollups)", error.message);
+        }
+        error
     }
 
     /// If the plan node is a common subexpression, returns its ID and the context in which to

@@ -164,10 +164,11 @@ fn range_call(
     }
     if let RangeFrom::Series { rollups, .. } = &mut source.from
         && func == RangeFn::PredictLinear
-        && (source.lookup.at.is_some() || source.lookup.offset < 0)
+        && (!rollups.allows_estimates || source.lookup.at.is_some() || source.lookup.offset < 0)
     {
-        // Read raw samples if the range can extend past the evaluation time. If any values are
-        // infinite, the result depends on which samples are after that time.
+        // Prometheus loses precision if all samples are far from the evaluation time, and only raw
+        // samples reproduce its result. With infinite values, the result also depends on which
+        // samples follow that time, so even an estimate needs raw samples.
         rollups.coarsest = Resolution::Raw;
     }
     let scalars = args.iter().enumerate().filter(|(i, _)| *i != matrix);

@@ -45,6 +45,41 @@ fn tail_is_exact_unless_it_has_two_samples() {
     }
 }
 
+#[test]
+fn error_reports_that_its_input_was_approximated() {
+    let mut floats = FloatSamples::default();
+    (1..2000).for_each(|i| floats.push(i * 15_000 - 10_000, (i % 7) as f64, 0));
+    let labels = Labels::from_pairs([("__name__", "m_total")]).expect("valid labels");
+    let (series, hour) = ([Series { labels, floats, ..Series::default() }], Resolution::Hour);
+    for (tail_ms, is_dense) in [(10_000, false), (60_000, true)] {
+        let query = query("topk(scalar(sum_over_time(R)) * 1e30, vector(1))", hour.ms(), tail_ms);
+        let result = run_query(&query, false, &series, ResolutionChoice::Only(hour));
+        let message = result.expect_err("the parameter overflows").to_string();
+        assert_eq!(message.contains("approximated"), is_dense, "{message}");
+    }
+}
+
+#[test]
+fn prediction_for_a_short_series_has_the_rounding_of_prometheus() {
+    let mut floats = FloatSamples::default();
+    for (time, value) in
+        [(7_925_039, 10.0), (7_987_557, 20.0), (8_042_577, 25.0), (8_107_473, 35.0)]
+    {
+        floats.push(time, value, 0);
+    }
+    let labels = Labels::from_pairs([("__name__", "m_total")]).expect("valid labels");
+    let series = [Series { labels, floats, ..Series::default() }];
+    for range in ["4h", "4h15s"] {
+        // The constant is the result of Prometheus 3.17. The exact value is 1352.1845727682166.
+        let text = format!("predict_linear(m_total[{range}], 3600) == 1352.1845727668087");
+        let query = Query::instant(text, 4 * Resolution::Hour.ms());
+        for choice in (0..16).map(ResolutionChoice::Allowed) {
+            let output = run_query(&query, false, &series, choice).expect("a result");
+            assert_eq!(output.value.series(), 1, "{range}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(varve_testkit::cases(1000, 5000) as u32))]
 
