@@ -25,8 +25,10 @@ const MAX_SAMPLES_PER_STEP: usize = 8;
 const MAX_BYTES: usize = 2 << 20;
 /// Number of bytes that are reserved at a time.
 const RESERVATION_BYTES: usize = 32 << 10;
-/// The memory that computing one step needs, in bytes.
-const STEP_BYTES: usize = 60;
+/// The memory for the bounds of one step, in bytes.
+const BOUNDS_BYTES: usize = 8;
+/// The memory for computing the factor of one step, in bytes.
+const FACTOR_BYTES: usize = 52;
 
 /// The consecutive steps at which a series can have a result.
 pub(super) struct Steps<'a> {
@@ -162,8 +164,10 @@ impl StepCache {
         key_bytes: usize,
     ) -> Result<Entry, Error> {
         let (active, offset) = (call.source.steps_with(&grid, [times]), self.starts.len());
+        let step_bytes =
+            BOUNDS_BYTES + if Kind::extrapolates(call.func) { FACTOR_BYTES } else { 0 };
         let missing =
-            (self.memory() + key_bytes + active.len() * STEP_BYTES).saturating_sub(self.reserved);
+            (self.memory() + key_bytes + active.len() * step_bytes).saturating_sub(self.reserved);
         if missing >= RESERVATION_BYTES {
             self.guards.push(scope.ctx.reserve(missing, 0)?);
             self.reserved += missing;

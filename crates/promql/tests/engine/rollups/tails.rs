@@ -52,7 +52,7 @@ fn error_reports_that_its_input_was_approximated() {
     let labels = Labels::from_pairs([("__name__", "m_total")]).expect("valid labels");
     let (series, hour) = ([Series { labels, floats, ..Series::default() }], Resolution::Hour);
     for (tail_ms, is_dense) in [(10_000, false), (60_000, true)] {
-        let query = query("topk(scalar(sum_over_time(R)) * 1e30, vector(1))", hour.ms(), tail_ms);
+        let query = query("topk(scalar(sum_over_time(R)) * 1e30, S)", hour.ms(), tail_ms);
         let result = run_query(&query, false, &series, ResolutionChoice::Only(hour));
         let message = result.expect_err("the parameter overflows").to_string();
         assert_eq!(message.contains("approximated"), is_dense, "{message}");
