@@ -62,6 +62,8 @@ pub(crate) struct Checkpoints {
 #[derive(Default)]
 struct Inner {
     own: Checkpoint,
+    /// The groups in `own` that have moved to another ruler, with the time of the move.
+    handed_over: BTreeMap<String, i64>,
     saved_ms: i64,
     /// Whether a group was added or removed since the last save.
     has_other_groups: bool,
@@ -85,11 +87,21 @@ impl Checkpoints {
         let was_late = |old: &Position| old.next_ms < now - ON_TIME_MS;
         inner.has_late_progress |= inner.own.groups.get(&key.id()).is_some_and(was_late);
         inner.has_other_groups |= inner.own.groups.insert(key.id(), position).is_none();
+        inner.handed_over.remove(&key.id());
     }
 
+    /// Removes the position of a group that no longer exists.
     pub(crate) fn remove(&self, key: &GroupKey) {
         let mut inner = self.inner.lock();
         inner.has_other_groups |= inner.own.groups.remove(&key.id()).is_some();
+    }
+
+    /// Records that a group has moved to another ruler.
+    ///
+    /// The position stays live for as long as after a crash, so that the group's readers keep waiting
+    /// until the new owner has reported a position.
+    pub(crate) fn hand_over(&self, key: &GroupKey, now: i64) {
+        self.inner.lock().handed_over.insert(key.id(), now);
     }
 
     /// Returns the most advanced position of a group in any checkpoint.
@@ -149,6 +161,7 @@ impl Checkpoints {
             let old = inner.others.iter().filter(|(_, (version, _))| now - version > RETENTION_MS);
             old.for_each(|(name, _)| store.delete(name));
         }
+        inner.remove_handed_over(now - MAX_LIVE_AGE_MS);
         // Other rulers may be waiting for a group that is catching up.
         let is_catching_up = std::mem::take(&mut inner.has_late_progress);
         let is_due = is_catching_up || (now - inner.saved_ms).abs() >= SAVE_INTERVAL_MS;
@@ -160,6 +173,13 @@ impl Checkpoints {
 }
 
 impl Inner {
+    /// Removes the positions of the groups that were handed over before `before`.
+    fn remove_handed_over(&mut self, before: i64) {
+        for (id, _) in self.handed_over.extract_if(.., |_, time| *time < before) {
+            self.has_other_groups |= self.own.groups.remove(&id).is_some();
+        }
+    }
+
     /// Returns the most advanced position in the checkpoints that were saved after `since`.
     fn latest(&self, id: &str, since: i64) -> Option<&Position> {
         let others = self.others.values().filter(|(version, _)| *version > since);

@@ -59,9 +59,13 @@ impl Supervisor {
         };
         let (lost, tasks): (Vec<_>, Vec<_>) = self.tasks.lock().extract_if(.., is_lost).unzip();
         stop(tasks).await;
-        lost.iter()
-            .filter(|key| !is_owned(key))
-            .for_each(|key| self.shared.checkpoints.remove(key));
+        for key in lost.iter().filter(|key| !is_owned(key)) {
+            if groups.contains_key(key) {
+                self.shared.checkpoints.hand_over(key, self.shared.clock.now_ms());
+            } else {
+                self.shared.checkpoints.remove(key);
+            }
+        }
 
         let mut new = Vec::new();
         for (key, group) in groups.iter().filter(|(key, _)| is_owned(key)) {

@@ -125,6 +125,34 @@ async fn groups_catch_up_after_their_inputs_on_any_ruler() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn groups_wait_for_an_input_that_moves_to_another_ruler() {
+    let pairs = (0..12).map(|i| {
+        format!(
+            "{{name: i{i}, rules: [{{record: copy{i}, expr: load{i}}}]}}, \
+             {{name: r{i}, rules: [{{record: total{i}, expr: copy{i}}}]}}"
+        )
+    });
+    let mut world = World::new(2, groups("eu", &pairs.collect::<Vec<_>>().join(",")));
+    world.run(3).await;
+    let cut_ms = world.now();
+    world.set_progress(cluster_progress(cut_ms));
+    world.run(9).await;
+    // The samples arrive after the old owners have stopped, and before the new owner has started.
+    world.start(3);
+    world.stall(3);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    world.set_progress(cluster_progress(i64::MAX));
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    world.start(3);
+    world.run(3).await;
+    assert!(world.group_count(3) > 0);
+    for i in 0..12 {
+        let [reader, input] = ["copy", "load"].map(|name| format!(r#"{name}{i}{{cluster="eu"}}"#));
+        assert_follows_input(&world, &reader, &input, cut_ms);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn groups_repeat_the_slots_that_their_input_has_failed_to_catch_up() {
     let readers =
         (0..6).map(|i| format!("{{name: r{i}, rules: [{{record: r{i}, expr: copy + {i}}}]}}"));

@@ -196,10 +196,15 @@ impl World {
 
     /// Stops a ruler without letting it save anything.
     pub(super) fn kill(&mut self, node: u64) {
+        self.stall(node);
+        self.network.lock().stores.remove(&node);
+    }
+
+    /// Stops the tasks of a ruler, which remains a member and keeps owning its groups.
+    pub(super) fn stall(&mut self, node: u64) {
         let Node { supervisor, task, .. } = self.nodes.remove(&node).unwrap();
         task.abort();
         supervisor.abort();
-        self.network.lock().stores.remove(&node);
     }
 
     pub(super) fn erase_disk(&mut self, node: u64) {
