@@ -39,7 +39,7 @@ run() { # BENCHMARK
     wide-*) cost wide --data "${1#wide-}" ;;
     history) cost history "${thanos[@]}" ;;
     rules) cost rules --minutes 2 --idle 1 ;;
-    clusters) cost clusters --repetitions 1 "${thanos[@]}" ;;
+    clusters) cost clusters "${thanos[@]}" ;;
     fleet-queries) cost fleet-queries --series 20000 ;;
     fleet-series) cost --servers varve,victoria fleet-series ;;
     dashboard) cost dashboard --browser ;;

@@ -239,6 +239,14 @@ groups:
           summary: "Queries to Varve are failing."
           description: "{{ $value | humanizePercentage }} of queries to {{ $labels.job }} are failing with server errors or timeouts."
           runbook_url: docs/operations/runbooks.md#varvequeriesfailing
+      - alert: VarveFederatedClusterUnreachable
+        expr: min by (job, url) (varve_federation_cluster_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Varve cannot reach a federated cluster."
+          description: "{{ $labels.url }} is failing the health checks of {{ $labels.job }}. Queries and rules that read this cluster fail or omit its series."
+          runbook_url: docs/operations/runbooks.md#varvefederatedclusterunreachable
       - alert: VarveRulesFailing
         expr: sum by (job) (rate(varve_ruler_evaluations_total{outcome!="ok"}[10m])) > 0 or sum by (job) (rate(varve_ruler_missed_evaluations_total[10m])) > 0
         for: 15m

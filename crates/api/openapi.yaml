@@ -7,7 +7,8 @@ info:
     The HTTP API of Prometheus 3.17, extended for ingestion and administration. A tenant header
     (X-Scope-OrgID, THANOS-TENANT or server.tenant_header) or the /tenant/{tenant} path prefix
     selects the tenant. All that are present must agree. If server.tenant_from_basic_auth is
-    enabled, the basic auth user name is used when none is present.
+    enabled, the basic auth user name is used when none is present. For queries and for the lists of
+    series, labels, rules, alerts and senders, a header can list several tenants: a|b.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
@@ -255,7 +256,7 @@ paths:
     post:
       operationId: postExecute
       tags: [Queries]
-      summary: "Evaluate a subexpression of another cluster's query on local series. Used for federation between Varve clusters."
+      summary: "Evaluate parts of another cluster's query on local series. This route is internal to federation between Varve clusters of the same version."
       requestBody:
         content:
           application/x-www-form-urlencoded:
@@ -263,21 +264,13 @@ paths:
               type: object
               properties:
                 "query": {type: string, description: "Full text of the original query."}
-                "part": {type: string, description: "Byte range of the subexpression within the query: `START-END`."}
+                "parts": {type: string, description: "The subexpressions with their times and options, as JSON."}
                 "language": {type: string, description: "Identifier of the caller's PromQL version and features. A mismatch returns 501."}
-                "label": {type: string, description: "Name of the label that the caller adds to all series of this cluster."}
-                "value": {type: string, description: "Value of that label."}
-                "time": {type: string}
-                "start": {type: string}
-                "end": {type: string}
-                "step": {type: string}
                 "timeout": {type: string}
-                "lookback_delta": {type: string}
-                "max_source_resolution": {type: string}
       responses:
         '200':
-          description: "An ExecuteResponse (proto/varve/v1/execute.proto)."
-          content: {application/x-protobuf: {}}
+          description: "The results of the parts, in the encoding of the engine."
+          content: {application/octet-stream: {}}
         default: {$ref: '#/components/responses/Error'}
   /query_exemplars:
     get:

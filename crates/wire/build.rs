@@ -4,18 +4,9 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = "../../proto";
     println!("cargo:rerun-if-changed={root}");
-    let varve_protos = [
-        "cluster",
-        "diagnostics",
-        "execute",
-        "ingest",
-        "raft",
-        "ruler",
-        "shard",
-        "store",
-        "tenants",
-    ]
-    .map(|name| format!("varve/v1/{name}.proto"));
+    let varve_protos =
+        ["cluster", "diagnostics", "ingest", "raft", "ruler", "shard", "store", "tenants"]
+            .map(|name| format!("varve/v1/{name}.proto"));
     let varve_protos = protox::compile(varve_protos, [root])?;
     // These messages are also served as JSON.
     let serde_attributes = "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = \"camelCase\")]";
@@ -46,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "io/prometheus/client/metrics.proto",
         "thanos/store.proto",
         "thanos/info.proto",
+        "thanos/query.proto",
         "thanos/rules.proto",
     ];
     let external_protos = protox::compile(external_protos, [root])?;

@@ -108,7 +108,8 @@ fn rule_errors(yaml: &[u8]) -> Vec<String> {
     let file = tempfile::NamedTempFile::new().expect("failed to create the rule file");
     std::fs::write(&file, yaml).expect("failed to write the rule file");
     let config = serde_json::from_value(serde_json::json!({"rule_files": [file.path()]}));
-    varve_ruler::check(&config.expect("valid ruler settings"), &Options::all())
+    let config = config.expect("valid ruler settings");
+    varve_ruler::check(&config, &Options::all(), std::sync::Arc::new(|_, _| true))
 }
 
 /// Checks that a string keeps its value as a key, a value and a list item. The ruler stores uploaded

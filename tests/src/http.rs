@@ -21,6 +21,12 @@ impl Response {
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
+
+    /// Parses the `X-Varve-Coverage` header. Returns `null` if it is missing or not valid JSON.
+    pub fn coverage(&self) -> serde_json::Value {
+        let header = self.headers.get("x-varve-coverage");
+        header.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
 }
 
 fn runtime() -> tokio::runtime::Runtime {

@@ -9,7 +9,7 @@ use varve_testkit::dependency;
 
 /// A running Thanos component.
 pub struct Thanos {
-    _process: Process,
+    process: Process,
     http: u16,
     grpc: u16,
 }
@@ -29,7 +29,12 @@ impl Thanos {
             let response = http::get(&format!("http://127.0.0.1:{http}/-/ready"), &[]);
             (response.status == 200).then_some(())
         });
-        Some(Self { _process: process, http, grpc })
+        Some(Self { process, http, grpc })
+    }
+
+    /// Sends a signal, such as `STOP`, to the process.
+    pub fn signal(&self, name: &str) {
+        self.process.signal(name);
     }
 
     /// Returns the base URL of the HTTP API.

@@ -201,6 +201,7 @@ fn federated_responses_report_a_quarantined_block() {
         let params = [("match[]", "load"), ("start", &start), ("end", &end)];
         for path in ["/api/v1/series", "/api/v1/labels"] {
             assert_eq!(is_complete(&damaged, path, &params), expected, "{path}");
+            assert_eq!(is_complete(&reader, path, &params), expected, "{path} of the reader");
         }
     }
 }

@@ -131,7 +131,11 @@ pub(crate) fn region(index: usize) -> Vec<SeriesData> {
 
 /// Writes the series of a region, adding `label` if given. An existing label of that name is
 /// renamed to `original_region`.
-fn write((url, tenant): (&str, &str), index: usize, label: Option<(&'static str, &str)>) {
+pub(crate) fn write(
+    (url, tenant): (&str, &str),
+    index: usize,
+    label: Option<(&'static str, &str)>,
+) {
     let all = region(index).into_iter().map(|(mut labels, samples)| {
         if let Some((name, value)) = label {
             let existing = labels.iter_mut().find(|(existing, _)| *existing == name);
@@ -145,7 +149,11 @@ fn write((url, tenant): (&str, &str), index: usize, label: Option<(&'static str,
     assert_eq!(response.status / 100, 2, "{url}: {}", response.body);
 }
 
-fn federation_config(label: &str, own_value: &str, others: &[(&str, &str, &str)]) -> String {
+pub(crate) fn federation_config(
+    label: &str,
+    own_value: &str,
+    others: &[(&str, &str, &str)],
+) -> String {
     let cluster = |(value, kind, url): &(&str, &str, &str)| {
         format!("{{label_value: '{value}', kind: {kind}, url: '{url}', timeout: 2s}}")
     };
@@ -411,12 +419,14 @@ fn unavailable_cluster_causes_an_error_or_a_partial_response() {
         found.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>()
     };
     us.process().signal("STOP");
-    for _ in 0..2 {
+    // The cluster is first paused and then killed. A failed probe can also end the call.
+    for cause in ["no complete response within 2s", "Connection "] {
         let started_at = Instant::now();
         let strict = get(&eu, "/api/v1/query", &params);
         assert_eq!(strict.status, 503, "{}", strict.body);
         assert!(strict.body.contains("cluster region=\\\"us\\\""), "{}", strict.body);
-        assert!(strict.body.contains("no complete response within 2s"), "{}", strict.body);
+        let causes = [cause, "health check failed"];
+        assert!(causes.iter().any(|cause| strict.body.contains(cause)), "{}", strict.body);
         let response = get(&eu, "/api/v1/query", &partial);
         assert_eq!(regions(&response), ["edge", "eu"], "{}", response.body);
         let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
@@ -438,7 +448,7 @@ fn unavailable_cluster_causes_an_error_or_a_partial_response() {
             assert!(response.body.contains("is missing from this result"), "{}", response.body);
         }
         us.kill();
-        // After several failures, queries no longer wait for the cluster.
+        // Queries no longer wait for the cluster.
         wait_for("queries skip the unavailable cluster", Duration::from_secs(20), || {
             let started_at = Instant::now();
             get(&eu, "/api/v1/query", &partial);

@@ -56,7 +56,8 @@ function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Probl
     };
   const forget = new URL("api/v1/admin/senders/forget", root);
   forget.search = new URLSearchParams({ cluster, prometheus }).toString();
-  const header = tenant.value === "" ? "" : `-H 'X-Scope-OrgID: ${tenant.value.replaceAll("'", "'\\''")}' `;
+  const id = tenant.value.includes("|") ? (labels.__tenant_id__ ?? tenant.value) : tenant.value;
+  const header = id === "" ? "" : `-H 'X-Scope-OrgID: ${id.replaceAll("'", "'\\''")}' `;
   return {
     summary,
     impact,

@@ -11,6 +11,8 @@ import { sparkline } from "./sparkline";
 const BEHIND_SECONDS = 120;
 
 interface Sender {
+  /** The tenant of the sender, if several tenants are selected. */
+  tenant?: string;
   cluster: string;
   prometheus: string;
   replica: string;
@@ -38,7 +40,7 @@ interface Size {
 }
 
 /** Start of the query for series counts. It reads one sample per target, so it is cheap. */
-const SIZE = "sum by (cluster, prometheus) (scrape_samples_post_metric_relabeling";
+const SIZE = "sum by (__tenant_id__, cluster, prometheus) (scrape_samples_post_metric_relabeling";
 
 const COLUMNS: Column[] = [
   ["State"],
@@ -53,8 +55,11 @@ const COLUMNS: Column[] = [
   ["Refused samples", "wide"],
 ];
 
-const nameOf = (item: { cluster?: string; prometheus?: string }): string =>
-  JSON.stringify([item.cluster ?? "", item.prometheus ?? ""]);
+/** Returns the identity of a sender, given the sender or the labels of one of its series or alerts. */
+const nameOf = (
+  item: Partial<Record<"tenant" | "__tenant_id__" | "cluster" | "prometheus", string>>,
+): string =>
+  JSON.stringify([item.__tenant_id__ ?? item.tenant ?? "", item.cluster ?? "", item.prometheus ?? ""]);
 
 export function senders(container: HTMLElement, signal: AbortSignal): void {
   let all: Sender[] | null = null;
@@ -106,7 +111,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
     if (adding !== instructions.childElementCount > 0) show(instructions, adding && setup(false));
     add.setAttribute("aria-expanded", String(adding));
 
-    const clusters = new Set(all.map((sender) => sender.cluster));
+    const clusters = new Set(all.map(({ tenant, cluster }) => nameOf({ tenant, cluster })));
     const down = all.filter((sender) => sender.down).length;
     const rate = all.reduce((sum, sender) => sum + sender.samplesPerSecond, 0);
     const series = [...sizes.values()].reduce((sum, size) => sum + size.now, 0);
@@ -126,7 +131,14 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
 
     if (hasSelection(list)) return;
     const text = (sender: Sender): string =>
-      [sender.cluster, sender.prometheus, sender.replica, sender.lastRefusal, ...Object.keys(sender.refused)]
+      [
+        sender.tenant,
+        sender.cluster,
+        sender.prometheus,
+        sender.replica,
+        sender.lastRefusal,
+        ...Object.keys(sender.refused),
+      ]
         .join(" ")
         .toLowerCase();
     const byName = (a: Sender, b: Sender): number =>
@@ -155,7 +167,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
           : sender.lag > BEHIND_SECONDS
             ? state("behind", "warn")
             : state("up", "good"),
-      h("b", null, named(sender.cluster)),
+      [h("b", null, named(sender.cluster)), sender.tenant && h("small", null, " ", sender.tenant)],
       named(sender.prometheus),
       named(sender.replica),
       h("span", { title: dateTime(Date.parse(sender.newestSample)) }, age(sender.lag)),

@@ -112,7 +112,7 @@ pub fn cells(columns: &[(&str, Figures)]) -> (Vec<String>, Vec<Vec<String>>) {
 }
 
 /// Formats a number with at least three significant digits, or as a dash if it is not finite.
-fn number(value: f64) -> String {
+pub(super) fn number(value: f64) -> String {
     if !value.is_finite() {
         return "–".to_owned();
     }

@@ -3,7 +3,7 @@
 //!
 //! This querier does not evaluate subexpressions for other clusters. Those requests identify a
 //! subexpression by its position in the original query text, which adding matchers changes. The
-//! requesting clusters read raw samples instead.
+//! requesting clusters send standard queries instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

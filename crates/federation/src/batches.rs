@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use varve_model::rollup::Windows;
 use varve_model::{Error, ErrorKind, FloatSamples, HistogramSamples, Labels, Series, TimeRange};
 use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, SeriesBatch};
 use varve_tsdb::Chunk;
 
+use crate::downsampled::{self, DownsampledChunk};
 use crate::ha_dedup::{deduplicate, range_to_read};
 use crate::merge::merge_parts;
 
@@ -18,11 +20,19 @@ const BATCH_SAMPLES: usize = 1 << 14;
 pub(crate) struct EncodedSeries {
     pub(crate) labels: Labels,
     pub(crate) chunks: Vec<Chunk>,
+    /// The chunks for periods that a Thanos source holds only downsampled.
+    pub(crate) downsampled: Vec<DownsampledChunk>,
 }
 
 impl EncodedSeries {
+    /// Creates a series of raw samples.
+    pub(crate) fn new(labels: Labels, chunks: Vec<Chunk>) -> Self {
+        Self { labels, chunks, downsampled: Vec::new() }
+    }
+
     fn samples(&self) -> usize {
-        self.chunks.iter().map(|chunk| usize::from(chunk.samples())).sum()
+        let raw = self.chunks.iter().map(|chunk| usize::from(chunk.samples()));
+        raw.chain(self.downsampled.iter().map(DownsampledChunk::samples)).sum()
     }
 }
 
@@ -65,19 +75,29 @@ fn decode(
 ) -> Result<DecodedBatch, Error> {
     // Reserve before allocating: 16 bytes per sample, or 24 with start timestamps.
     let mut reserved = Reservation::new(budget, 24 * samples)?;
-    let mut series = Vec::with_capacity(batch.len());
+    let (mut series, mut windows) = (Vec::with_capacity(batch.len()), Vec::new());
     for servers in batch.chunk_by(|a, b| a.labels == b.labels) {
-        let read = if servers.len() > 1 { range_to_read(range) } else { range };
+        let is_downsampled = servers.iter().any(|server| !server.downsampled.is_empty());
+        let raw = if is_downsampled { downsampled::raw_range(range) } else { range };
+        let read = if servers.len() > 1 { range_to_read(raw) } else { raw };
         let parts = servers.iter().map(|encoded| decoded(encoded, read));
         let parts = (1..).zip(parts).map(|(server, part)| Ok((server, part?)));
         let parts = parts.collect::<Result<_, Error>>()?;
-        let one = deduplicate(servers[0].labels.clone(), parts, range);
-        reserved.grow(one.histograms.memory())?;
-        if !one.is_empty() {
-            series.push(one);
+        let mut one = deduplicate(servers[0].labels.clone(), parts, raw);
+        let own =
+            is_downsampled.then(|| downsampled::fill(&mut one, servers, range)).transpose()?;
+        let sums = own.as_ref().map_or(0, |own| own.histogram_sums.memory());
+        reserved.grow(one.histograms.memory() + sums)?;
+        if one.is_empty() {
+            continue;
         }
+        if own.is_some() || !windows.is_empty() {
+            windows.resize_with(series.len(), Windows::default);
+            windows.push(own.unwrap_or_default());
+        }
+        series.push(one);
     }
-    Ok(DecodedBatch { series, windows: Vec::new(), reserved })
+    Ok(DecodedBatch { series, windows, reserved })
 }
 
 /// Decodes the samples of a series in `range`.
@@ -85,7 +105,7 @@ fn decode(
 /// # Errors
 /// Fails if a chunk is corrupt.
 pub(crate) fn decoded(encoded: &EncodedSeries, range: TimeRange) -> Result<Series, Error> {
-    let EncodedSeries { labels, chunks } = encoded;
+    let EncodedSeries { labels, chunks, .. } = encoded;
     let mut chunks: Vec<&Chunk> = chunks.iter().collect();
     chunks.sort_by_key(|chunk| chunk.min_time);
     // Group the chunks into parts that have no overlaps in time.

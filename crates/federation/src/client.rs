@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, OverBudget, ReadStats, Reservation, Subexpr};
-use varve_wire::v1::ExecuteResponse;
+use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TimeRange};
+use varve_promql::engine::Query;
+use varve_promql::source::{MemoryBudget, OverBudget, ReadStats, Reservation};
 
 use crate::batches::EncodedSeries;
 use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
 use crate::prometheus_client::PrometheusClient;
+use crate::standard::RemoteEngine;
 use crate::thanos::StoreClient;
-use crate::{Config, ConfigError, Execution, Kind};
+use crate::{Config, ConfigError, Evaluator, Kind, Origin};
 
 /// Timeout for connecting to a cluster.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,13 +39,17 @@ impl From<OverBudget> for Failure {
 
 /// Converts a transport or decoding error to a [`Failure::Unavailable`].
 pub(crate) fn unavailable(error: impl std::error::Error) -> Failure {
-    // Use the root cause, such as "connection refused", because it is the most informative.
+    Failure::Unavailable(root_cause(&error))
+}
+
+/// Returns the innermost error, such as "connection refused", which is the most informative.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let (mut text, mut source) = (error.to_string(), error.source());
     while let Some(inner) = source {
         text = inner.to_string();
         source = inner.source();
     }
-    Failure::Unavailable(text)
+    text
 }
 
 /// The result of reading series from a cluster.
@@ -56,23 +61,39 @@ pub(crate) struct ReadResult {
     pub(crate) notes: Vec<String>,
 }
 
-/// The result of the part of a query that a cluster evaluated.
-pub(crate) struct ExecuteResult {
-    pub(crate) response: ExecuteResponse,
-    /// Whether the cluster had all data. If not, the warnings in `response` name the missing data.
+/// A cluster's response to a request for series, labels, exemplars or metadata.
+#[derive(Default)]
+pub(crate) struct ListResponse<T> {
+    pub(crate) list: T,
+    pub(crate) warnings: Vec<String>,
+    /// Whether the cluster had all data. If not, `warnings` names the missing data.
     pub(crate) is_complete: bool,
 }
 
-/// A client for one cluster. Calls have no timeout of their own.
+impl<T> ListResponse<T> {
+    /// Creates the response of a cluster that returns warnings only for missing data.
+    pub(crate) fn new(list: T, warnings: Vec<String>) -> Self {
+        Self { list, is_complete: warnings.is_empty(), warnings }
+    }
+
+    /// Converts the list and keeps the warnings.
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> ListResponse<U> {
+        let Self { list, warnings, is_complete } = self;
+        ListResponse { list: convert(list), warnings, is_complete }
+    }
+}
+
+/// A client for one cluster. Only health checks have a timeout of their own.
 #[async_trait]
-pub(crate) trait ClusterClient: Send + Sync {
-    /// Returns whether the cluster is reachable.
-    async fn is_reachable(&self) -> bool;
+pub(crate) trait ClusterClient: RemoteEngine {
+    /// Checks that the cluster is ready for queries, with a request that no query or tenant limit
+    /// affects. Returns the cause if the check fails or exceeds `timeout`.
+    async fn check_health(&self, timeout: Duration) -> Result<(), String>;
 
     /// Reads the matching series, with the chunks that overlap `range`.
     async fn read(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         matchers: &[Matcher],
         range: TimeRange,
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
@@ -81,45 +102,50 @@ pub(crate) trait ClusterClient: Send + Sync {
     /// Lists the label sets of matching series.
     async fn series(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<Labels>, Failure>;
+    ) -> Result<ListResponse<ListResult<Labels>>, Failure>;
 
     /// Lists the values of label `of`, or all label names if `of` is `None`.
     async fn strings(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<String>, Failure>;
+    ) -> Result<ListResponse<ListResult<String>>, Failure>;
 
     /// Returns the exemplars of matching series.
     async fn exemplars(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure>;
+    ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure>;
 
     /// Returns the metadata of `metric`, or of all metric families.
     async fn metadata(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         metric: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure>;
+    ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure>;
 
-    /// Evaluates a part of a query on the cluster, with `label` added to all of its series.
+    /// Returns whether the cluster may have the same engine, so that [`Self::execute`] may succeed.
+    fn may_execute(&self) -> bool {
+        false
+    }
+
+    /// Has the cluster evaluate `parts` within `timeout`. Returns the body of its response, or `None`
+    /// if the cluster does not have the same engine.
     async fn execute(
         &self,
-        _tenant: &TenantId,
-        _execution: &Execution,
-        _part: Subexpr,
-        _label: (&str, &str),
-        _deadline: Duration,
-    ) -> Result<ExecuteResult, Failure> {
-        Err(Failure::Unsupported("the cluster does not support remote evaluation".to_owned()))
+        _origin: &Origin,
+        _parts: &[Query],
+        _evaluator: &Evaluator,
+        _timeout: Duration,
+    ) -> Result<Option<(Vec<u8>, Reservation)>, Failure> {
+        Ok(None)
     }
 }
 

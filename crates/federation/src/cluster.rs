@@ -1,25 +1,28 @@
 //! The set of federated clusters.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::time::timeout;
-use varve_model::TenantId;
-use varve_promql::source::SeriesSource;
 
 use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
-use crate::overlapping::OverlappingSources;
-use crate::remote_source::RemoteSource;
+use crate::health::up_gauge;
+use crate::members::MemberLayout;
 use crate::rule_results::LocalSelectors;
-use crate::{ClusterConfig, Config, ConfigError, Execution, Request, SourceLabel, Strategy, Union};
+use crate::standard::EngineState;
+use crate::time_bounds::Timeline;
+use crate::{ClusterConfig, Config, ConfigError, Origin, Request, SourceLabel, Strategy};
 
 /// The local cluster and the remote clusters that it queries.
 pub struct Federation {
     pub(crate) config: Config,
     pub(crate) clusters: Vec<Cluster>,
-    pub(crate) local_selectors: LocalSelectors,
+    /// The members, of which there is one if `federation.label` is not set.
+    pub(crate) members: Vec<MemberLayout>,
+    pub(crate) local_timeline: Arc<Timeline>,
+    /// The selectors for local rule results, if `federation.label` is set.
+    pub(crate) local_selectors: Option<LocalSelectors>,
     calls: IntCounterVec,
 }
 
@@ -27,7 +30,8 @@ pub struct Federation {
 pub(crate) struct Cluster {
     pub(crate) config: ClusterConfig,
     pub(crate) client: Arc<dyn ClusterClient>,
-    breaker: Arc<CircuitBreaker>,
+    pub(crate) breaker: CircuitBreaker,
+    pub(crate) engine: EngineState,
 }
 
 impl Federation {
@@ -41,9 +45,12 @@ impl Federation {
         if config.clusters.is_empty() {
             return Ok(None);
         }
+        let up = up_gauge(registry)?;
         let cluster = |(at, cluster): (usize, &ClusterConfig)| {
             let client = client(&config, at)?;
-            Ok(Cluster { config: cluster.clone(), client, breaker: Arc::default() })
+            let up = up.with_label_values(&[cluster.label_value.as_str(), &cluster.url]);
+            let (breaker, engine) = (CircuitBreaker::new(up), EngineState::default());
+            Ok(Cluster { config: cluster.clone(), client, breaker, engine })
         };
         let clusters = config.clusters.iter().enumerate().map(cluster);
         let clusters = clusters.collect::<Result<_, ConfigError>>()?;
@@ -58,71 +65,54 @@ impl Federation {
             Ok(calls)
         });
         let calls = calls.map_err(|e| ConfigError(e.to_string()))?;
+        let local_selectors = (!config.label.is_empty()).then(|| LocalSelectors::new(&config));
         let local_selectors =
-            LocalSelectors::new(&config).map_err(|e| ConfigError(e.to_string()))?;
-        Ok(Some(Arc::new(Self { config, clusters, local_selectors, calls })))
+            local_selectors.transpose().map_err(|e| ConfigError(e.to_string()))?;
+        let members = MemberLayout::all(&config);
+        let local_timeline = Arc::new(MemberLayout::local_timeline(&members));
+        Ok(Some(Arc::new(Self {
+            config,
+            clusters,
+            members,
+            local_timeline,
+            local_selectors,
+            calls,
+        })))
     }
 
-    /// Starts a request for a tenant.
+    /// Returns the label that queries add to the local series, if `federation.label` is set.
+    pub fn own_label(&self) -> Option<SourceLabel> {
+        let Config { label, label_value, .. } = &self.config;
+        (!label.is_empty()).then(|| SourceLabel::new(label, label_value))
+    }
+
+    /// Starts a request.
     ///
     /// `allow_partial` overrides whether the result may omit unreachable clusters. `replica_labels`
     /// overrides the labels that distinguish the servers of an HA pair.
     pub fn request(
         self: &Arc<Self>,
-        tenant: TenantId,
+        origin: Origin,
         allow_partial: Option<bool>,
         replica_labels: Option<Vec<String>>,
     ) -> Arc<Request> {
         let allow_partial = allow_partial.unwrap_or(self.config.strategy == Strategy::BestEffort);
         let replica_labels = replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
-        Arc::new(Request::new(Arc::clone(self), tenant, allow_partial, replica_labels))
-    }
-
-    /// Returns the label that is added to the series of the cluster whose `label_value` is `value`.
-    pub(crate) fn label(&self, value: &str) -> SourceLabel {
-        SourceLabel::new(&self.config.label, value)
-    }
-
-    /// Returns the union of all clusters. `own` provides the local cluster's series.
-    pub(crate) fn union(
-        request: &Arc<Request>,
-        own: Arc<dyn SeriesSource>,
-        query: Option<&Execution>,
-    ) -> Union {
-        let federation = &request.federation;
-        let execution = query.cloned().map(Arc::new);
-        let mut by_value: BTreeMap<&str, Vec<Arc<dyn SeriesSource>>> = BTreeMap::new();
-        by_value.entry(&federation.config.label_value).or_default().push(own);
-        for (at, cluster) in federation.clusters.iter().enumerate() {
-            let source =
-                RemoteSource::new(Arc::clone(request), at).with_execution(execution.clone());
-            by_value.entry(&cluster.config.label_value).or_default().push(Arc::new(source));
-        }
-        let sources = by_value.into_iter().map(|(value, mut sources)| {
-            let one: Arc<dyn SeriesSource> = match sources.len() {
-                1 => sources.remove(0),
-                _ => Arc::new(OverlappingSources::new(sources)),
-            };
-            (federation.label(value), one)
-        });
-        Union::new(sources.collect())
+        Arc::new(Request::new(Arc::clone(self), origin, allow_partial, replica_labels))
     }
 
     /// Counts a call to a cluster by outcome.
     pub(crate) fn count(&self, cluster: &Cluster, outcome: &str) {
-        self.calls.with_label_values(&[cluster.config.label_value.as_str(), outcome]).inc();
+        self.calls.with_label_values(&[cluster.config.name(), outcome]).inc();
     }
 }
 
 impl Cluster {
-    /// Runs a call with the cluster's timeout. Fails immediately if the circuit breaker is open.
+    /// Runs a call with the cluster's timeout. Fails early if the cluster is unreachable.
     pub(crate) async fn call<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        if let Some(reason) = self.breaker.open_reason() {
-            return Err(Failure::Unavailable(reason));
-        }
         let deadline = self.config.timeout.0;
         let timed_out = |_| {
             let text = format!(
@@ -131,16 +121,6 @@ impl Cluster {
             );
             Err(Failure::Unavailable(text))
         };
-        let result = timeout(deadline, work).await.unwrap_or_else(timed_out);
-        if let Err(Failure::Unavailable(cause) | Failure::Unsupported(cause)) = &result {
-            let client = Arc::clone(&self.client);
-            self.breaker.record_failure(cause, move || {
-                let client = Arc::clone(&client);
-                async move { client.is_reachable().await }
-            });
-        } else {
-            self.breaker.record_success();
-        }
-        result
+        self.breaker.call(async { timeout(deadline, work).await.unwrap_or_else(timed_out) }).await
     }
 }

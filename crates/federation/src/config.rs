@@ -8,10 +8,12 @@ use std::path::PathBuf;
 use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
-use varve_model::TenantId;
+use varve_model::{TenantId, TimeRange};
 use varve_runtime::Files;
 use varve_runtime::config::{HumanDuration, ListenAddress};
 use varve_tls::{ClientTls, ListenerTls};
+
+use crate::Timestamp;
 
 /// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,10 +22,17 @@ use varve_tls::{ClientTls, ListenerTls};
 pub struct Config {
     /// Name of the label that identifies each series' cluster, such as `region`. Choose a label
     /// that no series has. If a series already has this label, the existing label is renamed, for
-    /// example to `original_region`. Rule results keep their value.
+    /// example to `original_region`. Rule results keep their value. If empty, no label is added,
+    /// and every remote cluster needs a `min_time` or a `max_time`.
     pub label: String,
     /// Value of `federation.label` for the series of this cluster.
     pub label_value: String,
+    /// Time after which this cluster serves samples to its own queries, in RFC 3339 format. Without
+    /// this setting and `max_time`, it serves the times outside the bounds of the remote clusters
+    /// that have the same `label_value`.
+    pub min_time: Option<Timestamp>,
+    /// Time up to which this cluster serves samples to its own queries, in RFC 3339 format.
+    pub max_time: Option<Timestamp>,
     /// Behavior when a cluster is unreachable: `strict` fails the query, and `best-effort` returns
     /// a result without that cluster's series. A request can override this with `partial_response`.
     pub strategy: Strategy,
@@ -31,7 +40,7 @@ pub struct Config {
     /// from Prometheus and Thanos clusters, and the resulting duplicate series are merged.
     pub replica_labels: Vec<String>,
     /// The remote clusters to query. Clusters with the same `label_value` may contain the same
-    /// series, which are deduplicated.
+    /// series. At times that several of them serve, these series are deduplicated.
     pub clusters: Vec<ClusterConfig>,
     /// Settings for the Thanos StoreAPI, through which a Thanos querier can read this cluster.
     pub store_api: StoreApiConfig,
@@ -64,6 +73,8 @@ impl Default for Config {
         Self {
             label: String::new(),
             label_value: String::new(),
+            min_time: None,
+            max_time: None,
             strategy: Strategy::default(),
             replica_labels: vec!["prometheus_replica".into(), "__replica__".into()],
             clusters: Vec::new(),
@@ -89,8 +100,19 @@ pub enum Strategy {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// Value of `federation.label` for the series of the remote cluster.
+    /// Value of `federation.label` for the series of the remote cluster. It must be empty if
+    /// `federation.label` is.
+    #[serde(default)]
     pub label_value: String,
+    /// Time after which the cluster serves samples, in RFC 3339 format. A cluster without `min_time`
+    /// and `max_time` serves the times outside the bounds of the other clusters that have the same
+    /// `label_value`.
+    #[serde(default)]
+    pub min_time: Option<Timestamp>,
+    /// Time up to which the cluster serves samples, in RFC 3339 format, such as the time of a
+    /// migration. Queries of later times do not contact the cluster.
+    #[serde(default)]
+    pub max_time: Option<Timestamp>,
     /// Type of the remote cluster: `varve`, `prometheus` (read with remote read) or `thanos` (any
     /// component that serves the StoreAPI).
     #[serde(default)]
@@ -146,31 +168,21 @@ impl Config {
     /// # Errors
     /// Returns an error that names the invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
+        let error = |text: String| Err(ConfigError(text));
+        self.validate_bounds().or_else(error)?;
         if self.clusters.is_empty() && self.store_api.listen.is_none() {
             return Ok(());
         }
-        let error = |text: String| Err(ConfigError(text));
-        if self.label.is_empty() || self.label.starts_with("__") {
-            return error(format!(
-                "federation.label must be a label name such as region, got {:?}",
-                self.label
-            ));
-        }
-        if self.label_value.is_empty()
-            || self.clusters.iter().any(|cluster| cluster.label_value.is_empty())
-        {
-            return error(format!(
-                "federation.label_value and the label_value of every entry in \
-                 federation.clusters must be set to a value of the label {}",
-                self.label
-            ));
-        }
+        self.validate_label().or_else(error)?;
         // URLs appear in query errors and warnings, so they must not contain credentials.
         let has_credentials = |url: Url| !url.username().is_empty() || url.password().is_some();
         if let Some(one) =
             self.clusters.iter().find(|c| Url::parse(&c.url).is_ok_and(has_credentials))
         {
-            let value = &one.label_value;
+            let value = match &*one.label_value {
+                "" => "without a label_value",
+                value => value,
+            };
             return error(format!(
                 "the URL of cluster {value} contains credentials; use an Authorization entry in \
                  its headers instead"
@@ -183,6 +195,53 @@ impl Config {
             None => Ok(()),
         }
     }
+
+    fn validate_label(&self) -> Result<(), String> {
+        let mut values =
+            self.clusters.iter().map(|one| &one.label_value).chain([&self.label_value]);
+        // Without a label or a bound, the series of different clusters would be merged.
+        let needs_label = self.store_api.listen.is_some()
+            || self.clusters.iter().any(|cluster| cluster.bounds().is_none())
+            || values.clone().any(|value| !value.is_empty());
+        if needs_label && self.label.is_empty() || self.label.starts_with("__") {
+            return Err(format!(
+                "federation.label must be a label name such as region, got {:?}; it can be omitted \
+                 only if all clusters have a min_time or a max_time and no label_value, and the \
+                 StoreAPI is disabled",
+                self.label
+            ));
+        }
+        if !self.label.is_empty() && values.any(String::is_empty) {
+            return Err(format!(
+                "federation.label_value and the label_value of every entry in \
+                 federation.clusters must be set to a value of the label {}",
+                self.label
+            ));
+        }
+        Ok(())
+    }
+
+    fn validate_bounds(&self) -> Result<(), String> {
+        if self.clusters.is_empty() && self.bounds().is_some() {
+            let text = "federation.min_time and federation.max_time need federation.clusters";
+            return Err(text.to_owned());
+        }
+        let all = self.clusters.iter().map(ClusterConfig::bounds).chain([self.bounds()]);
+        match all.flatten().any(|range| range.is_empty()) {
+            true => Err("each min_time must be earlier than its max_time".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the period that the local cluster serves, if it has a time bound.
+    pub(crate) fn bounds(&self) -> Option<TimeRange> {
+        bounds(self.min_time.as_ref(), self.max_time.as_ref())
+    }
+}
+
+fn bounds(min: Option<&Timestamp>, max: Option<&Timestamp>) -> Option<TimeRange> {
+    min.or(max)?;
+    Some(TimeRange::new(min.map_or(i64::MIN, Timestamp::ms), max.map_or(i64::MAX, Timestamp::ms)))
 }
 
 impl StoreApiConfig {
@@ -201,6 +260,24 @@ impl StoreApiConfig {
 }
 
 impl ClusterConfig {
+    /// Returns the period that the cluster serves, if it has a time bound.
+    pub(crate) fn bounds(&self) -> Option<TimeRange> {
+        bounds(self.min_time.as_ref(), self.max_time.as_ref())
+    }
+
+    /// Returns the cluster's label value, or its URL if it has none.
+    pub(crate) fn name(&self) -> &str {
+        if self.label_value.is_empty() { &self.url } else { &self.label_value }
+    }
+
+    /// Returns the description of the cluster in messages. `label` is `federation.label`.
+    pub(crate) fn describe(&self, label: &str) -> String {
+        match &*self.label_value {
+            "" => format!("cluster {}", self.url),
+            value => format!("cluster {label}={value:?} ({})", self.url),
+        }
+    }
+
     /// Builds an error for one of this cluster's settings.
     pub(crate) fn error(&self, setting: &str, cause: &dyn Display) -> ConfigError {
         ConfigError(format!("invalid {setting} for cluster {}: {cause}", self.url))

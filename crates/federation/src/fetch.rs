@@ -7,11 +7,11 @@ use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange
 use varve_promql::source::{MemoryBudget, ReadStats};
 use varve_tsdb::Chunk;
 
-use crate::ClusterConfig;
 use crate::batches::{EncodedSeries, decoded};
 use crate::client::{ClusterClient, Failure};
 use crate::prometheus_client::PrometheusClient;
 use crate::unlimited::UnlimitedBudget;
+use crate::{ClusterConfig, Origin};
 
 /// Reads the matching series and their samples in `range` from a Prometheus server.
 ///
@@ -29,7 +29,8 @@ pub async fn fetch(
     let client = PrometheusClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
     let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
     let reads = ReadStats::default();
-    let read = client.read(&TenantId::anonymous(), matchers, range, (&budget, &reads)).await;
+    let origin = Origin::new(TenantId::anonymous(), []);
+    let read = client.read(&origin, matchers, range, (&budget, &reads)).await;
     let read = read.map_err(|failure| match failure {
         Failure::Unavailable(cause) | Failure::Unsupported(cause) => {
             Error::new(ErrorKind::Unavailable, format!("failed to read from {}: {cause}", from.url))
@@ -37,9 +38,9 @@ pub async fn fetch(
         Failure::Refused(error) => error,
     })?;
     let mut series: BTreeMap<Labels, Vec<Chunk>> = BTreeMap::new();
-    for EncodedSeries { labels, chunks } in read.series {
+    for EncodedSeries { labels, chunks, .. } in read.series {
         series.entry(labels).or_default().extend(chunks);
     }
-    let decode = move |(labels, chunks)| decoded(&EncodedSeries { labels, chunks }, range);
+    let decode = move |(labels, chunks)| decoded(&EncodedSeries::new(labels, chunks), range);
     Ok(series.into_iter().map(decode))
 }

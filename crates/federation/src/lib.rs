@@ -1,52 +1,59 @@
 //! Query federation: combines series from remote clusters with local ones behind one endpoint.
 //!
 //! ```text
-//! engine ── select ──▶ Union ─┬─▶ local series
-//!                             ├─▶ cluster us ── remote read ──▶ another Varve or Prometheus
-//!                             ├─▶ cluster old ── StoreAPI ──▶ a Thanos component
-//!                             └─▶ …
+//! engine ── parts ──▶ members ─┬─▶ local cluster ── results cache and shards
+//!                              ├─▶ cluster us ── /api/v1/execute ──▶ another Varve
+//!                              ├─▶ cluster edge ── PromQL or remote read ──▶ Prometheus
+//!                              └─▶ cluster old ── PromQL or StoreAPI ──▶ a Thanos component
 //! ```
 //!
-//! Each cluster has its own value of one label ([`SourceLabel`]). The label is added to all of the
-//! cluster's series before matchers, functions or aggregations see them. Matchers on that label
-//! select which clusters are queried. A [`Request`] is one query or list request across all
-//! clusters, and tracks which clusters are missing from its result. Local rule results keep
-//! their stored value of the label (`rule_results`).
+//! Each member has its own value of one label ([`SourceLabel`]). The label is added to all of the
+//! member's series before matchers, functions or aggregations see them. Matchers on that label
+//! select which members are queried. Clusters with the same value divide their member by time, or
+//! are deduplicated (`time_bounds`). A [`Request`] is one query or list request across all clusters,
+//! and tracks which clusters are missing from its result. Local rule results keep their stored value
+//! of the label (`rule_results`).
 
 mod batches;
 mod circuit_breaker;
 mod client;
 mod cluster;
 mod config;
-mod execution;
+mod divided;
+mod downsampled;
+mod execute;
 mod external_labels;
 mod fetch;
 mod ha_dedup;
+mod health;
 mod http;
-mod label;
 mod lists;
+mod members;
 mod merge;
+mod origin;
 mod overlapping;
 mod prometheus_client;
+mod pushdown;
 mod remote_lists;
 mod remote_source;
 mod request;
 mod rule_results;
 mod selector;
+mod standard;
 mod subset;
-#[cfg(test)]
-mod tests;
 mod thanos;
-mod union;
+mod time_bounds;
 mod unlimited;
 
 pub use cluster::Federation;
 pub use config::{ClusterConfig, Config, ConfigError, Kind, StoreApiConfig, Strategy};
-pub use execution::Execution;
+pub use divided::{DividedSource, Evaluator, Store};
+pub use execute::{ExecuteReport, ExecuteResponse, decode_parts};
 pub use fetch::fetch;
-pub use label::{SourceLabel, SourceSelector};
 pub use lists::{
     Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource, ListUnion,
 };
+pub use origin::Origin;
 pub use request::Request;
-pub use union::Union;
+pub use time_bounds::Timestamp;
+pub use varve_promql::source::SourceLabel;

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use varve_model::{Error, Exemplar, LabelSet, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 
-use crate::{SourceLabel, SourceSelector};
+use varve_promql::source::{SourceLabel, SourceSelector};
 
 /// The parameters of a series or label list request.
 #[derive(Clone, Debug, Default)]

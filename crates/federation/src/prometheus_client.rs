@@ -8,19 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::try_join;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use varve_model::{Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{Exemplar, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats};
 
-use crate::client::{ClusterClient, Failure, ReadResult};
+use crate::client::{ClusterClient, Failure, ListResponse, ReadResult};
 use crate::external_labels::ExternalLabels;
 use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
 use crate::selector::{narrow, non_empty};
+use crate::standard::{Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput};
 use crate::unlimited::UnlimitedBudget;
-use crate::{ClusterConfig, ConfigError};
+use crate::{ClusterConfig, ConfigError, Origin};
 
 /// How long the external labels are cached. A configuration reload can change them.
 const EXTERNAL_LABELS_TTL: Duration = Duration::from_secs(5);
@@ -45,15 +47,17 @@ impl PrometheusClient {
     }
 
     /// Returns the server's external labels. A server without the endpoint has none.
-    async fn external_labels(&self, tenant: &TenantId) -> Result<ExternalLabels, Failure> {
+    async fn external_labels(&self, origin: &Origin) -> Result<ExternalLabels, Failure> {
         let mut cache = self.cache.lock().await;
         if let Some((labels, _)) = cache.as_ref().filter(|(_, expiry)| Instant::now() < *expiry) {
             return Ok(labels.clone());
         }
         let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
-        let response = self.http.get(tenant, "status/config", Vec::new(), TimeRange::ALL, &budget);
+        let response = self.http.get(origin, "status/config", Vec::new(), TimeRange::ALL, &budget);
         let labels = match response.await {
-            Ok((ConfigResponse { yaml }, _)) => ExternalLabels::from_config(&yaml),
+            Ok(ListResponse { list: (ConfigResponse { yaml }, _), .. }) => {
+                ExternalLabels::from_config(&yaml)
+            }
             Err(Failure::Unsupported(_)) => Ok(ExternalLabels::default()),
             Err(Failure::Unavailable(cause)) => Err(cause),
             Err(Failure::Refused(error)) => Err(error.message),
@@ -70,19 +74,19 @@ impl PrometheusClient {
 
 #[async_trait]
 impl ClusterClient for PrometheusClient {
-    async fn is_reachable(&self) -> bool {
-        self.http.is_reachable().await
+    async fn check_health(&self, timeout: Duration) -> Result<(), String> {
+        self.http.check_endpoint("status/buildinfo", timeout).await
     }
 
     async fn read(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         matchers: &[Matcher],
         range: TimeRange,
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
-        let widened = self.external_labels(tenant).await?.widen(matchers);
-        let mut result = self.http.read(tenant, &widened, range, accounting).await?;
+        let widened = self.external_labels(origin).await?.widen(matchers);
+        let mut result = self.http.read(origin, &widened, range, accounting).await?;
         result.series.retain(|one| matchers.iter().all(|m| m.matches(one.labels.get(m.name()))));
         // A series that stores an external label equals the same series without that label. Sorting
         // makes the two adjacent, so that they are merged.
@@ -92,28 +96,28 @@ impl ClusterClient for PrometheusClient {
 
     async fn series(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<Labels>, Failure> {
-        let external = self.external_labels(tenant).await?;
+    ) -> Result<ListResponse<ListResult<Labels>>, Failure> {
+        let external = self.external_labels(origin).await?;
         let query = ListQuery { selectors: external.expand(&query.selectors), ..query.clone() };
-        let mut list = self.http.series(tenant, &query, budget).await?;
-        list.items.iter_mut().for_each(|labels| *labels = external.add(labels));
-        Ok(list)
+        let mut response = self.http.series(origin, &query, budget).await?;
+        response.list.items.iter_mut().for_each(|labels| *labels = external.add(labels));
+        Ok(response)
     }
 
     async fn strings(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<String>, Failure> {
-        let external = self.external_labels(tenant).await?;
+    ) -> Result<ListResponse<ListResult<String>>, Failure> {
+        let external = self.external_labels(origin).await?;
         let query = ListQuery { selectors: external.expand(&query.selectors), ..query.clone() };
-        let (external, mut list) =
-            (external.labels(), self.http.strings(tenant, of, &query, budget).await?);
+        let mut response = self.http.strings(origin, of, &query, budget).await?;
+        let (external, list) = (external.labels(), &mut response.list);
         match of {
             None if !list.items.is_empty() => {
                 list.items.extend(external.iter().map(|(name, _)| name.to_owned()));
@@ -123,32 +127,57 @@ impl ClusterClient for PrometheusClient {
                 let selectors = narrow(&query.selectors, &[Matcher::equal(name, "")]);
                 let selectors = selectors.into_iter().map(non_empty).collect();
                 let query = ListQuery { selectors, limit: 1, range: query.range };
-                if !self.http.strings(tenant, None, &query, budget).await?.items.is_empty() {
+                if !self.http.strings(origin, None, &query, budget).await?.list.items.is_empty() {
                     list.items.push(external.get(name).to_owned());
                 }
             }
             _ => {}
         }
-        Ok(list)
+        Ok(response)
     }
 
     async fn exemplars(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
-        let external = self.external_labels(tenant).await?;
-        let mut all = self.http.exemplars(tenant, &external.expand(selectors), range).await?;
-        all.iter_mut().for_each(|(labels, _)| *labels = external.add(labels));
+    ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
+        let external = self.external_labels(origin).await?;
+        let mut all = self.http.exemplars(origin, &external.expand(selectors), range).await?;
+        all.list.iter_mut().for_each(|(labels, _)| *labels = external.add(labels));
         Ok(all)
     }
 
     async fn metadata(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         metric: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure> {
-        self.http.metadata(tenant, metric).await
+    ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure> {
+        self.http.metadata(origin, metric).await
+    }
+}
+
+#[async_trait]
+impl RemoteEngine for PrometheusClient {
+    async fn describe(&self, origin: &Origin) -> Result<Dialect, Failure> {
+        let (dialect, external) =
+            try_join(self.http.describe(origin), self.external_labels(origin)).await?;
+        Ok(Dialect {
+            may_have_replicas: true,
+            external_labels: external.labels().clone(),
+            ..dialect
+        })
+    }
+
+    async fn query(&self, call: QueryCall<'_>) -> Result<RemoteOutput, Failure> {
+        self.http.query(call).await
+    }
+
+    async fn check(
+        &self,
+        call: QueryCall<'_>,
+        assumptions: &Assumptions<'_>,
+    ) -> Result<(), Failure> {
+        self.http.check(call, assumptions).await
     }
 }

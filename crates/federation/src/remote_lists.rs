@@ -22,9 +22,9 @@ impl ListSource for RemoteSource {
                 query.selectors.extend(source.without_replicas(&[]));
             }
             let response = request.call(at, query.time(), |cluster| {
-                cluster.client.series(&request.tenant, &query, &budget)
+                cluster.client.series(&request.origin, &query, &budget)
             });
-            let mut list = response.await?.unwrap_or_default();
+            let mut list = request.accept_list(at, response.await?.unwrap_or_default());
             for labels in &mut list.items {
                 source
                     .strip_replica_labels(labels)
@@ -50,9 +50,9 @@ impl ListSource for RemoteSource {
                 source.list_query(query).filter(|_| !of.is_some_and(|of| source.is_replica(of)));
             let Some(query) = query else { return Ok(ListResult::default()) };
             let response = request.call(at, query.time(), |cluster| {
-                cluster.client.strings(&request.tenant, of, &query, &budget)
+                cluster.client.strings(&request.origin, of, &query, &budget)
             });
-            let mut list = response.await?.unwrap_or_default();
+            let mut list = request.accept_list(at, response.await?.unwrap_or_default());
             if of.is_none() {
                 list.items.retain(|name| !source.is_replica(name));
             }
@@ -71,9 +71,9 @@ impl ListSource for RemoteSource {
                 return Ok(Vec::new());
             }
             let response = request.call(at, range, |cluster| {
-                cluster.client.exemplars(&request.tenant, &selectors, range)
+                cluster.client.exemplars(&request.origin, &selectors, range)
             });
-            let mut exemplars = response.await?.unwrap_or_default();
+            let mut exemplars = request.accept_list(at, response.await?.unwrap_or_default());
             for (labels, _) in &mut exemplars {
                 source
                     .strip_replica_labels(labels)
@@ -90,9 +90,9 @@ impl ListSource for RemoteSource {
         async move {
             let (request, at) = (&source.request, source.cluster);
             let response = request.call(at, TimeRange::ALL, |cluster| {
-                cluster.client.metadata(&request.tenant, metric.as_deref())
+                cluster.client.metadata(&request.origin, metric.as_deref())
             });
-            Ok(response.await?.unwrap_or_default())
+            Ok(request.accept_list(at, response.await?.unwrap_or_default()))
         }
         .boxed()
     }

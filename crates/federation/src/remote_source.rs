@@ -6,16 +6,14 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{Error, Labels, Matcher};
 use varve_promql::source::{
-    Delegate, Estimate, Reservation, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    Estimate, MemoryBudget, Reservation, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
 
 use crate::batches::batches;
 use crate::client::ReadResult;
-use crate::execution::{Execution, RemoteDelegate};
 use crate::ha_dedup::range_to_read;
 use crate::lists::{ListQuery, ListSource};
 use crate::selector::non_empty;
-use crate::unlimited::UnlimitedBudget;
 use crate::{Kind, Request};
 
 /// A remote cluster that serves as a series source for one request.
@@ -24,19 +22,11 @@ pub(crate) struct RemoteSource {
     pub(crate) request: Arc<Request>,
     /// Index of the cluster in the configuration.
     pub(crate) cluster: usize,
-    /// The state for delegating parts of the query to the cluster, or `None` if delegation is not
-    /// allowed.
-    execution: Option<Arc<Execution>>,
 }
 
 impl RemoteSource {
     pub(crate) fn new(request: Arc<Request>, cluster: usize) -> Self {
-        Self { request, cluster, execution: None }
-    }
-
-    /// Sets the query whose parts may be delegated.
-    pub(crate) fn with_execution(self, execution: Option<Arc<Execution>>) -> Self {
-        Self { execution, ..self }
+        Self { request, cluster }
     }
 
     /// Removes matchers on replica labels, which deduplicated series do not have. Returns `None` if
@@ -68,9 +58,16 @@ impl RemoteSource {
     }
 }
 
-impl SeriesSource for RemoteSource {
+/// The samples of a remote cluster.
+pub(crate) struct RemoteSeries {
+    pub(crate) source: RemoteSource,
+    /// The budget for the label sets that are fetched to count series.
+    pub(crate) budget: Arc<dyn MemoryBudget>,
+}
+
+impl SeriesSource for RemoteSeries {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let source = self.clone();
+        let source = self.source.clone();
         let read = async move {
             let SelectRequest { selection, budget, reads, .. } = request;
             let range = selection.range;
@@ -80,10 +77,10 @@ impl SeriesSource for RemoteSource {
                 Some(matchers) => {
                     let has_pairs = source.may_have_replicas();
                     let read_range = if has_pairs { range_to_read(range) } else { range };
-                    let (tenant, accounting) = (&own.tenant, (&budget, &*reads));
+                    let (origin, accounting) = (&own.origin, (&budget, &*reads));
                     let read = own.call(cluster, range, |cluster| async {
                         let matchers = matchers;
-                        cluster.client.read(tenant, &matchers, read_range, accounting).await
+                        cluster.client.read(origin, &matchers, read_range, accounting).await
                     });
                     read.await?
                 }
@@ -91,6 +88,10 @@ impl SeriesSource for RemoteSource {
             let (mut series, charge) = match response {
                 Some(ReadResult { series, reserved, notes }) => {
                     notes.iter().for_each(|note| own.note(cluster, note));
+                    let downsampled = series.iter().flat_map(|one| &one.downsampled);
+                    if let Some(coarsest) = downsampled.map(|chunk| chunk.resolution).max() {
+                        own.record_downsampled(cluster, coarsest);
+                    }
                     (series, reserved)
                 }
                 None => (Vec::new(), Reservation::new(&budget, 0)?),
@@ -111,27 +112,20 @@ impl SeriesSource for RemoteSource {
         stream::once(read).try_flatten().boxed()
     }
 
-    fn delegate(&self) -> Option<Arc<dyn Delegate>> {
-        let cluster = &self.request.federation.clusters[self.cluster];
-        let execution = self.execution.clone().filter(|_| cluster.config.kind == Kind::Varve)?;
-        let request = Arc::clone(&self.request);
-        Some(Arc::new(RemoteDelegate { request, cluster: self.cluster, execution }))
-    }
-
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {
-        let source = self.clone();
+        let (source, budget) = (self.source.clone(), Arc::clone(&self.budget));
         async move {
             let Selection { matchers, range, .. } = selection;
             let query =
                 ListQuery { selectors: vec![matchers.to_vec()], range: Some(range), limit: 0 };
-            Ok(source.series(query, Arc::new(UnlimitedBudget)).await?.items.len() as u64)
+            Ok(source.series(query, budget).await?.items.len() as u64)
         }
         .boxed()
     }
 
-    /// Returns an estimate that counts only the request, because remote clusters provide no
-    /// estimates.
-    fn estimate(&self, _: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
-        async { Ok(Estimate { requests: 1, ..Estimate::default() }) }.boxed()
+    /// Estimates only the number of series, because the read protocols provide no estimates.
+    fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
+        let count = self.count(selection);
+        async { Ok(Estimate { series: count.await?, requests: 1, ..Estimate::default() }) }.boxed()
     }
 }

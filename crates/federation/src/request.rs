@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use varve_model::date::CivilTime;
-use varve_model::{Error, ErrorKind, TenantId, TimeRange};
-use varve_promql::source::SeriesSource;
+use varve_model::rollup::Resolution;
+use varve_model::{Error, ErrorKind, TimeRange};
 
-use crate::client::Failure;
+use crate::client::{Failure, ListResponse};
 use crate::cluster::Cluster;
-use crate::remote_source::RemoteSource;
-use crate::rule_results::{FederatedLists, FederatedSource};
-use crate::{Execution, Federation, ListSource, ListUnion};
+use crate::{ExecuteReport, Federation, Origin};
 
 /// One query or list request across all clusters.
 ///
@@ -20,7 +18,7 @@ use crate::{Execution, Federation, ListSource, ListUnion};
 /// out. The result contains no data from a missing cluster; see [`Request::needs_restart`].
 pub struct Request {
     pub(crate) federation: Arc<Federation>,
-    pub(crate) tenant: TenantId,
+    pub(crate) origin: Origin,
     allow_partial: bool,
     pub(crate) replica_labels: Vec<String>,
     state: Mutex<State>,
@@ -32,49 +30,24 @@ struct State {
     missing: BTreeMap<usize, (TimeRange, String)>,
     /// Clusters whose data has been used.
     used: BTreeSet<usize>,
+    /// The reports of the Varve clusters that have evaluated parts.
+    reports: Vec<ExecuteReport>,
     /// Warnings from clusters whose own responses were incomplete.
     notes: BTreeSet<String>,
     /// Whether any cluster reported that its response is incomplete.
     has_incomplete_response: bool,
+    /// The coarsest resolution of each cluster that returned downsampled data.
+    downsampled: BTreeMap<usize, Resolution>,
 }
 
 impl Request {
     pub(crate) fn new(
         federation: Arc<Federation>,
-        tenant: TenantId,
+        origin: Origin,
         allow_partial: bool,
         replica_labels: Vec<String>,
     ) -> Self {
-        Self { federation, tenant, allow_partial, replica_labels, state: Mutex::default() }
-    }
-
-    /// Returns a source for the series of all clusters. `own` provides the local cluster's series.
-    /// If `query` is given, parts of it may be delegated to remote clusters.
-    pub fn source(
-        self: &Arc<Self>,
-        own: Arc<dyn SeriesSource>,
-        query: Option<&Execution>,
-    ) -> Arc<dyn SeriesSource> {
-        let selections = query.map(|query| query.selections.clone()).unwrap_or_default();
-        let union = |own| Federation::union(self, own, query);
-        Arc::new(FederatedSource::new(&self.federation.local_selectors, &own, union, selections))
-    }
-
-    /// Returns a source for the series and label lists of all clusters. `own` provides the local
-    /// cluster's lists.
-    pub fn lists(self: &Arc<Self>, own: Arc<dyn ListSource>) -> Arc<dyn ListSource> {
-        let union = |own| self.list_union(own);
-        Arc::new(FederatedLists::new(&self.federation.local_selectors, &own, union))
-    }
-
-    fn list_union(self: &Arc<Self>, own: Arc<dyn ListSource>) -> ListUnion {
-        let federation = &self.federation;
-        let mut all = vec![(federation.label(&federation.config.label_value), own)];
-        for (at, cluster) in federation.clusters.iter().enumerate() {
-            let source = Arc::new(RemoteSource::new(Arc::clone(self), at));
-            all.push((federation.label(&cluster.config.label_value), source));
-        }
-        ListUnion::new(all)
+        Self { federation, origin, allow_partial, replica_labels, state: Mutex::default() }
     }
 
     /// Returns whether a cluster failed after some of its data was used. The caller must then run
@@ -89,23 +62,66 @@ impl Request {
     pub fn warnings(&self) -> Vec<String> {
         let state = self.state.lock();
         let warning = |(at, (range, cause)): (&usize, &(TimeRange, String))| {
-            let name = self.name(&self.federation.clusters[*at]);
+            let name = self.name(*at);
             let time = |ms: i64| match ms {
                 i64::MIN => "the beginning".to_owned(),
                 i64::MAX => "now".to_owned(),
                 ms => format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000))),
             };
             let (from, to) = (time(range.start), time(range.end));
-            format!("{name} is missing from this result, from {from} to {to}: {cause}")
+            format!("{name} is missing from this result, at least from {from} to {to}: {cause}")
         };
         state.missing.iter().map(warning).chain(state.notes.iter().cloned()).collect()
     }
 
-    /// Returns the label values of the missing clusters.
+    /// Returns an info annotation for each cluster that contributed downsampled data.
+    pub fn infos(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let info = |(at, resolution): (&usize, &Resolution)| {
+            let name = self.name(*at);
+            format!(
+                "{name} has only downsampled data for part of this time range: the result is \
+                 estimated from windows of up to {resolution}"
+            )
+        };
+        state
+            .downsampled
+            .iter()
+            .filter(|(at, _)| !state.missing.contains_key(at))
+            .map(info)
+            .collect()
+    }
+
+    /// Records that a cluster returned downsampled data.
+    pub(crate) fn record_downsampled(&self, at: usize, resolution: Resolution) {
+        let mut state = self.state.lock();
+        let coarsest = state.downsampled.entry(at).or_default();
+        *coarsest = resolution.max(*coarsest);
+    }
+
+    /// Records the warnings of a cluster's list response, and returns the list.
+    pub(crate) fn accept_list<T>(&self, at: usize, response: ListResponse<T>) -> T {
+        let ListResponse { list, warnings, is_complete } = response;
+        self.accept_warnings(at, warnings, is_complete);
+        list
+    }
+
+    fn accept_warnings(&self, at: usize, warnings: Vec<String>, is_complete: bool) {
+        for warning in warnings {
+            if is_complete {
+                let text = format!("{} returned a warning: {warning}", self.name(at));
+                self.state.lock().notes.insert(text);
+            } else {
+                self.note(at, &warning);
+            }
+        }
+    }
+
+    /// Returns the names of the missing clusters: their label values, or else their URLs.
     pub fn missing(&self) -> Vec<String> {
         let state = self.state.lock();
         let clusters = state.missing.keys().map(|at| &self.federation.clusters[*at]);
-        clusters.map(|cluster| cluster.config.label_value.clone()).collect()
+        clusters.map(|cluster| cluster.config.name().to_owned()).collect()
     }
 
     /// Returns whether any cluster reported that its response is incomplete.
@@ -113,22 +129,28 @@ impl Request {
         self.state.lock().has_incomplete_response
     }
 
-    /// Records that a cluster's response is incomplete, without adding a warning.
-    pub(crate) fn mark_incomplete(&self) {
-        self.state.lock().has_incomplete_response = true;
+    /// Returns the reports of the Varve clusters that have evaluated parts.
+    pub fn reports(&self) -> Vec<ExecuteReport> {
+        self.state.lock().reports.clone()
+    }
+
+    /// Records the report of a Varve cluster that has evaluated parts.
+    pub(crate) fn accept_report(&self, at: usize, mut report: ExecuteReport) {
+        self.accept_warnings(at, std::mem::take(&mut report.warnings), report.is_complete);
+        self.state.lock().reports.push(report);
     }
 
     /// Records a cluster's warning that its response is incomplete.
     pub(crate) fn note(&self, at: usize, detail: &str) {
-        let name = self.name(&self.federation.clusters[at]);
+        let name = self.name(at);
         let text = format!("{name} returned incomplete data: {detail}");
         self.state.lock().notes.insert(text);
-        self.mark_incomplete();
+        self.state.lock().has_incomplete_response = true;
     }
 
-    fn name(&self, cluster: &Cluster) -> String {
-        let (label, value) = (&self.federation.config.label, &cluster.config.label_value);
-        format!("cluster {label}={value:?} ({})", cluster.config.url)
+    /// Returns the description of a cluster in messages.
+    pub(crate) fn name(&self, at: usize) -> String {
+        self.federation.clusters[at].config.describe(&self.federation.config.label)
     }
 
     /// Calls the cluster at index `at`. Returns `None` if it is missing and partial results are
@@ -146,7 +168,8 @@ impl Request {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        if self.state.lock().missing.contains_key(&at) {
+        if let Some((missed, _)) = self.state.lock().missing.get_mut(&at) {
+            *missed = span(*missed, range);
             return Ok(None);
         }
         let cluster = &self.federation.clusters[at];
@@ -160,17 +183,24 @@ impl Request {
             }
             Err(Failure::Refused(error)) => {
                 count("refused");
-                Err(error)
+                Err(Error::new(error.kind, format!("{}: {error}", self.name(at))))
             }
             Err(Failure::Unavailable(cause) | Failure::Unsupported(cause)) => {
                 count("missing");
                 if self.allow_partial {
-                    self.state.lock().missing.insert(at, (range, cause));
+                    let mut state = self.state.lock();
+                    let (missed, _) = state.missing.entry(at).or_insert((range, cause));
+                    *missed = span(*missed, range);
                     return Ok(None);
                 }
-                let text = format!("failed to read from {}: {cause}", self.name(cluster));
+                let text = format!("failed to read from {}: {cause}", self.name(at));
                 Err(Error::new(ErrorKind::Unavailable, text))
             }
         }
     }
+}
+
+/// Returns the smallest range that contains both ranges.
+fn span(a: TimeRange, b: TimeRange) -> TimeRange {
+    TimeRange::new(a.start.min(b.start), a.end.max(b.end))
 }

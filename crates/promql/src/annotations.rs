@@ -59,12 +59,21 @@ pub struct Monotonicity {
     /// Largest correction of a bucket count.
     pub max_diff: f64,
     /// Number of corrected samples, counted the same way as in Prometheus.
+    ///
+    /// Prometheus doubles this count at every step after the first correction, with wraparound. In a
+    /// query that ends `n` steps after a correction, that correction therefore counts 2^(n + 1)
+    /// times. The corrections at the first corrected step count only 2^n times.
     pub count: i64,
+    /// Number of samples that were corrected at `min_time`.
+    pub first_corrections: i64,
 }
 
 impl Monotonicity {
     /// Merges the corrections recorded in `other` into `self`.
     pub fn merge(&mut self, other: &Self) {
+        if other.min_time < self.min_time {
+            self.first_corrections = other.first_corrections;
+        }
         self.min_time = self.min_time.min(other.min_time);
         self.max_time = self.max_time.max(other.max_time);
         if other.min_bucket < self.min_bucket {
@@ -77,6 +86,17 @@ impl Monotonicity {
             self.max_diff = other.max_diff;
         }
         self.count = self.count.wrapping_add(other.count);
+    }
+
+    /// Returns the factor by which a count grows from the step at `time_ms` to the step at `end_ms`.
+    pub fn growth(time_ms: i64, end_ms: i64, step_ms: i64) -> i64 {
+        let steps = end_ms.saturating_sub(time_ms) / step_ms.max(1);
+        1_i64.unbounded_shl(u32::try_from(steps).unwrap_or(u32::MAX))
+    }
+
+    /// Returns the share of the first corrected step in the count of a query that ends at `end_ms`.
+    pub fn first_count(&self, end_ms: i64, step_ms: i64) -> i64 {
+        self.first_corrections.wrapping_mul(Self::growth(self.min_time, end_ms, step_ms))
     }
 }
 
@@ -107,6 +127,10 @@ fn with_metric_name(text: &str, metric: &str) -> String {
         "" => text.to_owned(),
         metric => format!("{text} for metric name {metric:?}"),
     }
+}
+
+fn approximation(resolution: Resolution) -> String {
+    format!("{APPROXIMATED} from the nearest {resolution} rollup windows")
 }
 
 impl Annotation {
@@ -286,8 +310,7 @@ impl Annotation {
 
     /// Creates the info for a result that was approximated from rollups.
     pub fn approximate(resolution: Resolution, metric: &str, span: Span) -> Self {
-        let text = format!("{APPROXIMATED} from the nearest {resolution} rollup windows");
-        Self::info(span, with_metric_name(&text, metric))
+        Self::info(span, with_metric_name(&approximation(resolution), metric))
     }
 
     /// Records the span of the expression that emits this annotation.
@@ -360,7 +383,7 @@ pub fn position(query: &str, span: Span) -> String {
 }
 
 /// The annotations of one evaluation, deduplicated by text.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Annotations(BTreeMap<String, Annotation>);
 
 impl Annotations {
@@ -372,6 +395,47 @@ impl Annotations {
     /// Returns whether the text of any annotation contains `pattern`.
     pub(crate) fn any_contains(&self, pattern: &str) -> bool {
         self.0.keys().any(|text| text.contains(pattern))
+    }
+
+    /// Returns whether a result was approximated from rollups of `resolution`.
+    pub fn has_approximation(&self, resolution: Resolution) -> bool {
+        self.any_contains(&approximation(resolution))
+    }
+
+    /// Returns whether an annotation counts overlapping start timestamps.
+    pub fn has_overlaps(&self) -> bool {
+        self.iter().any(|annotation| matches!(annotation.detail, AnnotationDetail::Overlaps(_)))
+    }
+
+    /// Returns the details of the first annotation about corrected bucket counts.
+    pub fn monotonicity(&self) -> Option<Monotonicity> {
+        self.iter().find_map(|annotation| match annotation.detail {
+            AnnotationDetail::Monotonicity(detail) => Some(detail),
+            _ => None,
+        })
+    }
+
+    /// Replaces the count of the annotations about corrected bucket counts.
+    pub fn set_monotonicity_count(&mut self, count: i64) {
+        for annotation in self.0.values_mut() {
+            if let AnnotationDetail::Monotonicity(detail) = &mut annotation.detail {
+                detail.count = count;
+            }
+        }
+    }
+
+    /// Returns whether adding the annotations of `other` would change nothing.
+    pub fn includes(&self, other: &Self) -> bool {
+        other.iter().all(|new| {
+            let prevails =
+                |own: &Annotation| own == new || own.evaluation_order() > new.evaluation_order();
+            !new.has_count() && self.0.get(&new.text).is_some_and(prevails)
+        })
+    }
+
+    /// Returns the approximate heap memory size, in bytes.
+    pub fn memory(&self) -> usize {
+        self.0.keys().map(|text| size_of::<(String, Annotation)>() + 2 * text.len()).sum()
     }
 
     /// Adds an annotation.
@@ -408,6 +472,35 @@ impl Annotations {
     pub fn merge(&mut self, other: Self) {
         for annotation in other.0.into_values() {
             self.add(annotation);
+        }
+    }
+
+    /// Adds the annotations of an evaluation of other series or steps. Corrections of classic
+    /// histograms must come from the same call, and be counted up to the step at `end_ms`.
+    pub(crate) fn join(&mut self, other: Self, end_ms: i64, step_ms: i64) {
+        for mut annotation in other {
+            let existing = self.0.get_mut(&annotation.text).map(|existing| &mut existing.detail);
+            if let (Some(AnnotationDetail::Monotonicity(a)), AnnotationDetail::Monotonicity(b)) =
+                (existing, &mut annotation.detail)
+            {
+                if a.min_time == b.min_time {
+                    a.first_corrections += b.first_corrections;
+                } else {
+                    // The later corrections are no longer the first, so they count twice as much.
+                    let later = if a.min_time < b.min_time { b } else { a };
+                    later.count = later.count.wrapping_add(later.first_count(end_ms, step_ms));
+                }
+            }
+            self.add(annotation);
+        }
+    }
+
+    /// Multiplies the counts of corrected classic histograms by a [growth](Monotonicity::growth).
+    pub(crate) fn grow_corrections(&mut self, factor: i64) {
+        for annotation in self.0.values_mut() {
+            if let AnnotationDetail::Monotonicity(detail) = &mut annotation.detail {
+                detail.count = detail.count.wrapping_mul(factor);
+            }
         }
     }
 

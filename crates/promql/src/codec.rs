@@ -1,4 +1,5 @@
-//! The binary encoding of shard requests and results: a sequence of [`postcard`] values.
+//! The binary encoding of shard requests and of the results of shards and parts:
+//! a sequence of [`postcard`] values.
 //!
 //! The encoding is never stored, and is exchanged only between engines of the same version. Floats
 //! keep their exact bits.
@@ -27,7 +28,7 @@ impl<T: Serialize + DeserializeOwned> Codec for T {}
 
 /// Returns the error for a message that cannot be decoded.
 pub(crate) fn malformed() -> Error {
-    Error::new(ErrorKind::Internal, "failed to decode a query shard: the message is malformed")
+    Error::new(ErrorKind::Internal, "failed to decode a partial query: the message is malformed")
 }
 
 /// Appends `bytes`, preceded by their length.
@@ -75,5 +76,20 @@ pub(crate) mod shared_floats {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Arc<[f64]>, D::Error> {
         Vec::deserialize(input).map(Arc::from)
+    }
+}
+
+/// Serde functions for an `Arc<str>` field.
+pub(crate) mod shared_text {
+    use std::sync::Arc;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(text: &str, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(text)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Arc<str>, D::Error> {
+        String::deserialize(input).map(Arc::from)
     }
 }

@@ -5,6 +5,7 @@
 //! series source, the memory budget, and a cancellation token that enforces the query timeout.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -15,17 +16,37 @@ use futures::future::{self, Either};
 use futures::task::AtomicWaker;
 use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolution;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, Matcher};
 
-use crate::ast::Span;
+use crate::ast::Expr;
 use crate::eval::{Environment, Workers, shard};
 use crate::explain::PlanNode;
 use crate::parse;
-use crate::plan::Plan;
+use crate::part::Part;
+use crate::plan::{Grid, Plan};
 use crate::source::{
-    MemoryBudget, Reservation, Selection, SeriesSource, ShardOutput, Sharder, Subexpr,
+    MemoryBudget, OVER_BUDGET, Reservation, Selection, SeriesSource, ShardOutput, Sharder,
 };
 use crate::value::{QueryOutput, ReadEstimate};
+
+/// Version of the encodings of shards and parts, and of the plan's node numbering. Increase it when
+/// one of them changes.
+const PROTOCOL_VERSION: u32 = 4;
+
+/// The Prometheus error message for a query that exceeds [`EngineOptions::max_samples`].
+pub(crate) const TOO_MANY_SAMPLES: &str =
+    "query processing would load too many samples into memory in query execution";
+
+/// Returns whether an `Execution` error reports an exceeded memory limit. Only the kind and the
+/// message of an error are sent between processes.
+pub(crate) fn is_limit_error(error: &Error) -> bool {
+    [OVER_BUDGET, TOO_MANY_SAMPLES].iter().any(|text| error.message.contains(text))
+}
+
+/// Returns whether an error is caused by the query and its series, and not by a limit or a failure.
+pub fn is_query_error(error: &Error) -> bool {
+    error.kind == ErrorKind::Execution && !is_limit_error(error)
+}
 
 /// Options for parsing and evaluating queries.
 #[derive(Clone, Debug)]
@@ -80,21 +101,23 @@ impl Default for EngineOptions {
 impl EngineOptions {
     /// Returns a string that identifies the version and the options that affect query semantics.
     ///
-    /// Two engines with the same fingerprint return the same results. Options that each query can
-    /// override are not included.
+    /// Two engines with the same fingerprint return the same results, and can exchange shards and
+    /// parts. Options that each query can override are not included.
     pub fn language_fingerprint(&self) -> String {
         let Self { parse, default_subquery_step_ms, .. } = self;
         let features =
             (self.delayed_name_removal, self.type_and_unit_labels, self.histograms_as_classic);
-        format!("{} {parse:?} {default_subquery_step_ms} {features:?}", env!("CARGO_PKG_VERSION"))
+        let version = env!("CARGO_PKG_VERSION");
+        format!("{version}/{PROTOCOL_VERSION} {parse:?} {default_subquery_step_ms} {features:?}")
     }
 }
 
 /// An instant or range query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Query {
-    /// The PromQL expression.
-    pub text: String,
+    /// The PromQL expression. All parts of a query share this text.
+    #[serde(with = "crate::codec::shared_text")]
+    pub text: Arc<str>,
     /// First evaluation time, in milliseconds since the epoch.
     pub start_ms: i64,
     /// Upper bound for the last evaluation time. Equal to `start_ms` for an instant query.
@@ -114,12 +137,24 @@ pub struct Query {
     /// Whether to profile each plan node and return the costs in [`QueryOutput::plan`].
     pub analyze: bool,
     /// The subexpression to evaluate instead of the whole query, if any.
-    #[serde(skip)]
-    pub subexpr: Option<Subexpr>,
+    pub part: Option<Part>,
     /// Whether the statistics of a query that is split by day must count each series once, which
     /// requires an additional read. Otherwise, a series may be counted once for each day.
-    #[serde(skip)]
     pub exact_series_count: bool,
+    /// Whether the statistics must be exact for each step, so that no cached result may be used.
+    pub exact_stats: bool,
+}
+
+/// The properties of a range query whose steps can be evaluated separately.
+pub struct Splittable {
+    /// The reads of the query; see [`Engine::selections`].
+    pub selections: Vec<Selection>,
+    /// The sum of the steps of all subqueries, in milliseconds. Their alignment can shift the reads
+    /// of a step by this amount.
+    pub subquery_steps_ms: i64,
+    /// Whether all corrections of classic histograms come from one call with the steps of the
+    /// query. Only then can their [counts](crate::annotations::Monotonicity) be joined.
+    pub has_one_quantile_call: bool,
 }
 
 /// Limits on the series and samples that a query may read. Both are counted in the same way as in
@@ -157,12 +192,26 @@ impl ReadLimits {
 impl Query {
     /// Creates an instant query that is evaluated at `time_ms`.
     pub fn instant(text: impl Into<String>, time_ms: i64) -> Self {
-        Self { text: text.into(), start_ms: time_ms, end_ms: time_ms, ..Self::default() }
+        Self { text: text.into().into(), start_ms: time_ms, end_ms: time_ms, ..Self::default() }
     }
 
     /// Creates a range query that is evaluated every `step_ms` from `start_ms` to `end_ms`.
     pub fn range(text: impl Into<String>, start_ms: i64, end_ms: i64, step_ms: i64) -> Self {
-        Self { text: text.into(), start_ms, end_ms, step_ms, ..Self::default() }
+        Self { text: text.into().into(), start_ms, end_ms, step_ms, ..Self::default() }
+    }
+
+    /// Returns the number of evaluation times.
+    pub fn steps(&self) -> usize {
+        Grid::of(self).steps
+    }
+
+    /// Returns the range query for the steps with the given indexes, which must not be empty.
+    pub fn for_steps(&self, steps: Range<usize>) -> Self {
+        let grid = Grid::of(self);
+        let (start_ms, last_ms) = (grid.time(steps.start), grid.time(steps.end - 1));
+        // A query whose start equals its end would be evaluated like an instant query.
+        let is_single = steps.len() == 1 && !grid.is_instant() && grid.step > 1;
+        Self { start_ms, end_ms: last_ms.saturating_add(is_single.into()), ..self.clone() }
     }
 }
 
@@ -208,7 +257,10 @@ impl Cancel {
     }
 
     /// Runs `work` until it finishes, or until the query is canceled or times out.
-    async fn guard<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    ///
+    /// # Errors
+    /// Returns the error of `work`, or a `Canceled` or `Timeout` error.
+    pub async fn guard<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         match future::select(pin!(work), pin!(self.canceled())).await {
             Either::Left((output, _)) => output,
             Either::Right((error, _)) => Err(error),
@@ -251,7 +303,7 @@ impl Engine {
         &self.options
     }
 
-    /// Evaluates a query.
+    /// Evaluates a query. If `source` has members, they evaluate as much of the query as possible.
     ///
     /// CPU-intensive work runs on the thread that polls the future, so call this where blocking is
     /// allowed.
@@ -285,8 +337,7 @@ impl Engine {
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
     ) -> Result<QueryOutput, Error> {
-        let sharder = query.subexpr.is_none().then_some(sharder);
-        self.evaluate(query, (source, sharder), budget, cancel).await
+        self.evaluate(query, (source, Some(sharder)), budget, cancel).await
     }
 
     /// Evaluates the request of a [`ShardTask`](crate::source::ShardTask), without sharding it
@@ -305,9 +356,8 @@ impl Engine {
         cancel.check()?;
         let mut request = &request[..];
         let query = shard::decode_query(&self.options, &mut request)?;
-        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
-        let options = self.options_of(&query);
-        let env = Environment { options: &options, workers: &self.workers, source, budget, cancel };
+        let (expr, options) = (self.parse(&query)?, self.options_of(&query));
+        let env = self.environment(&options, &query, (source, budget, cancel));
         let data = env.cancel.guard(Box::pin(shard::run(&env, (&query, &expr), request))).await?;
         let reserved = Reservation::new(&env.budget, data.len())?;
         Ok(ShardOutput { data: data.into_boxed_slice().into(), reserved })
@@ -321,18 +371,50 @@ impl Engine {
         cancel: Cancel,
     ) -> Result<QueryOutput, Error> {
         cancel.check()?;
-        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
-        let expr = match query.subexpr {
-            None => expr,
-            Some(subexpr) => subexpr.extract(&expr).ok_or_else(|| {
-                let (Span { start, end }, text) = (subexpr.span, &query.text);
-                let text = format!("query {text:?} has no subexpression at bytes {start} to {end}");
-                Error::new(ErrorKind::NotFound, text)
-            })?,
+        let (expr, options) = (self.parse(query)?, self.options_of(query));
+        // The API does not limit the number of steps of a part, and the statistics count each step.
+        let steps = query.part.as_ref().map_or(0, |_| query.steps());
+        let _stats_guard = Reservation::new(&budget, steps.saturating_mul(2 * size_of::<u64>()))?;
+        let resources = (source, budget, cancel);
+        let run = async |query: &Query| {
+            let env = self.environment(&options, query, resources.clone());
+            env.cancel.guard(Box::pin(crate::eval::run(&env, query, &expr, sharder.clone()))).await
         };
-        let options = self.options_of(query);
-        let env = Environment { options: &options, workers: &self.workers, source, budget, cancel };
-        env.cancel.guard(Box::pin(crate::eval::run(&env, query, &expr, sharder))).await
+        let result = run(query).await;
+        match (result, query.part.as_ref().filter(|part| part.result_labels.is_some())) {
+            (Ok(mut output), Some(part)) => {
+                part.add_result_labels(&mut output.value);
+                Ok(output)
+            }
+            // A stored series has one of the labels, or the error message lacks them.
+            (Err(error), Some(part)) if is_query_error(&error) && !part.labels.is_empty() => {
+                let part = Some(Part { result_labels: None, ..part.clone() });
+                run(&Query { part, ..query.clone() }).await
+            }
+            (result, _) => result,
+        }
+    }
+
+    fn environment<'a>(
+        &'a self,
+        options: &'a EngineOptions,
+        query: &Query,
+        (source, budget, cancel): (Arc<dyn SeriesSource>, Arc<dyn MemoryBudget>, Cancel),
+    ) -> Environment<'a> {
+        let source = query.part.iter().fold(source, |source, part| part.source(source));
+        Environment { options, workers: &self.workers, source, budget, cancel }
+    }
+
+    /// Returns the expression that a query evaluates: its whole text, or its part.
+    ///
+    /// # Errors
+    /// Fails if the text is invalid or does not contain the part.
+    pub fn parse(&self, query: &Query) -> Result<Expr, Error> {
+        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
+        match &query.part {
+            Some(part) => part.extract(&expr),
+            None => Ok(expr),
+        }
     }
 
     /// Returns the matchers and time range that each selector of a query will read, or an empty
@@ -341,8 +423,21 @@ impl Engine {
     /// The info series that the `info` function reads are not included, because their matchers
     /// depend on the data.
     pub fn selections(&self, query: &Query) -> Vec<Selection> {
-        let leaves = self.plan(query).map(|plan| plan.reads(&self.options)).unwrap_or_default();
-        leaves.into_iter().map(|leaf| leaf.selection).collect()
+        self.plan(query).map(|plan| self.stored_selections(query, &plan)).unwrap_or_default()
+    }
+
+    fn stored_selections(&self, query: &Query, plan: &Plan) -> Vec<Selection> {
+        // Matchers on renamed labels apply only after the series are read.
+        let labels = query.part.as_ref().map_or(&[][..], |part| &part.labels);
+        let is_stored = |m: &&Matcher| labels.iter().all(|label| label.moved() != Some(m.name()));
+        let stored = |selection: Selection| match labels {
+            [] => selection,
+            _ => Selection {
+                matchers: selection.matchers.iter().filter(is_stored).cloned().collect(),
+                ..selection
+            },
+        };
+        plan.reads(&self.options).into_iter().map(|leaf| stored(leaf.selection)).collect()
     }
 
     /// Returns whether a query may convert native histograms to classic series. Indexes cannot count
@@ -351,17 +446,25 @@ impl Engine {
         self.plan(query).is_some_and(|plan| plan.converts_histograms)
     }
 
-    /// Returns whether the result of a query may contain two series with equal labels. Results for
-    /// adjacent time ranges cannot be joined by their labels in that case.
-    pub fn may_return_duplicates(&self, query: &Query) -> bool {
-        self.options.histograms_as_classic
-            && self.plan(query).is_some_and(|plan| plan.may_return_duplicates(&self.options))
+    /// Describes a range query that can be evaluated for ranges of its steps separately, so that
+    /// their results are joined by their labels. Returns `None` for any other query.
+    pub fn splittable(&self, query: &Query) -> Option<Splittable> {
+        // With a lookback of zero, the first step behaves differently from the others.
+        if query.step_ms == 0 || query.lookback_ms.unwrap_or(self.options.lookback_ms) <= 0 {
+            return None;
+        }
+        let (expr, options) = (self.parse(query).ok()?, self.options_of(query));
+        let plan = crate::plan::plan(&options, query, &expr).ok()?;
+        plan.is_splittable(&options, &expr).then(|| Splittable {
+            selections: self.stored_selections(query, &plan),
+            subquery_steps_ms: plan.subquery_steps_ms(),
+            has_one_quantile_call: plan.has_one_quantile_call(0..=plan.root.id),
+        })
     }
 
     /// Plans a query, or returns `None` if it is invalid.
     fn plan(&self, query: &Query) -> Option<Plan> {
-        let expr = parse::parse_expr(&query.text, &self.options.parse).ok()?;
-        crate::plan::plan(&self.options_of(query), query, &expr).ok()
+        crate::plan::plan(&self.options_of(query), query, &self.parse(query).ok()?).ok()
     }
 
     /// Returns the engine options with the query's overrides applied.
@@ -383,8 +486,7 @@ impl Engine {
         query: &Query,
         source: Arc<dyn SeriesSource>,
     ) -> Result<ReadEstimate, Error> {
-        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
-        crate::eval::estimate(&self.options, query, &expr, &source).await
+        crate::eval::estimate(&self.options, query, &self.parse(query)?, &source).await
     }
 
     /// Plans a query and estimates the cost of each plan node, without reading any samples.
@@ -397,7 +499,6 @@ impl Engine {
         query: &Query,
         source: Arc<dyn SeriesSource>,
     ) -> Result<PlanNode, Error> {
-        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
-        crate::eval::explain(&self.options, query, &expr, &source).await
+        crate::eval::explain(&self.options, query, &self.parse(query)?, &source).await
     }
 }

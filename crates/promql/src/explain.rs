@@ -25,6 +25,9 @@ pub struct PlanNode {
     pub text: String,
     /// Number of steps at which the node is evaluated.
     pub steps: usize,
+    /// The clusters or tenants that evaluate this node, as label sets such as `{region="us"}`.
+    /// Empty if the node is not pushed down.
+    pub members: Vec<String>,
     /// The estimated cost.
     pub estimated: Cost,
     /// The measured cost, if the query was evaluated.

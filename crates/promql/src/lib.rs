@@ -15,6 +15,7 @@ pub mod names;
 pub mod number;
 pub mod order;
 pub mod parse;
+pub mod part;
 mod plan;
 pub mod print;
 pub mod source;

@@ -3,13 +3,18 @@
 //! A matrix reuses [`varve_model::Series`], which has one column of floats and one of histograms. A
 //! result can therefore be encoded without an extra copy.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use varve_model::{Histogram, Labels, Series};
+use serde::{Deserialize, Serialize};
+use varve_model::{Column, Histogram, Labels, Series};
 
-use crate::ast::ValueType;
-use crate::explain::PlanNode;
+use crate::annotations::{Annotations, Monotonicity, Severity};
+use crate::ast::{Span, ValueType};
+use crate::engine::Query;
+use crate::explain::{Cost, PlanNode};
+use crate::plan::Grid;
 
 /// Returns the upper bound of the bucket at `index`. For a negative bucket, negate the result.
 ///
@@ -84,6 +89,12 @@ pub enum QueryValue {
     Matrix(Vec<Series>),
 }
 
+impl Default for QueryValue {
+    fn default() -> Self {
+        Self::Vector(Vec::new())
+    }
+}
+
 impl QueryValue {
     /// Returns the PromQL type of the result.
     pub fn value_type(&self) -> ValueType {
@@ -103,10 +114,58 @@ impl QueryValue {
             Self::Matrix(m) => m.len(),
         }
     }
+
+    /// Returns the number of samples of a vector or matrix.
+    pub(crate) fn samples(&self) -> u64 {
+        match self {
+            Self::Matrix(series) => series.iter().map(|one| one.len() as u64).sum(),
+            _ => self.series() as u64,
+        }
+    }
+
+    /// Returns the memory usage in bytes.
+    pub fn memory(&self) -> usize {
+        let sample = |s: &InstantSample| {
+            let histogram = match &s.value {
+                Value::Float(_) => 0,
+                Value::Histogram(h) => h.memory(),
+            };
+            size_of::<InstantSample>() + s.labels.memory() + histogram
+        };
+        match self {
+            Self::Scalar { .. } => 0,
+            Self::String { value, .. } => value.len(),
+            Self::Vector(samples) => samples.iter().map(sample).sum(),
+            Self::Matrix(series) => matrix_memory(series),
+        }
+    }
+
+    /// Returns the series of a matrix, or each sample of a vector as a series.
+    pub fn into_series(self) -> impl Iterator<Item = Series> {
+        let (samples, series) = match self {
+            Self::Vector(samples) => (samples, Vec::new()),
+            Self::Matrix(series) => (Vec::new(), series),
+            Self::Scalar { .. } | Self::String { .. } => Default::default(),
+        };
+        let of_sample = |InstantSample { labels, time_ms, value }| {
+            let mut series = Series { labels, ..Series::default() };
+            match value {
+                Value::Float(value) => series.floats.push(time_ms, value, 0),
+                Value::Histogram(value) => series.histograms.push(time_ms, value, 0),
+            }
+            series
+        };
+        samples.into_iter().map(of_sample).chain(series)
+    }
+}
+
+/// Returns the memory usage of the series of a matrix, in bytes.
+pub fn matrix_memory(series: &[Series]) -> usize {
+    series.iter().map(|s| size_of_val(s) + s.memory()).sum()
 }
 
 /// Statistics about the data that a query processed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryStats {
     /// Number of samples processed, counted once for every step that uses them. A histogram counts
     /// as several samples, depending on its size.
@@ -136,16 +195,63 @@ pub struct ReadEstimate {
 }
 
 /// The result of a query, with its annotations and statistics.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct QueryOutput {
     /// The query result.
     pub value: QueryValue,
-    /// The rendered `PromQL warning: …` annotations, including their positions.
-    pub warnings: Vec<String>,
-    /// The rendered `PromQL info: …` annotations, including their positions.
-    pub infos: Vec<String>,
+    /// The warnings and infos. Their positions refer to the text of the query.
+    pub annotations: Annotations,
     /// Statistics about the data that the query processed.
     pub stats: QueryStats,
     /// The plan with the measured cost of each node, if the query enabled `analyze`.
     pub plan: Option<PlanNode>,
+    /// The costs of the nodes of a [part](crate::part), by their positions. They are measured if
+    /// the query enabled `analyze`, or estimated if the part requests only estimates.
+    pub costs: Vec<(Span, Cost)>,
+}
+
+impl QueryOutput {
+    /// Returns the `PromQL warning: …` annotations with their positions in the text of the query.
+    pub fn warnings(&self, text: &str) -> Vec<String> {
+        self.annotations.render(text, Severity::Warning)
+    }
+
+    /// Returns the `PromQL info: …` annotations with their positions in the text of the query.
+    pub fn infos(&self, text: &str) -> Vec<String> {
+        self.annotations.render(text, Severity::Info)
+    }
+
+    /// Appends the output of `query`, whose steps directly follow the steps of this output.
+    ///
+    /// The number of series is the maximum of both outputs, which mostly read the same series.
+    pub fn append(&mut self, query: &Query, later: Self) {
+        let Self { value, annotations, stats, plan: _, costs } = later;
+        let earlier = std::mem::take(&mut self.value).into_series();
+        self.value = QueryValue::Matrix(concatenate(earlier.chain(value.into_series())));
+        let (last_ms, step_ms) = (Grid::of(query).last(), query.step_ms);
+        let growth = Monotonicity::growth(query.start_ms.saturating_sub(step_ms), last_ms, step_ms);
+        self.annotations.grow_corrections(growth);
+        self.annotations.join(annotations, last_ms, step_ms);
+        self.costs.extend(costs);
+        let all = &mut self.stats;
+        all.samples += stats.samples;
+        all.samples_read += stats.samples_read;
+        all.samples_per_step.extend(stats.samples_per_step);
+        all.samples_read_per_step.extend(stats.samples_read_per_step);
+        all.series = all.series.max(stats.series);
+        all.peak_samples = all.peak_samples.max(stats.peak_samples);
+    }
+}
+
+/// Joins series with equal labels, whose samples have different times. Returns a sorted matrix.
+fn concatenate(series: impl IntoIterator<Item = Series>) -> Vec<Series> {
+    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
+    for mut one in series {
+        if let Some(Series { floats, histograms, .. }) = all.remove(&one.labels) {
+            (one.floats, one.histograms) =
+                (floats.merge(one.floats), histograms.merge(one.histograms));
+        }
+        all.insert(one.labels.clone(), one);
+    }
+    all.into_values().collect()
 }

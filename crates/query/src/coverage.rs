@@ -85,7 +85,7 @@ impl Coverage {
         }
     }
 
-    /// Merges `other` into this coverage. Used for queries that span several tenants.
+    /// Merges `other` into this coverage. Used for queries that span several tenants or clusters.
     pub fn add(&mut self, other: Self) {
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
@@ -94,6 +94,9 @@ impl Coverage {
         self.blocks += other.blocks;
         self.resolutions = self.resolutions.union(other.resolutions);
         self.repins += other.repins;
+        self.shards += other.shards;
+        self.cached_steps =
+            self.cached_steps.into_iter().chain(other.cached_steps).reduce(u64::saturating_add);
         self.quarantined.extend(other.quarantined);
         self.lost.extend(other.lost);
     }

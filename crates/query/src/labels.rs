@@ -14,7 +14,7 @@ use futures::TryStreamExt;
 use futures::future::{Either, select};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind, LabelHashSet, Labels, Matcher, Page, TimeRange, WEEK_MS};
-use varve_promql::source::{MemoryBudget, Reservation};
+use varve_promql::source::{MemoryBudget, Reservation, Rollups};
 use varve_store_rpc::in_process::LabelsRequest;
 use varve_wire::{convert, v1};
 
@@ -74,6 +74,11 @@ impl Session {
         limit: usize,
         to: &ResultSender<Labels>,
     ) -> Result<(), Error> {
+        // The response starts with the first series, so its coverage must already include the
+        // quarantined blocks of the later selectors.
+        for selector in selectors.iter().skip(1).filter(|_| !self.is_heads_only) {
+            self.plan_blocks(&*self.pin().await?, range, selector, &Rollups::default()).await?;
+        }
         let reads = selectors_or_all(selectors).into_iter().map(|one| (one, range)).collect();
         self.distinct_series(reads, limit, to).await
     }

@@ -43,9 +43,10 @@ pub use internal::{OutputSample, internal_query, write_samples};
 pub use label_origin::{LabelOrigin, label_origin};
 pub use pushes::{Push, PushStore};
 pub use querier::{
-    Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, Querier, Query,
-    QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
-    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery, ValueUsage, builtin_querier,
+    Batches, BlockSummary, Caller, ClusterOptions, InstantQuery, MetadataQuery, PartsQuery,
+    Querier, Query, QueryLimits, QueryResponse, RangeQuery, ReadLimits, SamplesQuery,
+    SeriesExemplars, SeriesQuery, SeriesStream, Stats, StorageUsage, UsageQuery, ValueUsage,
+    builtin_querier,
 };
 pub use request_pool::{RequestPool, decode_message, parse_request, resize_lease};
 pub use response_memory::ResponseMemory;
@@ -53,8 +54,9 @@ pub use rules::Rules;
 pub use sender_capacity::SenderCapacity;
 pub use senders::{InactiveClusters, Progress, Senders, TenantProgress};
 pub use tenants::{
-    DeletedTenants, DeletionState, KnownTenants, OTHER_TENANTS, TenantCreator, TenantDeletion,
-    TenantList, TenantRegistry, TenantStatus, Tenants, UsageMeter,
+    DeletedTenants, DeletionState, KnownTenants, MAX_TENANTS_PER_QUERY, OTHER_TENANTS,
+    TENANT_LABEL, TenantCreator, TenantDeletion, TenantList, TenantRegistry, TenantStatus, Tenants,
+    UsageMeter,
 };
 pub use varve_wire::v1::Cardinality;
 pub use write_limits::{NamedLimit, WriteLimits};

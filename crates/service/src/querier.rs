@@ -17,7 +17,7 @@ use varve_promql::ast::Expr;
 use varve_promql::engine::EngineOptions;
 use varve_promql::explain::PlanNode;
 use varve_promql::parse;
-use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, Subexpr};
+use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation};
 use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_wire::v1::Cardinality;
 
@@ -72,6 +72,22 @@ pub struct Caller {
     pub is_builtin: bool,
     /// Whether the request evaluates a rule. Such requests do not queue behind other queries.
     pub is_rule: bool,
+    /// The tenant that owns the rule, if the rule may read other tenants. The request is listed under
+    /// this tenant and charged to it. The limits and blocked queries of both the owner and the read
+    /// tenants apply.
+    pub owner: Option<TenantId>,
+}
+
+impl Caller {
+    /// Returns the headers that identify the caller to a remote cluster. Unknown values are empty.
+    pub fn forwarded_headers(&self) -> [(&'static str, &str); 4] {
+        [
+            ("x-grafana-user", &self.user),
+            ("x-dashboard-uid", &self.dashboard),
+            ("x-panel-id", &self.panel),
+            ("cache-control", if self.no_store { "no-store" } else { "" }),
+        ]
+    }
 }
 
 /// Returns a querier for the requests of a built-in feature, to which `blocked_queries` does not
@@ -137,15 +153,13 @@ pub struct RangeQuery {
     pub step: i64,
 }
 
-/// A request from another cluster to evaluate a subexpression on this cluster's local series.
+/// A request from another cluster to evaluate parts of its query on this cluster's local series.
 #[derive(Clone, Debug)]
-pub struct SubexprQuery {
-    /// The complete query. A step of 0 denotes an instant query.
-    pub query: RangeQuery,
-    /// The subexpression to evaluate.
-    pub part: Subexpr,
-    /// Name and value of the label that the requesting cluster adds to all series of this cluster.
-    pub label: (String, String),
+pub struct PartsQuery {
+    /// The complete query, with its timeout and this cluster's limits.
+    pub query: Query,
+    /// The parts with their times and options, in the encoding of `varve-federation`.
+    pub parts: String,
 }
 
 /// The parameters of a request for series, label names or label values.
@@ -415,16 +429,13 @@ pub trait Querier: Send + Sync {
         query: RangeQuery,
     ) -> Result<QueryResponse<QueryValue>, Error>;
 
-    /// Evaluates a subexpression of another cluster's query. The result is a vector or a matrix.
+    /// Evaluates parts of another cluster's query. The result is the encoded response body.
     async fn execute(
         &self,
         tenant: TenantId,
-        part: SubexprQuery,
-    ) -> Result<QueryResponse<QueryValue>, Error> {
-        let text = format!(
-            "this querier cannot evaluate subexpressions (tenant {tenant}, {:?})",
-            part.part
-        );
+        _parts: PartsQuery,
+    ) -> Result<QueryResponse<Vec<u8>>, Error> {
+        let text = format!("this querier cannot evaluate parts of a query for tenant {tenant}");
         Err(Error::new(ErrorKind::NotFound, text))
     }
 

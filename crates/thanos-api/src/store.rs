@@ -205,7 +205,12 @@ fn series(series: &Series) -> Result<Frame, Error> {
         // Prometheus numbers chunk encodings from 1, Thanos from 0.
         let r#type = chunk.encoding as i32 - 1;
         let raw = Some(thanos::Chunk { r#type, data: chunk.data.into() });
-        Ok(AggrChunk { min_time: chunk.min_time, max_time: chunk.max_time, raw })
+        Ok(AggrChunk {
+            min_time: chunk.min_time,
+            max_time: chunk.max_time,
+            raw,
+            ..AggrChunk::default()
+        })
     };
     let chunks = chunks.map(chunk).collect::<Result<_, Error>>()?;
     Ok(Frame::Series(thanos::Series { labels: to_thanos_labels(&series.labels), chunks }))

@@ -2,7 +2,7 @@
 //!
 //! The limits arrive through a watch channel, and each request reads the current value.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,9 @@ use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_service::BlockedQuery;
 
 use crate::{RetentionRule, SeriesGrouping, series_groups};
+
+/// The entry of `rule_source_tenants` that allows all tenants.
+const ALL_TENANTS: &str = "*";
 
 /// The HTTP status code of a write request that exceeds the tenant's ingestion rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +200,12 @@ limits! {
     /// as at least five rules, and large rules count several times. Further groups are not loaded,
     /// and their upload fails with 400. 0 means no limit.
     max_rules: u32 = 30_000;
+    /// Other tenants that the tenant's rule groups may read through `source_tenants`. `*` allows
+    /// all tenants. Every user who can change the tenant's rules can read all series of these tenants.
+    /// The upload of a group that names any other tenant fails with 400. If such a group is
+    /// already loaded, its rules fail.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
+    rule_source_tenants: BTreeSet<String> = BTreeSet::new();
     /// Maximum number of pending and firing alerts on one ruler. A rule that would exceed it fails and
     /// creates no alerts, but its existing alerts continue. The last eighth is reserved for rules with
     /// at most ten alerts. 0 means no limit.
@@ -222,6 +231,11 @@ impl Limits {
         let all = || self.retention_rules.iter().map(|rule| rule.keep).chain([self.retention]);
         let forever = HumanDuration::default();
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
+    }
+
+    /// Returns whether `rule_source_tenants` includes `source`.
+    pub fn allows_rule_source(&self, source: &TenantId) -> bool {
+        [ALL_TENANTS, source.as_str()].iter().any(|name| self.rule_source_tenants.contains(*name))
     }
 
     fn with_retention_of(&self, other: &Self) -> Self {
@@ -338,6 +352,9 @@ pub enum LimitsError {
     /// An entry of `series_groups` is invalid.
     #[error("invalid limits: series_groups: {0}")]
     SeriesGroups(String),
+    /// An entry of `rule_source_tenants` is invalid.
+    #[error("invalid limits: rule_source_tenants: {0}")]
+    SourceTenant(TenantError),
     /// An entry of `alertmanagers` is invalid.
     #[error("invalid limits: alertmanagers of {owner}: {error}")]
     Alertmanager {
@@ -414,6 +431,9 @@ fn check(limits: &Limits) -> Result<(), LimitsError> {
     }
     series_groups::check(&limits.series_groups, &limits.ha_replica_labels)
         .map_err(LimitsError::SeriesGroups)?;
+    for name in &limits.rule_source_tenants {
+        TenantId::new(name).map_err(LimitsError::SourceTenant)?;
+    }
     let sizes = [
         ("max_request_bytes", limits.max_request_bytes),
         ("max_decompressed_bytes", limits.max_decompressed_bytes),

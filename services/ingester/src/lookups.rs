@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use varve_block::Estimate;
 use varve_head::{HeadResult, Partition};
-use varve_model::Labels;
+use varve_model::{Labels, TimeRanges};
 use varve_runtime::memory::MemoryUse;
 use varve_store_rpc::lists::{self, SeriesFrames};
 use varve_store_rpc::stream::{Frames, at_most, channel};
@@ -21,6 +21,8 @@ use crate::scope::{Scope, paced};
 const SERIES_PER_GROUP: usize = 2048;
 /// Size of the label sets at which a group ends with fewer series, in bytes.
 const BYTES_PER_GROUP: usize = 1 << 20;
+/// Maximum number of time ranges in an estimate.
+const MAX_TIME_RANGES: usize = 64;
 
 fn header(released_at: u64) -> Option<v1::SelectHeader> {
     Some(v1::SelectHeader { released_at })
@@ -41,6 +43,16 @@ fn next_group(slices: &mut impl Iterator<Item = HeadResult<Labels>>) -> (HeadRes
     (group, true)
 }
 
+/// Extends the ranges until they merge into at most [`MAX_TIME_RANGES`].
+fn bounded(mut times: TimeRanges) -> TimeRanges {
+    let mut length_ms: i64 = 1000;
+    while times.as_slice().len() > MAX_TIME_RANGES {
+        times = times.as_slice().iter().map(|range| range.whole(length_ms)).collect();
+        length_ms = length_ms.saturating_mul(2);
+    }
+    times
+}
+
 impl Ingester {
     pub(crate) async fn run_estimate(
         &self,
@@ -53,15 +65,17 @@ impl Ingester {
         // concurrency limit.
         let mut permit = self.permit(&scope, "estimate request").await?;
         paced(scope.cpu.clone(), "estimate request", move || {
-            let (mut released_at, mut sum) = (0, Estimate::default());
+            let (mut released_at, mut sum, mut times) = (0, Estimate::default(), TimeRanges::EMPTY);
             let selections = scope.select(&matchers, &Default::default(), &mut permit)?.into_iter();
             for read in selections.flat_map(|one| one.snapshots(scope.range, scope.catalog_version))
             {
                 released_at = read.released_at.max(released_at);
                 sum += read.estimate();
+                times = bounded(read.spans().chain(times.as_slice().iter().copied()).collect());
             }
             let Estimate { series, samples, bytes } = sum;
-            Ok(v1::EstimateResponse { header: header(released_at), series, samples, bytes })
+            let times = Some(convert::times(&times));
+            Ok(v1::EstimateResponse { header: header(released_at), series, samples, bytes, times })
         })
         .await
     }

@@ -3,6 +3,7 @@
 //! Every API reaches the querier through the `Querier` trait. Its methods admit a request before
 //! they use the queue, the results cache or any data.
 
+use std::slice;
 use std::sync::Arc;
 
 use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
@@ -68,14 +69,19 @@ impl Service {
     /// that querier and all of its sessions have been dropped.
     ///
     /// # Errors
-    /// Fails if the request is blocked for any of its tenants.
+    /// Fails if the request is blocked for any of its tenants, or if the caller's matchers cannot be
+    /// applied.
     pub(crate) fn admit(
         &self,
         call: &'static str,
         tenant: &TenantId,
         subject: Subject<'_>,
     ) -> Result<Self, Error> {
-        let (tenants, caller) = (self.tenants_of(tenant), &*self.caller);
+        if self.others.is_none() {
+            self.check_access_to_stored_series()?;
+        }
+        let (read, caller) = (self.tenants_of(tenant), &*self.caller);
+        let tenants = caller.owner.as_ref().map_or(read, slice::from_ref);
         // The first text is the query as the user wrote it, apart from formatting.
         let mut texts = subject.normalized(&caller.access_matchers);
         if !caller.access_matchers.is_empty() {
@@ -111,9 +117,8 @@ impl Service {
             Description { record, normalized: truncated(&texts[0]), has_unknown_tenant };
         let identity = QueryIdentity { texts: &texts, caller };
         // The requests of built-in features are neither blocked nor charged to a tenant.
-        let (tenants, charged) =
-            if caller.is_builtin { (&[][..], &[][..]) } else { (tenants, &existing[..]) };
-        for tenant in tenants {
+        let charged = if caller.is_builtin { &[][..] } else { &existing[..] };
+        for tenant in caller.owner.iter().chain(read).filter(|_| !caller.is_builtin) {
             if let Some(block) = self.limits.find_block(tenant, &identity) {
                 self.activity
                     .record_blocked(existing.contains(tenant).then_some(tenant), &description);
@@ -129,6 +134,22 @@ impl Service {
         let mut admitted = self.metered(Arc::clone(&request) as Arc<dyn CostSink>);
         admitted.request = Some(request);
         Ok(admitted)
+    }
+
+    /// Fails if the caller's matchers depend on the cluster label, which stored series do not have.
+    pub(crate) fn check_access_to_stored_series(&self) -> Result<(), Error> {
+        let Some(label) = &self.own_label else { return Ok(()) };
+        let needs_label =
+            |m: &Matcher| m.name() == label.name() && m.matches(label.value()) != m.matches("");
+        if !self.caller.access_matchers.iter().any(needs_label) {
+            return Ok(());
+        }
+        let text = format!(
+            "this request reads series without the cluster label {:?} (federation.label), so it \
+             is not available to users with matchers on that label",
+            label.name()
+        );
+        Err(Error::new(ErrorKind::Forbidden, text))
     }
 
     /// Returns a copy of this querier whose sessions report their costs to `sink`.

@@ -25,7 +25,7 @@ pub struct Config {
     pub timeout: HumanDuration,
     /// Maximum number of queries evaluated concurrently. Other queries are queued fairly per
     /// tenant, and one tenant gets at most about seven eighths. The default is lower, down to 2, in processes with less than about 1.5GiB of memory.
-    /// Rules and the shards of large queries each have a separate queue with the same limit.
+    /// Rules, the shards of large queries and, with federation, the requests of other clusters each have a separate queue with the same limit.
     /// 0 is treated as 1.
     pub max_concurrent: usize,
     /// Maximum number of running and queued queries per tenant. Additional queries fail with 503.

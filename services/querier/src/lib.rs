@@ -4,7 +4,8 @@
 //! HTTP (varve-api) ─▶ Service ─ queue ─▶ Engine ─ Session ─▶ ingesters, store-gateways
 //! ```
 //!
-//! With federation, queries also read the series of other clusters (`sources.rs`).
+//! A query over several tenants or clusters is divided into parts (`sources.rs`). The parts for this
+//! cluster are cached and sharded like any other query (`local.rs`).
 //!
 //! The querier stores only the selectors of its queries, in the bucket (`last_queried/`).
 //!
@@ -19,14 +20,15 @@ mod admission;
 mod cache;
 mod cardinality;
 mod config;
+mod execute;
 mod features;
 mod last_queried;
 mod limits;
 mod lists;
+mod local;
 mod metrics;
 mod querier;
 mod query_log;
-mod result_memory;
 mod run;
 mod service;
 mod sources;

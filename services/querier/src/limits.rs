@@ -26,13 +26,13 @@ impl Service {
             }
             limits => limits,
         };
-        let lower = |a: u64, b: u64| if a == 0 || b == 0 { a.max(b) } else { a.min(b) };
         let both = |a: QueryLimits, b: QueryLimits| QueryLimits {
             series: lower(a.series, b.series),
             samples: lower(a.samples, b.samples),
             duration: a.duration.min(b.duration),
         };
-        self.tenants.iter().map(of).reduce(both).unwrap_or_else(|| of(tenant))
+        let tenants = self.tenants_of(tenant).iter().chain(&self.caller.owner);
+        tenants.map(of).reduce(both).unwrap_or_else(|| of(tenant))
     }
 }
 
@@ -44,6 +44,11 @@ pub(crate) fn timeout_of(query: &Query) -> Duration {
 /// Returns the limits on the series and samples read.
 pub(crate) fn read_limits(limits: QueryLimits) -> ReadLimits {
     ReadLimits { series: limits.series, samples: limits.samples }
+}
+
+/// Returns the stricter of two limits, where 0 means no limit.
+pub(crate) fn lower(a: u64, b: u64) -> u64 {
+    if a == 0 || b == 0 { a.max(b) } else { a.min(b) }
 }
 
 /// Returns whether `count` exceeds `limit`, where a limit of 0 means no limit.

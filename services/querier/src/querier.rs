@@ -7,23 +7,23 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
-use varve_federation::{ListSource, SourceLabel};
+use varve_federation::{ListSource, decode_parts};
 use varve_model::{Error, Labels, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::engine::{self, EngineOptions, Query};
+use varve_promql::engine::{EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_query::CostSink;
 use varve_service::{
     Batches, BlockSummary, Caller, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
-    LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, Querier, QueryLimits,
+    LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, PartsQuery, Querier, QueryLimits,
     QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
-    SeriesStream, Stats, StorageUsage, SubexprQuery, UsageQuery,
+    SeriesStream, StorageUsage, UsageQuery,
 };
 
 use crate::activity::CurrentRequest;
 use crate::admission::Subject;
-use crate::limits::{exceeds, read_limits, timeout_of};
-use crate::run::{RequestOptions, with_timeout};
+use crate::limits::{exceeds, lower, read_limits, timeout_of};
+use crate::run::{Evaluation, with_timeout};
 use crate::sources::with_coverage;
 use crate::{Service, cardinality};
 
@@ -64,8 +64,10 @@ impl Service {
         if self.tenants.is_empty() { slice::from_ref(tenant) } else { &self.tenants }
     }
 
-    /// Fails if the request reads several tenants. `operation` names the request in the error.
-    fn require_single_tenant(&self, operation: &str) -> Result<(), Error> {
+    /// Fails unless the request can read the series of one local tenant as they are stored.
+    /// `operation` names the request in the error.
+    fn require_stored_tenant(&self, operation: &str) -> Result<(), Error> {
+        self.check_access_to_stored_series()?;
         match &self.tenants[..] {
             [] => Ok(()),
             several => {
@@ -112,7 +114,8 @@ impl Service {
 impl Querier for Service {
     fn local_querier(&self) -> Option<Arc<dyn Querier>> {
         self.others.as_ref()?;
-        Some(Arc::new(Self { others: None, ..self.clone() }))
+        let concurrency = Arc::clone(&self.federated_concurrency);
+        Some(Arc::new(Self { others: None, concurrency, ..self.clone() }))
     }
 
     fn for_tenants(&self, tenants: Vec<TenantId>) -> Option<Arc<dyn Querier>> {
@@ -142,11 +145,11 @@ impl Querier for Service {
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let InstantQuery { query: q, time } = request;
         let this = &self.admit("query", &tenant, Subject::Query(&q, (time, time, 0)))?;
-        let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
+        let (limit, stats, sources) = (timeout_of(&q), q.stats, this.sources(&tenant, &q.clusters));
         this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
-        this.instrumented_with_timeout("query", limit, this.run(tenant, query, limit, options))
-            .await
+        let run = this.run(&sources, tenant, query, (limit, stats));
+        this.instrumented_with_timeout("query", limit, run).await
     }
 
     fn instant_batch<'a>(
@@ -159,7 +162,7 @@ impl Querier for Service {
         };
         let queries: Vec<_> = queries.into_iter().map(prepare).collect();
         let current = Arc::new(CurrentRequest::default());
-        let joint = (queries.len() > 1 && !self.has_multiple_sources()).then(|| {
+        let joint = (queries.len() > 1).then(|| {
             let metered = self.metered(Arc::clone(&current) as Arc<dyn CostSink>);
             Arc::new(metered.shared_sources(tenant, queries.iter().map(|(query, _)| query)))
         });
@@ -169,23 +172,23 @@ impl Querier for Service {
                 let times = (query.start_ms, query.end_ms, 0);
                 let this = &self.admit("query", tenant, Subject::Query(&q, times))?;
                 current.set(this.request.as_ref());
-                let (limit, options) = (timeout_of(&q), RequestOptions::of(&q));
+                let limit = timeout_of(&q);
                 this.last_queried.record(this.tenants_of(tenant), &q.expr, this.engine.options());
                 let run = async move {
-                    if let Some(sources) = joint {
-                        let (tenant, query) = (tenant.clone(), query.clone());
-                        let result =
-                            this.run_with_sources(&sources, tenant, query, (limit, &options)).await;
+                    if let Some(joint) = joint {
+                        let sources = joint.for_query(this, &q.clusters);
+                        let result = this
+                            .run(&sources, tenant.clone(), query.clone(), (limit, q.stats))
+                            .await;
                         // A failure or warning may be caused by another query in the shared
-                        // session. Return only a clean result, and otherwise retry this query in
-                        // its own session.
-                        if result.is_ok()
-                            && sources.session().coverage().warnings().next().is_none()
-                        {
+                        // sessions. Return only a clean result, and otherwise retry this query in
+                        // its own sessions.
+                        if result.is_ok() && !sources.has_local_warnings() {
                             return result;
                         }
                     }
-                    this.run(tenant.clone(), query, limit, options).await
+                    let sources = this.sources(tenant, &q.clusters);
+                    this.run(&sources, tenant.clone(), query, (limit, q.stats)).await
                 };
                 this.instrumented_with_timeout("query", limit, run).await
             }
@@ -200,34 +203,29 @@ impl Querier for Service {
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let this = &self.admit("query_range", &tenant, Subject::range(&request))?;
         let q = &request.query;
-        let (limit, options) = (timeout_of(q), RequestOptions::of(q));
+        let (limit, stats, sources) = (timeout_of(q), q.stats, this.sources(&tenant, &q.clusters));
         this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
-        let run = this.run(tenant, query(request), limit, options);
+        let run = this.run(&sources, tenant, query(request), (limit, stats));
         this.instrumented_with_timeout("query_range", limit, run).await
     }
 
     async fn execute(
         &self,
         tenant: TenantId,
-        request: SubexprQuery,
-    ) -> Result<QueryResponse<QueryValue>, Error> {
-        let this = &self.admit("execute", &tenant, Subject::range(&request.query))?;
-        let SubexprQuery { query: whole, part, label: (name, value) } = request;
-        let label = Some(SourceLabel::new(&name, &value));
-        let labeled = Self { label, ..this.clone() };
-        let limit = timeout_of(&whole.query);
-        let options = RequestOptions {
-            stats: Stats::None,
-            clusters: ClusterOptions::default(),
-            is_cacheable: false,
-        };
-        this.last_queried.record(
-            this.tenants_of(&tenant),
-            &whole.query.expr,
-            this.engine.options(),
-        );
-        let query = engine::Query { subexpr: Some(part), ..query(whole) };
-        let run = labeled.run(tenant, query, limit, options);
+        request: PartsQuery,
+    ) -> Result<QueryResponse<Vec<u8>>, Error> {
+        let PartsQuery { query: q, parts } = request;
+        self.require_stored_tenant("evaluating parts of a query")?;
+        let mut parts = decode_parts(&q.text, &parts)?;
+        let times = (parts[0].start_ms, parts[0].end_ms, parts[0].step_ms);
+        let (this, limit) =
+            (&self.admit("execute", &tenant, Subject::Query(&q, times))?, timeout_of(&q));
+        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
+        for Query { limits, .. } in &mut parts {
+            limits.series = lower(limits.series, q.limits.series);
+            limits.samples = lower(limits.samples, q.limits.samples);
+        }
+        let run = this.run_parts(tenant, parts, limit);
         this.instrumented_with_timeout("execute", limit, run).await
     }
 
@@ -241,9 +239,9 @@ impl Querier for Service {
         let explain = async {
             let _permit = this.acquire_permit(&tenant).await?;
             let sources = this.sources(&tenant, &request.query.clusters);
-            let query = query(request);
-            let plan =
-                sources.with_restarts(|| this.engine.explain(&query, sources.source(None))).await?;
+            let (query, evaluation) = (query(request), Evaluation::until(Instant::now() + limit));
+            let explain = || this.engine.explain(&query, sources.source(this, &evaluation));
+            let plan = sources.with_restarts(explain).await?;
             Ok(sources.with_coverage(plan))
         };
         this.instrumented_with_timeout("explain", limit, explain).await
@@ -263,10 +261,9 @@ impl Querier for Service {
         let estimate = async {
             let _permit = this.acquire_permit(&tenant).await?;
             let sources = this.sources(&tenant, &request.query.clusters);
-            let query = query(request);
-            let estimate = sources
-                .with_restarts(|| this.engine.estimate(&query, sources.source(None)))
-                .await?;
+            let (query, evaluation) = (query(request), Evaluation::until(Instant::now() + limit));
+            let estimate = || this.engine.estimate(&query, sources.source(this, &evaluation));
+            let estimate = sources.with_restarts(estimate).await?;
             let mut result = sources.with_coverage(estimate);
             if estimate.incomplete {
                 result.warnings.push(INCOMPLETE.to_owned());
@@ -291,7 +288,7 @@ impl Querier for Service {
         let SamplesQuery { selectors, range, label_rewriter } = query;
         let this = &self.admit("read", &tenant, Subject::Selectors(&selectors, Some(range)))?;
         this.instrumented("read", &tenant, async {
-            this.require_single_tenant("remote read")?;
+            this.require_stored_tenant("remote read")?;
             // The permit is released once the chunks are fetched, so that a slow client cannot
             // block other queries.
             let _permit = this.acquire_permit(&tenant).await?;
@@ -426,7 +423,7 @@ impl Querier for Service {
 
     async fn blocks(&self, tenant: TenantId) -> Result<QueryResponse<Vec<BlockSummary>>, Error> {
         self.instrumented("blocks", &tenant, async {
-            self.require_single_tenant("listing blocks")?;
+            self.require_stored_tenant("listing blocks")?;
             let session = self.reader.session(tenant.clone());
             let (entries, reserved) = session.blocks().await?;
             let summary = |b: varve_query::BlockEntry| BlockSummary {
@@ -456,7 +453,7 @@ impl Querier for Service {
         limit: usize,
     ) -> Result<QueryResponse<Cardinality>, Error> {
         self.instrumented("cardinality", &tenant, async {
-            self.require_single_tenant("cardinality")?;
+            self.require_stored_tenant("cardinality")?;
             let session = self.reader.session(tenant.clone());
             let items = session.cardinality(limit).await;
             Ok(with_coverage(&session, items?))
@@ -475,7 +472,7 @@ impl Querier for Service {
             Subject::Selectors(&[query.matchers()], Some(query.range)),
         )?;
         this.instrumented("cardinality_label_names", &tenant, async {
-            this.require_single_tenant("cardinality")?;
+            this.require_stored_tenant("cardinality")?;
             let _permit = this.acquire_permit(&tenant).await?;
             cardinality::label_names(&this.reader.head_session(tenant.clone()), &query).await
         })
@@ -494,7 +491,7 @@ impl Querier for Service {
             Subject::Selectors(&[query.matchers()], Some(query.range)),
         )?;
         this.instrumented("cardinality_label_values", &tenant, async {
-            this.require_single_tenant("cardinality")?;
+            this.require_stored_tenant("cardinality")?;
             let _permit = this.acquire_permit(&tenant).await?;
             cardinality::label_values(&this.reader.head_session(tenant.clone()), names, &query)
                 .await
@@ -513,7 +510,7 @@ impl Querier for Service {
             &tenant,
             Subject::Selectors(slice::from_ref(&matchers), Some(range)),
         )?;
-        this.require_single_tenant("cardinality")?;
+        this.require_stored_tenant("cardinality")?;
         this.list("active_series", this.reader.head_session(tenant), |session, to| async move {
             session.series(&[matchers], range, 0, &to).await
         })
@@ -531,7 +528,7 @@ impl Querier for Service {
             Subject::Selectors(slice::from_ref(&query.matchers), Some(query.range)),
         )?;
         this.instrumented("usage", &tenant, async {
-            this.require_single_tenant("storage usage")?;
+            this.require_stored_tenant("storage usage")?;
             let _permit = this.acquire_permit(&tenant).await?;
             this.storage_usage(tenant.clone(), query).await
         })

@@ -67,7 +67,7 @@ impl QueryLog {
             "level": "INFO",
             "msg": "promql query logged",
             "params": {
-                "query": query.text,
+                "query": *query.text,
                 "start": date(query.start_ms),
                 "end": date(query.end_ms),
                 "step": query.step_ms / 1000,

@@ -5,44 +5,38 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
-use varve_federation::{Execution, Union};
+use tokio::sync::Semaphore;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Cancel, Query};
-use varve_promql::source::{MemoryBudget, SeriesSource, Sharder};
+use varve_promql::source::{MemoryBudget, Reservation};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue};
-use varve_query::Session;
 use varve_runtime::cpu::CpuShare;
-use varve_service::{ClusterOptions, QueryResponse, Stats};
+use varve_service::{QueryResponse, Stats};
 
-use crate::cache::ResultsCache;
 use crate::sources::Sources;
 use crate::{Service, spans};
 
-/// Cancels the evaluation when the request's future is dropped.
-struct CancelOnDrop(Cancel);
+/// Maximum number of local tenants that one query evaluates at a time. Each has its own memory limit.
+const MAX_CONCURRENT_TENANTS: usize = 4;
 
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.cancel();
+/// The state that all parts of one evaluation share. Dropping it cancels the evaluation.
+pub(crate) struct Evaluation {
+    pub(crate) cancel: Cancel,
+    pub(crate) deadline: Instant,
+    pub(crate) tenant_slots: Arc<Semaphore>,
+}
+
+impl Evaluation {
+    /// Starts an evaluation that times out at `deadline`.
+    pub(crate) fn until(deadline: Instant) -> Self {
+        let tenant_slots = Arc::new(Semaphore::new(MAX_CONCURRENT_TENANTS));
+        Self { cancel: Cancel::default(), deadline, tenant_slots }
     }
 }
 
-/// The options of a request that are not part of the engine query.
-#[derive(Clone, Debug)]
-pub(crate) struct RequestOptions {
-    pub(crate) stats: Stats,
-    pub(crate) clusters: ClusterOptions,
-    /// Whether the results cache may be read and updated.
-    pub(crate) is_cacheable: bool,
-}
-
-impl RequestOptions {
-    pub(crate) fn of(query: &varve_service::Query) -> Self {
-        let varve_service::Query { stats, clusters, .. } = query;
-        let is_measured = *stats != Stats::None || query.analyze;
-        let is_cacheable = !is_measured && query.expr.is_stepwise();
-        Self { stats: *stats, clusters: clusters.clone(), is_cacheable }
+impl Drop for Evaluation {
+    fn drop(&mut self) {
+        self.cancel.cancel();
     }
 }
 
@@ -65,60 +59,28 @@ pub(crate) async fn with_timeout<T>(
 }
 
 impl Service {
-    /// Runs a query with the timeout `limit`.
+    /// Runs a query over `sources` with the timeout `limit`.
     pub(crate) async fn run(
-        &self,
-        tenant: TenantId,
-        query: Query,
-        limit: Duration,
-        options: RequestOptions,
-    ) -> Result<QueryResponse<QueryValue>, Error> {
-        let sources = self.sources(&tenant, &options.clusters);
-        self.run_with_sources(&sources, tenant, query, (limit, &options)).await
-    }
-
-    /// Runs a query over existing sources.
-    pub(crate) async fn run_with_sources(
         &self,
         sources: &Sources,
         tenant: TenantId,
         query: Query,
-        (limit, options): (Duration, &RequestOptions),
+        (limit, stats): (Duration, Stats),
     ) -> Result<QueryResponse<QueryValue>, Error> {
-        let stats = options.stats;
-        let exact_series_count = stats != Stats::None || self.log.is_some();
-        let query = Query { exact_series_count, ..query };
+        let exact_stats = stats != Stats::None;
+        let query =
+            Query { exact_stats, exact_series_count: exact_stats || self.log.is_some(), ..query };
         let started = Instant::now();
         let mut waited = Duration::ZERO;
         let work = async {
             let _permit = self.acquire_permit(&tenant).await?;
             waited = started.elapsed();
-            let execution = self.others.as_ref().map(|_| Execution::new(&query, &self.engine));
-            let evaluate = |query| {
-                let remaining = limit.saturating_sub(started.elapsed());
-                // Shards read the stored label sets, so a source that adds labels has no shards.
-                let local = sources.only_local().filter(|_| self.label.is_none());
-                let sharder =
-                    local.as_ref().and_then(|local| self.shards.sharder(local, remaining));
-                let mut source: Arc<dyn SeriesSource> = match local {
-                    Some(local) => local,
-                    None => sources.source(execution.as_ref()),
-                };
-                if let Some(label) = &self.label {
-                    source = Arc::new(Union::new(vec![(label.clone(), source)]));
-                }
-                self.evaluate(sources.session(), (source, sharder), query, remaining)
+            let evaluation = Evaluation::until(started + limit);
+            let evaluate = || {
+                let run = sources.evaluate(self, &evaluation, query.clone());
+                self.on_own_thread(&tenant, &evaluation, run)
             };
-            let may_store = !self.caller.no_store && self.tenant_registry.exists(&tenant);
-            match self.cache_for(&query).filter(|_| options.is_cacheable && may_store) {
-                Some(cache) => {
-                    cache
-                        .get_or_evaluate((&tenant, sources.session()), &query, evaluate)
-                        .boxed()
-                        .await
-                }
-                None => sources.with_restarts(|| evaluate(query.clone())).await,
-            }
+            sources.with_restarts(evaluate).await
         };
         let span = spans::query(&tenant, &query);
         let outcome = span.clone().instrument_result(with_timeout("query", limit, work)).await;
@@ -135,63 +97,42 @@ impl Service {
             log.add((&tenant, &*self.caller), &query, error, &render(false));
         }
         let stats = (stats != Stats::None).then(|| render(per_step));
-        let QueryOutput { value, warnings, infos, stats: _, plan: analysis } = outcome?;
-        let reservation = Some(crate::result_memory::reserve(sources.session(), &value)?);
+        let output = outcome?;
+        let (warnings, infos) = (output.warnings(&query.text), output.infos(&query.text));
+        let QueryOutput { value, plan: analysis, .. } = output;
+        // The engine has released its reservations, and the client has yet to receive the result.
+        let budget: Arc<dyn MemoryBudget> = sources.session().budget();
+        let reservation = Some(Arc::new(Reservation::new(&budget, value.memory())?));
         let mut response = sources.with_coverage(value);
         // Warnings about missing data come first, because the API truncates the list.
         response.warnings.extend(warnings);
-        Ok(QueryResponse { infos, stats, analysis, reservation, ..response })
+        response.infos.extend(infos);
+        Ok(QueryResponse { stats, analysis, reservation, ..response })
     }
 
-    /// Returns the results cache if the query can use it: a range query over one tenant of the
-    /// local cluster.
-    ///
-    /// A lookback of zero also disables the cache, because the first step then behaves differently
-    /// from the others.
-    fn cache_for(&self, query: &Query) -> Option<&ResultsCache> {
-        let lookback_ms = query.lookback_ms.unwrap_or(self.engine.options().lookback_ms);
-        self.cache
-            .as_deref()
-            .filter(|_| query.step_ms > 0 && lookback_ms > 0 && !self.has_multiple_sources())
-    }
-
-    async fn evaluate(
+    /// Runs `work` on a dedicated thread, and charges its CPU time to the request and to `tenant`.
+    pub(crate) async fn on_own_thread<T: Send + 'static>(
         &self,
-        session: &Arc<Session>,
-        (source, sharder): (Arc<dyn SeriesSource>, Option<Arc<dyn Sharder>>),
-        query: Query,
-        limit: Duration,
-    ) -> Result<QueryOutput, Error> {
-        let (cancel, share) = (Cancel::default(), CpuShare::of(session.tenant().as_str()));
-        let _guard = CancelOnDrop(cancel.clone());
-        let engine = self.engine.clone();
-        let budget: Arc<dyn MemoryBudget> = session.budget();
-        let running = self.metrics.running.clone();
-        let (token, meter) = (cancel.clone(), self.reader.meter().clone());
-        let request = self.request.clone();
-        let evaluation = spans::evaluation(&query).in_scope(|| {
-            varve_runtime::spawn_on_own_thread(async move || {
-                running.inc();
-                let work = async {
-                    match sharder {
-                        Some(sharder) => {
-                            engine.run_sharded(&query, source, sharder, budget, token).await
-                        }
-                        None => engine.run(&query, source, budget, token).await,
-                    }
-                };
-                let mut work = pin!(meter.measure(share.measure(work)));
-                let result = poll_fn(|context| {
-                    let _guard = request.as_ref().map(|request| request.begin_computation());
-                    work.as_mut().poll(context)
-                })
-                .await;
-                running.dec();
-                result
+        tenant: &TenantId,
+        Evaluation { cancel, deadline, .. }: &Evaluation,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (share, meter) = (CpuShare::of(tenant.as_str()), self.reader.meter().clone());
+        let (running, request) = (self.metrics.running.clone(), self.request.clone());
+        let token = cancel.clone();
+        let evaluation = varve_runtime::spawn_on_own_thread(async move || {
+            running.inc();
+            let mut work = pin!(meter.measure(share.measure(token.guard(work))));
+            let result = poll_fn(|context| {
+                let _guard = request.as_ref().map(|request| request.begin_computation());
+                work.as_mut().poll(context)
             })
+            .await;
+            running.dec();
+            result
         });
         let expiry = async {
-            tokio::time::sleep(limit).await;
+            tokio::time::sleep_until((*deadline).into()).await;
             cancel.expire();
         };
         tokio::pin!(evaluation);

@@ -16,7 +16,7 @@ use varve_service::{Caller, TenantRegistry};
 use varve_wire::v1::QueryActivity;
 
 use crate::activity::{Activity, TrackedRequest};
-use crate::cache::ResultsCache;
+use crate::cache::{CacheMetrics, ResultsCache};
 use crate::last_queried::LastQueried;
 use crate::metrics::Metrics;
 use crate::query_log::QueryLog;
@@ -36,6 +36,9 @@ pub struct Service {
     pub(crate) concurrency: Arc<FairSemaphore>,
     /// The slots for rules and built-in features, which dashboards must not be able to use up.
     pub(crate) internal_concurrency: Arc<FairSemaphore>,
+    /// The slots for the requests of other clusters. Clusters that federate each other could
+    /// otherwise fill all their slots with queries that wait for each other.
+    pub(crate) federated_concurrency: Arc<FairSemaphore>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) log: Option<Arc<QueryLog>>,
     pub(crate) last_queried: Arc<LastQueried>,
@@ -46,11 +49,10 @@ pub struct Service {
     pub(crate) request: Option<Arc<TrackedRequest>>,
     /// The federated clusters.
     pub(crate) others: Option<Arc<Federation>>,
+    /// The label that federated queries add to the local series.
+    pub(crate) own_label: Option<Arc<SourceLabel>>,
     /// The tenants of a multi-tenant request. If empty, the request's own tenant is read.
     pub(crate) tenants: Arc<[TenantId]>,
-    /// The label to add to all local series, if this querier evaluates part of a query for another
-    /// cluster.
-    pub(crate) label: Option<SourceLabel>,
 }
 
 /// An error that prevents a querier from starting.
@@ -92,7 +94,9 @@ pub fn start(
     config.features.apply(&mut options);
     let engine = Engine::new(options);
     let bytes = usize::try_from(config.results_cache_size.0).unwrap_or(usize::MAX);
-    let cache = (bytes > 0).then(|| Arc::new(ResultsCache::new(engine.clone(), bytes)));
+    let cache_metrics = CacheMetrics::new(registry)?;
+    let cache =
+        (bytes > 0).then(|| Arc::new(ResultsCache::new(engine.clone(), bytes, cache_metrics)));
     let cached = cache.clone();
     registry.register(Box::new(PullingGauge::new(
         "varve_querier_results_cache_bytes",
@@ -100,7 +104,7 @@ pub fn start(
         Box::new(move || cached.as_ref().map_or(0, |cache| cache.memory()) as f64),
     )?))?;
     let slots = || FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
-    let (concurrency, internal_concurrency) = (slots(), slots());
+    let (concurrency, internal_concurrency, federated_concurrency) = (slots(), slots(), slots());
     let metrics = Metrics::new(registry)?;
     let last_queried =
         Arc::new(LastQueried::new(bucket, Arc::clone(&tenant_registry), Arc::clone(&clock)));
@@ -124,15 +128,16 @@ pub fn start(
         cache,
         concurrency,
         internal_concurrency,
+        federated_concurrency,
         metrics: Arc::new(metrics),
         log,
         last_queried,
         activity: Arc::new(activity),
         caller: Arc::default(),
         request: None,
+        own_label: federation.as_ref().and_then(|federation| federation.own_label()).map(Arc::new),
         others: federation,
         tenants: Arc::default(),
-        label: None,
     }))
 }
 
@@ -182,6 +187,7 @@ impl Service {
     /// # Errors
     /// Fails if the tenant already has too many running and queued queries.
     pub(crate) async fn acquire_permit(&self, tenant: &TenantId) -> Result<FairPermit, Error> {
+        let tenant = self.caller.owner.as_ref().unwrap_or(tenant);
         let _span = Span::start("queue");
         let _queued = self.request.as_deref().map(TrackedRequest::enter_queue);
         let is_internal = self.caller.is_rule || self.caller.is_builtin;

@@ -1,28 +1,31 @@
 //! The data sources of a request: one or more tenants, in the local cluster and in any federated
 //! clusters.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use varve_federation::{
-    Execution, Exemplars, FamilyMetadata, Federation, ListFuture, ListQuery, ListResult,
-    ListSource, ListUnion, Request, SourceLabel, Union,
+    DividedSource, Evaluator, ExecuteReport, Exemplars, FamilyMetadata, ListFuture, ListQuery,
+    ListResult, ListSource, ListUnion, Origin, Request, SourceLabel, Store,
 };
 use varve_model::{Error, Labels, Matcher, TenantId, TimeRange};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SeriesSource};
-use varve_query::{Session, SessionSource};
-use varve_service::{Batches, ClusterOptions, QueryResponse, SeriesQuery};
+use varve_promql::value::QueryOutput;
+use varve_query::{Coverage, Session, SessionSource};
+use varve_service::{Batches, ClusterOptions, QueryResponse, SeriesQuery, TENANT_LABEL};
 
 use crate::Service;
-
-/// The label that identifies each series' tenant in a multi-tenant query, as in Mimir.
-const TENANT_LABEL: &str = "__tenant_id__";
+use crate::local::LocalEvaluator;
+use crate::run::Evaluation;
 
 /// The sources of one request, one per tenant.
 pub(crate) struct Sources(Vec<Source>);
 
 /// The series sources of one tenant.
+#[derive(Clone)]
 struct Source {
     tenant: TenantId,
     /// The read session on the local cluster.
@@ -34,9 +37,19 @@ struct Source {
 }
 
 impl Source {
-    /// Returns the tenant's series in the local cluster.
-    fn local(&self) -> Arc<SessionSource> {
-        self.shared.clone().unwrap_or_else(|| self.session.source_for(Vec::new()))
+    /// Returns the evaluator for the tenant's series in the local cluster.
+    fn local(&self, service: &Service, evaluation: &Evaluation) -> LocalEvaluator {
+        let may_cache = !service.caller.no_store && service.tenant_registry.exists(&self.tenant);
+        LocalEvaluator {
+            engine: service.engine.clone(),
+            shards: Arc::clone(&service.shards),
+            cache: service.cache.clone().filter(|_| may_cache),
+            session: Arc::clone(&self.session),
+            series: self.shared.clone().unwrap_or_else(|| self.session.source_for(Vec::new())),
+            cancel: evaluation.cancel.clone(),
+            deadline: evaluation.deadline,
+            tenant_slots: Arc::clone(&evaluation.tenant_slots),
+        }
     }
 }
 
@@ -50,32 +63,38 @@ pub(crate) fn with_coverage<T>(session: &Session, value: T) -> QueryResponse<T> 
 impl Service {
     /// Opens the sources of a request.
     pub(crate) fn sources(&self, tenant: &TenantId, clusters: &ClusterOptions) -> Sources {
-        let ClusterOptions { partial_response, replica_labels } = clusters;
-        let others = |all: &Arc<Federation>, tenant: &TenantId| {
-            all.request(tenant.clone(), *partial_response, replica_labels.clone())
-        };
         let source = |tenant: &TenantId| Source {
             tenant: tenant.clone(),
             session: self.reader.session(tenant.clone()),
-            others: self.others.as_ref().map(|all| others(all, tenant)),
+            others: self.federated_request(tenant, clusters),
             shared: None,
         };
-        Sources(match &self.tenants[..] {
-            [] => vec![source(tenant)],
-            several => several.iter().map(source).collect(),
-        })
+        Sources(self.tenants_of(tenant).iter().map(source).collect())
     }
 
-    /// Opens shared sources for several queries that read one tenant of the local cluster.
+    /// Opens sources whose local reads several queries share. See [`Sources::for_query`].
     pub(crate) fn shared_sources<'a>(
         &self,
         tenant: &TenantId,
         queries: impl Iterator<Item = &'a Query>,
     ) -> Sources {
-        let session = self.reader.session(tenant.clone());
-        let selections = queries.flat_map(|query| self.engine.selections(query)).collect();
-        let shared = Some(session.source_for(selections));
-        Sources(vec![Source { tenant: tenant.clone(), session, others: None, shared }])
+        let selections: Vec<_> = queries.flat_map(|query| self.engine.selections(query)).collect();
+        let mut sources = self.sources(tenant, &ClusterOptions::default());
+        for one in &mut sources.0 {
+            one.shared = Some(one.session.source_for(selections.clone()));
+        }
+        sources
+    }
+
+    fn federated_request(
+        &self,
+        tenant: &TenantId,
+        clusters: &ClusterOptions,
+    ) -> Option<Arc<Request>> {
+        let ClusterOptions { partial_response, replica_labels } = clusters;
+        let federation = self.others.as_ref()?;
+        let origin = Origin::new(tenant.clone(), self.caller.forwarded_headers());
+        Some(federation.request(origin, *partial_response, replica_labels.clone()))
     }
 
     /// Returns whether requests read several tenants or federated clusters.
@@ -115,31 +134,68 @@ impl Sources {
         &self.0[0].session
     }
 
-    /// Returns the local series if the request reads one tenant and no other cluster.
-    pub(crate) fn only_local(&self) -> Option<Arc<SessionSource>> {
-        match &self.0[..] {
-            [one] if one.others.is_none() => Some(one.local()),
-            _ => None,
-        }
+    /// Returns sources with the same local sessions, and with new requests to other clusters.
+    pub(crate) fn for_query(&self, service: &Service, clusters: &ClusterOptions) -> Self {
+        let source = |one: &Source| Source {
+            others: service.federated_request(&one.tenant, clusters),
+            ..one.clone()
+        };
+        Self(self.0.iter().map(source).collect())
     }
 
-    /// Returns the union of all series. If `query` is given, other clusters may evaluate parts of
-    /// it.
-    pub(crate) fn source(&self, query: Option<&Execution>) -> Arc<dyn SeriesSource> {
+    /// Returns whether a local session has a warning.
+    pub(crate) fn has_local_warnings(&self) -> bool {
+        self.0.iter().any(|one| one.session.coverage().warnings().next().is_some())
+    }
+
+    /// Returns the evaluator for the first tenant in the local cluster.
+    pub(crate) fn local(&self, service: &Service, evaluation: &Evaluation) -> LocalEvaluator {
+        self.0[0].local(service, evaluation)
+    }
+
+    /// Returns the future that evaluates `query`. It computes on the thread that polls it.
+    pub(crate) fn evaluate(
+        &self,
+        service: &Service,
+        evaluation: &Evaluation,
+        query: Query,
+    ) -> BoxFuture<'static, Result<QueryOutput, Error>> {
+        if let [Source { others: None, .. }] = &self.0[..] {
+            let local = self.local(service, evaluation);
+            return async move { local.run(&query).await }.boxed();
+        }
+        let Evaluator { engine, budget, cancel } = self.evaluator(service, evaluation);
+        let source = self.source(service, evaluation);
+        async move { engine.run(&query, source, budget, cancel).await }.boxed()
+    }
+
+    fn evaluator(&self, service: &Service, evaluation: &Evaluation) -> Evaluator {
+        let (engine, cancel) = (service.engine.clone(), evaluation.cancel.clone());
+        Evaluator { engine, budget: self.session().budget(), cancel }
+    }
+
+    /// Returns the series of all tenants and clusters. Each tenant in each cluster is a member, unless
+    /// there is only one.
+    pub(crate) fn source(
+        &self,
+        service: &Service,
+        evaluation: &Evaluation,
+    ) -> Arc<dyn SeriesSource> {
+        let evaluator = self.evaluator(service, evaluation);
         let of = |one: &Source| {
-            let own: Arc<dyn SeriesSource> = one.local();
+            let local = one.local(service, evaluation);
+            let own = Store { series: Arc::clone(&local.series) as _, delegate: Arc::new(local) };
             match &one.others {
-                Some(others) => others.source(own, query),
-                None => own,
+                Some(others) => others.source(&own, &evaluator),
+                None => own.into(),
             }
         };
         match &self.0[..] {
-            [one] => of(one),
+            [one @ Source { others: None, .. }] => one.local(service, evaluation).series,
+            [one] => Arc::new(of(one)),
             all => {
-                let all = all
-                    .iter()
-                    .map(|one| (SourceLabel::new(TENANT_LABEL, one.tenant.as_str()), of(one)));
-                Arc::new(Union::new(all.collect()))
+                let label = |one: &Source| SourceLabel::new(TENANT_LABEL, one.tenant.as_str());
+                Arc::new(DividedSource::union(all.iter().map(|one| (label(one), of(one)))))
             }
         }
     }
@@ -190,6 +246,16 @@ impl Sources {
             coverage.add(one.session.coverage());
         }
         let others = || self.0.iter().flat_map(|one| &one.others);
+        for report in others().flat_map(|others| others.reports()) {
+            let ExecuteReport { blocks, resolutions, cached_steps, shards, .. } = report;
+            coverage.add(Coverage {
+                blocks,
+                resolutions,
+                cached_steps,
+                shards,
+                ..Coverage::default()
+            });
+        }
         coverage.missing_clusters = others().flat_map(|others| others.missing()).collect();
         // Each tenant of a multi-tenant request reports the same clusters.
         coverage.missing_clusters.sort_unstable();
@@ -197,7 +263,9 @@ impl Sources {
         coverage.incomplete_clusters = others().any(|others| others.has_incomplete_response());
         let warnings = others().flat_map(|others| others.warnings()).chain(coverage.warnings());
         let warnings = warnings.collect();
-        QueryResponse { warnings, coverage: Some(coverage.to_json()), ..QueryResponse::from(value) }
+        let infos: BTreeSet<String> = others().flat_map(|others| others.infos()).collect();
+        let (infos, coverage) = (infos.into_iter().collect(), Some(coverage.to_json()));
+        QueryResponse { warnings, infos, coverage, ..QueryResponse::from(value) }
     }
 }
 

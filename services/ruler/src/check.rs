@@ -1,16 +1,19 @@
 //! Validates the rule files that the ruler's settings refer to, without starting a ruler.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use varve_model::TenantId;
 use varve_promql::parse::Options;
 
-use crate::Config;
 use crate::rules::{CachedFile, ForEachValue, Group, GroupKey, paths};
+use crate::source_access::SourceAccess;
+use crate::{Config, SourceGrantsFn};
 
 /// Checks the rule files. Returns one message for each error, which names the file, and one for each
 /// pattern that matches no file.
-pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
+pub fn check(config: &Config, parse_options: &Options, grants: SourceGrantsFn) -> Vec<String> {
+    let access = SourceAccess { grants, tenants: Arc::default() };
     let mut errors = Vec::new();
     for files in &config.rule_files {
         // Use a placeholder for the `for_each` value, which does not affect whether the rules are
@@ -32,7 +35,9 @@ pub fn check(config: &Config, parse_options: &Options) -> Vec<String> {
                 let key = GroupKey { tenant, file, name, each: each.clone() };
                 Group::new(key, group, config, parse_options).err()
             });
-            let file_errors = file.error.iter().cloned().chain(groups);
+            let denied =
+                file.groups.iter().filter_map(|group| access.check_group(&tenant, group).err());
+            let file_errors = file.error.iter().cloned().chain(groups).chain(denied);
             errors.extend(
                 file_errors.map(|error| format!("failed to load rule file {file_name}: {error}")),
             );

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Ruler;
-use crate::for_each::{CLUSTER_LABEL, LabelQuery, LabelValues};
+use crate::for_each::{CLUSTER_LABEL, LabelKey, LabelQuery, LabelValues};
 use crate::kubernetes::Selection;
 use crate::limits::weight;
 use crate::rule_quota::{self, Candidate};
@@ -39,8 +39,8 @@ pub(crate) enum ForEachValues {
 pub(crate) struct DiscoveryCache {
     uploaded: Arc<UploadedGroups>,
     files: HashMap<PathBuf, CachedFile>,
-    /// The `for_each` values, by tenant and label.
-    label_values: BTreeMap<(TenantId, String), LabelValues>,
+    /// The `for_each` values.
+    label_values: BTreeMap<LabelKey, LabelValues>,
     /// Whether any discovery has read all uploaded rules and `for_each` values.
     pub(crate) has_succeeded: bool,
     /// Whether the last discovery has read all sources without errors.
@@ -83,6 +83,12 @@ impl Source {
         self.files.iter().flat_map(|(file, groups)| groups.iter().map(move |group| (file, group)))
     }
 
+    /// Returns the key of the `for_each` values of one of the groups, if `for_each` is set.
+    fn label_key(&self, group: &GroupConfig) -> Option<LabelKey> {
+        let (tenant, label) = (self.tenant.clone(), self.for_each.clone()?);
+        Some(LabelKey { sources: group.source_tenants.resolve(&tenant), tenant, label })
+    }
+
     /// Returns whether the API lists one of the groups under the file and name of the uploaded group
     /// `key`.
     fn conflicts_with(&self, key: &GroupKey) -> bool {
@@ -97,30 +103,29 @@ impl Source {
 }
 
 impl DiscoveryCache {
-    /// Returns the `for_each` values of `source`, or a single `None` if `for_each` is not set.
-    fn for_each_values(&self, source: &Source) -> Vec<Option<ForEachValue>> {
-        let Some(label) = &source.for_each else { return vec![None] };
-        let values = self.label_values.get(&(source.tenant.clone(), label.clone()));
-        let each =
-            |value: &String| Some(ForEachValue { label: label.clone(), value: value.clone() });
-        values.into_iter().flat_map(LabelValues::active).map(each).collect()
+    /// Returns the active values of each `for_each` label.
+    fn for_each_values(&self) -> BTreeMap<&LabelKey, Vec<Option<ForEachValue>>> {
+        let entries = self.label_values.iter().map(|(key, values)| {
+            let each = |value: &String| {
+                Some(ForEachValue { label: key.label.clone(), value: value.clone() })
+            };
+            (key, values.active().into_iter().map(each).collect())
+        });
+        entries.collect()
     }
 
-    /// Returns the recorded metrics that do not keep a value of `label` active.
+    /// Returns the recorded metrics that do not keep a value of the label active.
     ///
     /// Only senders create clusters, so no rule output counts for `cluster`. Other labels may come
     /// from recording rules, so only the output of the `for_each` groups is excluded.
-    fn recorded_metrics(
-        &self,
-        sources: &[Source],
-        (tenant, label): &(TenantId, String),
-    ) -> BTreeSet<String> {
-        let is_cluster = label == CLUSTER_LABEL;
+    fn recorded_metrics(&self, sources: &[Source], key: &LabelKey) -> BTreeSet<String> {
+        let (label, is_cluster) = (&key.label, key.label == CLUSTER_LABEL);
+        let is_read = |tenant: &TenantId| key.sources.binary_search(tenant).is_ok();
         let sources = sources.iter().filter(|source| {
-            source.tenant == *tenant && (is_cluster || source.for_each.as_ref() == Some(label))
+            is_read(&source.tenant) && (is_cluster || source.for_each.as_ref() == Some(label))
         });
         let in_files = sources.flat_map(Source::configs).map(|(_, group)| group);
-        let uploaded = self.uploaded.iter().filter(|((owner, _), _)| is_cluster && owner == tenant);
+        let uploaded = self.uploaded.iter().filter(|((owner, _), _)| is_cluster && is_read(owner));
         let groups = in_files.chain(uploaded.flat_map(|(_, groups)| groups));
         let names = groups.flat_map(|group| &group.rules).map(|rule| rule.record.clone());
         names.filter(|name| !name.is_empty()).collect()
@@ -179,16 +184,17 @@ impl Ruler {
         self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
         let uploaded = self.uploaded.groups();
         cache.uploaded = uploaded.clone().unwrap_or_default();
-        errors.extend(self.refresh_label_values(cache, &sources, values).await);
+        errors.extend(self.refresh_label_values(cache, &sources, values, &mut ignored).await);
         cache.has_succeeded |=
             values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();
 
         let previous = Arc::clone(&cache.groups);
         let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
         let mut candidates = Vec::new();
-        let values: Vec<_> = sources.iter().map(|source| cache.for_each_values(source)).collect();
-        for (source @ Source { tenant, .. }, values) in sources.iter().zip(&values) {
+        let values = cache.for_each_values();
+        for source @ Source { tenant, .. } in &sources {
             for (file, config) in source.configs() {
+                let values = source.label_key(config).map_or(&[None][..], |key| &values[&key]);
                 match source.is_limited {
                     true => candidates.push(Candidate { tenant, file, config, values }),
                     false => {
@@ -214,7 +220,7 @@ impl Ruler {
         }
         ignored.extend(over_limit);
         let truncated = cache.label_values.iter().filter(|(_, values)| values.is_truncated);
-        ignored.extend(truncated.map(|((tenant, label), _)| {
+        ignored.extend(truncated.map(|(LabelKey { tenant, label, .. }, _)| {
             format!(
                 "ignoring new values of the for_each label {label:?} of tenant {tenant}: their \
                  groups would exceed the limit of {} rules (max_rules)",
@@ -255,6 +261,12 @@ impl Ruler {
             groups.iter().for_each(|config| add(namespace, None, config));
         }
         definitions
+    }
+
+    /// Returns the recorded metrics that do not keep a `for_each` value active.
+    pub(crate) async fn recorded_metrics(&self, key: &LabelKey) -> BTreeSet<String> {
+        let cache = self.discovery.lock().await;
+        cache.recorded_metrics(&cache.sources, key)
     }
 
     /// Checks that an upload would not replace a group from a file or from Kubernetes.
@@ -317,29 +329,44 @@ impl Ruler {
     }
 
     /// Updates the values of each `for_each` label, and returns the errors. If a query fails, the
-    /// previous values stay.
+    /// previous values stay. They also stay if the groups may not read their source tenants, which adds
+    /// a message to `ignored`.
     async fn refresh_label_values(
         &self,
         cache: &mut DiscoveryCache,
         sources: &[Source],
         values: ForEachValues,
+        ignored: &mut Vec<String>,
     ) -> Vec<String> {
-        let keys: BTreeSet<(TenantId, String)> = sources
-            .iter()
-            .filter_map(|source| Some((source.tenant.clone(), source.for_each.clone()?)))
-            .collect();
-        let mut recorded = BTreeMap::new();
-        for key in keys {
-            cache.label_values.entry(key.clone()).or_default();
-            recorded.insert(key.clone(), cache.recorded_metrics(sources, &key));
+        let mut groups = BTreeMap::<LabelKey, Vec<(&str, &str)>>::new();
+        for source in sources {
+            for (file, config) in source.configs() {
+                let Some(key) = source.label_key(config) else { break };
+                groups.entry(key).or_default().push((file, &config.name));
+            }
         }
+        let recorded: Vec<_> =
+            groups.keys().map(|key| cache.recorded_metrics(sources, key)).collect();
+        let mut previous = std::mem::take(&mut cache.label_values);
+        let entry = |key: &LabelKey| (key.clone(), previous.remove(key).unwrap_or_default());
+        cache.label_values = groups.keys().map(entry).collect();
         let mut refreshes = Vec::new();
-        for (key @ (tenant, label), known) in &mut cache.label_values {
-            let Some(recorded) = recorded.remove(key) else { continue };
-            let query = LabelQuery { shared: &self.shared, tenant, label, recorded };
-            match values {
-                ForEachValues::Previous => known.restore(&query),
-                ForEachValues::Current => refreshes.push(refresh_label(known, query)),
+        for ((key, known), recorded) in cache.label_values.iter_mut().zip(recorded) {
+            let LabelKey { tenant, label, .. } = key;
+            let others = groups.iter().filter(|(other, _)| {
+                (&other.tenant, &other.label) == (tenant, label) && other.sources != key.sources
+            });
+            let other_groups = others.flat_map(|(_, names)| names).copied().collect();
+            let query = LabelQuery { shared: &self.shared, key, other_groups, recorded };
+            match (self.shared.storage.access.check(tenant, &key.sources), values) {
+                (Ok(()), ForEachValues::Current) => refreshes.push(refresh_label(known, query)),
+                (Ok(()), ForEachValues::Previous) => known.restore(&query),
+                (Err(cause), _) => {
+                    known.restore(&query);
+                    ignored.push(format!(
+                        "ignoring new values of the for_each label {label:?} of tenant {tenant}: {cause}"
+                    ));
+                }
             }
         }
         let results: Vec<_> = stream::iter(refreshes).buffered(LABEL_CONCURRENCY).collect().await;
@@ -353,7 +380,7 @@ async fn refresh_label(values: &mut LabelValues, query: LabelQuery<'_>) -> Resul
         Ok(Err(error)) => error.message,
         Err(_) => format!("timed out after {LABEL_VALUES_TIMEOUT:?}"),
     };
-    Err(format!("failed to query the values of label {:?}: {cause}", query.label))
+    Err(format!("failed to query the values of label {:?}: {cause}", query.key.label))
 }
 
 /// Returns the key of a group without `for_each`.

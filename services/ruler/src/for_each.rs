@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
 use varve_promql::value::QueryValue;
-use varve_service::{
-    LabelOrigin, Querier, SeriesQuery, builtin_querier, internal_query, label_origin,
-};
+use varve_service::{Caller, LabelOrigin, SeriesQuery, internal_query, label_origin};
 
 use crate::group::Shared;
-use crate::rules::GroupKey;
+use crate::rules::{GroupKey, Sources};
+use crate::storage::{SourceReader, Storage};
 
 /// The label that identifies the cluster of a sender.
 pub(crate) const CLUSTER_LABEL: &str = "cluster";
@@ -28,7 +27,31 @@ const INACTIVE_CHECK_INTERVAL_MS: i64 = 30_000;
 /// Maximum number of values that are checked concurrently.
 const CHECK_CONCURRENCY: usize = 8;
 
-/// The values of one label in one tenant. Times are in milliseconds since the epoch.
+/// A `for_each` label with the tenants of its groups. Groups with the same key have the same values.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LabelKey {
+    /// The tenant that owns the groups.
+    pub(crate) tenant: TenantId,
+    /// The tenants whose series provide the values.
+    pub(crate) sources: Sources,
+    pub(crate) label: String,
+}
+
+impl LabelKey {
+    /// Returns the querier for the values, to which `blocked_queries` does not apply.
+    ///
+    /// # Errors
+    /// Fails if the groups may not read their source tenants.
+    pub(crate) fn reader(&self, storage: &Storage) -> Result<SourceReader, Error> {
+        storage.reader(
+            &self.tenant,
+            &self.sources,
+            Caller { is_builtin: true, ..Caller::default() },
+        )
+    }
+}
+
+/// The values of one [`LabelKey`]. Times are in milliseconds since the epoch.
 #[derive(Default)]
 pub(crate) struct LabelValues {
     /// The last check of each value with recent samples, or `None` before the first refresh.
@@ -64,8 +87,9 @@ impl Check {
 /// The parameters of one refresh.
 pub(crate) struct LabelQuery<'a> {
     pub(crate) shared: &'a Shared,
-    pub(crate) tenant: &'a TenantId,
-    pub(crate) label: &'a str,
+    pub(crate) key: &'a LabelKey,
+    /// The file and name of the tenant's groups that have the same label, but other source tenants.
+    pub(crate) other_groups: BTreeSet<(&'a str, &'a str)>,
     /// The names of the recorded metrics that do not keep a value active.
     pub(crate) recorded: BTreeSet<String>,
 }
@@ -90,11 +114,11 @@ impl LabelValues {
     /// # Errors
     /// Fails if a query fails. The values that it concerns keep their status.
     pub(crate) async fn refresh(&mut self, query: &LabelQuery<'_>) -> Result<(), Error> {
-        let LabelQuery { shared, tenant, label, .. } = *query;
+        let LabelQuery { shared, key: LabelKey { tenant, sources, label }, .. } = *query;
         let now = shared.clock.now_ms();
         let inactive = shared.inactive_clusters.borrow().clone();
         let inactive = inactive.filter(|_| label == CLUSTER_LABEL).unwrap_or_default();
-        let stale = inactive.stale.into_iter().filter(|(owner, _)| owner == tenant);
+        let stale = inactive.stale.into_iter().filter(|(owner, _)| sources.contains(owner));
         let stale: BTreeSet<String> = stale.map(|(_, cluster)| cluster).collect();
         self.kept.clone_from(&stale);
         self.restore(query);
@@ -109,7 +133,9 @@ impl LabelValues {
         checks.retain(|value, _| values.contains(value));
         let mut due = Vec::new();
         for value in values {
-            let forgotten_ms = inactive.forgotten.get(&(tenant.clone(), value.clone())).copied();
+            let forgotten =
+                |source: &TenantId| inactive.forgotten.get(&(source.clone(), value.clone()));
+            let forgotten_ms = sources.iter().filter_map(forgotten).max().copied();
             if checks.get(&value).is_none_or(|check| check.is_due(forgotten_ms, now)) {
                 due.push((value, forgotten_ms));
             }
@@ -152,14 +178,19 @@ impl LabelQuery<'_> {
     fn previous_values(&self) -> Vec<String> {
         let ids = self.shared.checkpoints.ids();
         let keys = ids.iter().filter_map(|id| GroupKey::from_id(id));
-        let values = keys.filter(|key| key.tenant == *self.tenant).filter_map(|key| key.each);
-        values.filter(|each| each.label == self.label).map(|each| each.value).collect()
+        let is_own = |key: &GroupKey| {
+            key.tenant == self.key.tenant
+                && !self.other_groups.contains(&(key.file.as_str(), key.name.as_str()))
+        };
+        let values = keys.filter(is_own).filter_map(|key| key.each);
+        values.filter(|each| each.label == self.key.label).map(|each| each.value).collect()
     }
 
     /// Returns whether the series of a cluster arrive in requests of their own.
     fn is_independent(&self, cluster: &str) -> bool {
         let all = self.shared.progress.borrow().clone().unwrap_or_default();
-        all.get(self.tenant).is_some_and(|progress| progress.independent.contains(cluster))
+        let mut progress = self.key.sources.iter().filter_map(|source| all.get(source));
+        progress.any(|progress| progress.independent.contains(cluster))
     }
 
     /// Returns the values of the label in all recent series, including rule output. Also returns
@@ -171,10 +202,10 @@ impl LabelQuery<'_> {
     ) -> Result<(BTreeSet<String>, bool), Error> {
         let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
         let query = SeriesQuery { range, ..SeriesQuery::default() };
-        let querier = builtin_querier(&self.shared.storage.querier);
-        let response = querier.label_values(self.tenant.clone(), self.label.to_owned(), query);
+        let SourceReader { querier, tenant } = self.key.reader(&self.shared.storage)?;
+        let response = querier.label_values(tenant, self.key.label.clone(), query);
         let mut batches = response.await?.value;
-        let limit = (self.shared.limits)(self.tenant).max_for_each_values();
+        let limit = (self.shared.limits)(&self.key.tenant).max_for_each_values();
         let (mut values, mut new, mut count) = (BTreeSet::new(), Vec::new(), 0);
         while let Some(batch) = batches.next().await {
             for value in batch?.0 {
@@ -200,35 +231,36 @@ impl LabelQuery<'_> {
         forgotten_ms: Option<i64>,
         now: i64,
     ) -> Result<Option<LabelOrigin>, Error> {
-        let querier = &*builtin_querier(&self.shared.storage.querier);
+        let reader = self.key.reader(&self.shared.storage)?;
         let is_input = self.input_matcher()?;
         let range_ms = forgotten_ms.map_or(LOOKBACK_MS, |at| (now - at).clamp(1, LOOKBACK_MS));
-        if !self.has_samples(querier, (value, &is_input), range_ms, now).await? {
+        if !self.has_samples(&reader, (value, &is_input), range_ms, now).await? {
             return Ok(None);
         }
         let range = TimeRange { start: now - LOOKBACK_MS, end: now };
-        label_origin(querier, self.tenant, (self.label, value), &[is_input], range).await
+        label_origin(&*reader.querier, &reader.tenant, (&self.key.label, value), &[is_input], range)
+            .await
     }
 
     /// Returns whether a value has input samples in the last `range_ms`. Series lists match time
     /// ranges only approximately, so this check reads samples, the cheapest selection first.
     async fn has_samples(
         &self,
-        querier: &dyn Querier,
+        SourceReader { querier, tenant }: &SourceReader,
         (value, is_input): (&str, &Matcher),
         range_ms: i64,
         now: i64,
     ) -> Result<bool, Error> {
         let (has_value, is_up) =
-            (Matcher::equal(self.label, value), Matcher::equal(METRIC_NAME, "up"));
+            (Matcher::equal(&self.key.label, value), Matcher::equal(METRIC_NAME, "up"));
         let recent_ms = range_ms.min(RECENT_MS);
         for (name, range_ms) in [(&is_up, range_ms), (is_input, recent_ms), (is_input, range_ms)] {
             let expr =
                 format!("group(last_over_time({{{has_value},{is_input},{name}}}[{range_ms}ms]))");
-            let mut query = internal_query(querier, self.tenant, &expr, now, true)?;
+            let mut query = internal_query(&**querier, tenant, &expr, now, true)?;
             // The tenant's read limits must not remove its groups.
             (query.query.limits.series, query.query.limits.samples) = (0, 0);
-            let result = querier.instant(self.tenant.clone(), query).await?.value;
+            let result = querier.instant(tenant.clone(), query).await?.value;
             if !matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
                 return Ok(true);
             }

@@ -28,6 +28,7 @@ mod schedule;
 mod service;
 #[cfg(test)]
 mod simulation;
+mod source_access;
 mod state;
 mod storage;
 mod supervisor;
@@ -41,4 +42,5 @@ pub use limits::{RuleLimits, RuleLimitsFn};
 pub use listing::BuiltinGroup;
 pub use ruler::{Deps, Ruler, StartError, start};
 pub use rules::MetadataFeatures;
+pub use source_access::SourceGrantsFn;
 pub use state::state_objects;

@@ -4,13 +4,14 @@
 //! running. Its state is kept until its series and alerts have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use varve_model::{LabelSet, Labels, TenantId};
 
 use crate::Ruler;
 use crate::discovery::Groups;
 use crate::for_each::CLUSTER_LABEL;
-use crate::rules::GroupKey;
+use crate::rules::{GroupKey, Sources};
 use crate::state;
 
 /// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
@@ -24,6 +25,8 @@ pub(crate) struct DeletedGroup {
     /// The time at which this node noticed the deletion.
     since_ms: i64,
     has_ended_series: bool,
+    /// The tenants that the group has read, if its definition is known.
+    sources: Option<Sources>,
 }
 
 impl Ruler {
@@ -40,13 +43,15 @@ impl Ruler {
     ) {
         let (shared, now) = (&self.shared, self.shared.clock.now_ms());
         let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
-        let disappeared = previous.keys().filter(|key| !groups.contains_key(key));
-        let mut ids: BTreeSet<String> = disappeared.map(GroupKey::id).collect();
-        if is_complete {
-            ids.extend(shared.saved_ids(&existing));
+        let mut add = |id, sources| {
+            let group = DeletedGroup { since_ms: now, has_ended_series: false, sources };
+            deleted.entry(id).or_insert(group);
+        };
+        for (key, group) in previous.iter().filter(|(key, _)| !groups.contains_key(key)) {
+            add(key.id(), Some(Sources::clone(&group.sources)));
         }
-        for id in ids {
-            deleted.entry(id).or_insert(DeletedGroup { since_ms: now, has_ended_series: false });
+        if is_complete {
+            shared.saved_ids(&existing).into_iter().for_each(|id| add(id, None));
         }
         let Some(rulers) = shared.store.rulers().filter(|rulers| rulers.is_current) else { return };
         deleted.retain(|id, _| !existing.contains(id) && rulers.members.owns(id));
@@ -60,7 +65,8 @@ impl Ruler {
             if !shared.tenants.deleted.is_purged(&key.tenant) {
                 // A `for_each` value may return with a backlog. Clusters are kept without samples.
                 let may_return = key.each.as_ref().is_some_and(|each| each.label != CLUSTER_LABEL);
-                if may_return && shared.is_recovering(&key.tenant) {
+                let sources = group.sources.as_deref().unwrap_or(slice::from_ref(&key.tenant));
+                if may_return && sources.iter().any(|source| shared.is_recovering(source)) {
                     group.since_ms = now;
                     continue;
                 }

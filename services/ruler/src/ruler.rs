@@ -28,10 +28,11 @@ use crate::kubernetes::{self, Selection};
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
 use crate::rules::{GroupKey, Kind, MetadataFeatures};
+use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
 use crate::uploaded::Uploaded;
-use crate::{Backfiller, BuiltinGroup, Config, RuleLimitsFn};
+use crate::{Backfiller, BuiltinGroup, Config, RuleLimitsFn, SourceGrantsFn};
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
@@ -74,6 +75,8 @@ pub struct Deps {
     pub tenants: Arc<TenantRegistry>,
     /// The limits on the rules and alerts of each tenant.
     pub limits: RuleLimitsFn,
+    /// The other tenants that the rules of each tenant may read.
+    pub source_grants: SourceGrantsFn,
     /// The group of built-in alerts.
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
@@ -130,8 +133,9 @@ pub struct Ruler {
 /// Fails if a setting is invalid or the metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
     let querier = deps.querier.for_caller(Caller { is_rule: true, ..Caller::default() });
+    let access = SourceAccess { grants: deps.source_grants, tenants: Arc::clone(&deps.tenants) };
     let shared = Arc::new(Shared {
-        storage: Storage { querier: querier.unwrap_or(deps.querier), writer: deps.writer },
+        storage: Storage { querier: querier.unwrap_or(deps.querier), writer: deps.writer, access },
         bucket: deps.bucket.clone(),
         store: Arc::clone(&deps.store),
         checkpoints: Checkpoints::new(),

@@ -211,6 +211,7 @@ impl Rules for Ruler {
         let name = config.name.clone();
         let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
         let exclusive = self.upload_lock(&tenant).lock_owned().await;
+        self.shared.storage.access.check_group(&tenant, &config).map_err(Error::invalid)?;
         self.check_not_configured(&key).await?;
         self.check_upload_limits(&key, &config).await?;
         self.check_compiles(key, &config, memory).await?;

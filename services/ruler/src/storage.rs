@@ -1,5 +1,6 @@
 //! The queries and writes of rule evaluation.
 
+use std::slice;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt};
@@ -13,12 +14,21 @@ use varve_service::{
 };
 
 use crate::rules::{ForEachValue, Strategy};
+use crate::source_access::SourceAccess;
 
 /// The in-process querier and distributor.
 #[derive(Clone)]
 pub(crate) struct Storage {
     pub(crate) querier: Arc<dyn Querier>,
     pub(crate) writer: Arc<dyn Writer>,
+    pub(crate) access: SourceAccess,
+}
+
+/// A querier that reads the source tenants of a group.
+pub(crate) struct SourceReader {
+    pub(crate) querier: Arc<dyn Querier>,
+    /// The `tenant` argument for the methods of `querier`.
+    pub(crate) tenant: TenantId,
 }
 
 /// The result of a rule's query.
@@ -36,16 +46,39 @@ pub(crate) struct RangeResult {
     pub(crate) memory: Option<Arc<Reservation>>,
 }
 
-/// The tenant and options with which a group's expressions are evaluated.
+/// The tenants and options with which a group's expressions are evaluated.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
+    /// The tenant that owns the group.
     pub(crate) tenant: &'a TenantId,
+    /// The tenants that are read.
+    pub(crate) sources: &'a [TenantId],
     pub(crate) strategy: Strategy,
     /// A label that is added to all results.
     pub(crate) each: Option<&'a ForEachValue>,
 }
 
 impl Scope<'_> {
+    /// Returns the scope in which the group's stored results are read.
+    pub(crate) fn for_results(self) -> Self {
+        Self { sources: slice::from_ref(self.tenant), ..self }
+    }
+
+    fn is_own_tenant(self) -> bool {
+        self.sources == slice::from_ref(self.tenant)
+    }
+
+    /// Builds the instant query for an expression, with the limits that `querier` applies to `tenant`.
+    fn query(
+        self,
+        querier: &dyn Querier,
+        tenant: &TenantId,
+        text: &str,
+        at_ms: i64,
+    ) -> Result<InstantQuery, Error> {
+        internal_query(querier, tenant, text, at_ms, self.strategy == Strategy::Warn)
+    }
+
     /// Fails if a query result is incomplete and the strategy is `abort`.
     fn check_complete(self, response: &QueryResponse<QueryValue>) -> Result<(), Error> {
         let coverage = response.coverage.as_deref().unwrap_or_default();
@@ -91,19 +124,49 @@ impl Storage {
         self.querier.parse_options()
     }
 
+    /// Returns a querier that reads `sources` on behalf of the rules of `owner`. As in other queries,
+    /// series get the tenant label only if there are several sources.
+    ///
+    /// # Errors
+    /// Fails if `owner` may not read one of the sources. The error is not retryable.
+    pub(crate) fn reader(
+        &self,
+        owner: &TenantId,
+        sources: &[TenantId],
+        caller: Caller,
+    ) -> Result<SourceReader, Error> {
+        self.access.check(owner, sources).map_err(Error::execution)?;
+        let querier = self.querier.for_caller(Caller { owner: Some(owner.clone()), ..caller });
+        let mut querier = querier.unwrap_or_else(|| Arc::clone(&self.querier));
+        if sources.len() > 1 {
+            let unsupported = || Error::execution("the querier cannot read several tenants");
+            querier = querier.for_tenants(sources.to_vec()).ok_or_else(unsupported)?;
+        }
+        Ok(SourceReader { querier, tenant: sources[0].clone() })
+    }
+
     /// Evaluates an expression at `at_ms`.
     ///
     /// # Errors
-    /// Fails if the query fails, the result is neither a vector nor a scalar, or the result is
-    /// incomplete and the strategy is `abort`.
+    /// Fails if a source tenant may not be read, the query fails, the result is neither a vector nor a
+    /// scalar, or the result is incomplete and the strategy is `abort`.
     pub(crate) async fn query(
         &self,
         scope: Scope<'_>,
         text: &str,
         at_ms: i64,
     ) -> Result<RuleResult, Error> {
-        let query = self.build_query(scope, text, at_ms)?;
-        scope.result(self.querier.instant(scope.tenant.clone(), query).await?)
+        let SourceReader { querier, tenant } = match scope.is_own_tenant() {
+            true => {
+                SourceReader { querier: Arc::clone(&self.querier), tenant: scope.tenant.clone() }
+            }
+            false => {
+                let caller = Caller { is_rule: true, ..Caller::default() };
+                self.reader(scope.tenant, scope.sources, caller)?
+            }
+        };
+        let query = scope.query(&*querier, &tenant, text, at_ms)?;
+        scope.result(querier.instant(tenant, query).await?)
     }
 
     /// Evaluates an expression every `step` milliseconds from `start` to `end`, inclusive. The result
@@ -118,11 +181,11 @@ impl Storage {
         (start, end): (i64, i64),
         step: i64,
     ) -> Result<RangeResult, Error> {
-        let query =
-            RangeQuery { query: self.build_query(scope, text, end)?.query, start, end, step };
-        let uncached = self.querier.for_caller(Caller { no_store: true, ..Caller::default() });
-        let querier = uncached.as_ref().unwrap_or(&self.querier);
-        let response = querier.range(scope.tenant.clone(), query).await?;
+        let uncached = Caller { no_store: true, ..Caller::default() };
+        let SourceReader { querier, tenant } =
+            self.reader(scope.tenant, scope.sources, uncached)?;
+        let query = scope.query(&*querier, &tenant, text, end)?.query;
+        let response = querier.range(tenant, RangeQuery { query, start, end, step }).await?;
         scope.check_complete(&response)?;
         let QueryValue::Matrix(mut series) = response.value else {
             return Err(Error::execution("range query result is not a matrix"));
@@ -131,14 +194,19 @@ impl Storage {
         Ok(RangeResult { series, memory: response.reservation })
     }
 
-    /// Evaluates several expressions lazily, in order. Data that they share is read only once.
+    /// Evaluates several expressions lazily, in order. If they read only their own tenant, data that
+    /// they share is read only once.
     pub(crate) fn query_all<'a>(
         &'a self,
         scope: Scope<'a>,
         texts: impl Iterator<Item = &'a str>,
         at_ms: i64,
     ) -> BoxStream<'a, Result<RuleResult, Error>> {
-        let queries = texts.map(|text| self.build_query(scope, text, at_ms));
+        if !scope.is_own_tenant() {
+            let queries: Vec<_> = texts.map(|text| self.query(scope, text, at_ms)).collect();
+            return stream::iter(queries).buffered(1).boxed();
+        }
+        let queries = texts.map(|text| scope.query(&*self.querier, scope.tenant, text, at_ms));
         match queries.collect::<Result<Vec<_>, Error>>() {
             Ok(queries) => {
                 let responses = self.querier.instant_batch(scope.tenant, queries);
@@ -146,11 +214,6 @@ impl Storage {
             }
             Err(error) => stream::repeat_with(move || Err(error.clone())).boxed(),
         }
-    }
-
-    fn build_query(&self, scope: Scope<'_>, text: &str, time: i64) -> Result<InstantQuery, Error> {
-        let partial_response = scope.strategy == Strategy::Warn;
-        internal_query(&*self.querier, scope.tenant, text, time, partial_response)
     }
 
     /// Writes samples with the timestamp `at_ms`; see [`write_samples`].

@@ -81,7 +81,8 @@ impl Gateway {
             sum += estimate?;
         }
         let Estimate { series, samples, bytes } = sum;
-        Ok(v1::EstimateResponse { header: Some(Default::default()), series, samples, bytes })
+        let header = Some(Default::default());
+        Ok(v1::EstimateResponse { header, series, samples, bytes, times: None })
     }
 
     pub(crate) async fn run_label_names(

@@ -1,7 +1,7 @@
 //! Starts all programs of the fleet, connects them, and applies faults to them.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
@@ -44,6 +44,8 @@ impl Programs {
 pub(super) struct Environment {
     /// The start of the scenario, in milliseconds since the epoch.
     pub(super) origin_ms: i64,
+    /// The directory for logs and data.
+    pub(super) dir: PathBuf,
     /// The notifications that the Prometheus servers cause.
     pub(super) expected: Receiver,
     /// The notifications that Varve causes.
@@ -97,6 +99,7 @@ impl Environment {
         let nodes = Nodes::new(options, dir, network, &containers, &pod);
         let mut fleet = Self {
             origin_ms: 0,
+            dir: dir.to_owned(),
             expected,
             actual,
             overload: Overload::new(nodes.tenant_urls(overload::TENANT)),

@@ -14,13 +14,14 @@
 //! |---|---|
 //! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`], [`zones`] |
 //! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
-//! | The comparison | [`checks`], [`probe`], [`report`] |
+//! | The comparison | [`checks`], [`global_endpoint`], [`probe`], [`report`] |
 //!
 //! docs/development/fleet-test.md describes how to run the test.
 
 mod chart;
 mod checks;
 mod environment;
+mod global_endpoint;
 mod incidents;
 mod link;
 mod nodes;
@@ -64,7 +65,9 @@ fn fleet_agrees_with_prometheus_through_faults() {
     if options.is_control_run {
         schedule.faults.clear();
     }
-    with_fleet(&programs, &options, &schedule, incidents, run_until_clean);
+    with_fleet(&programs, &options, &schedule, incidents, |fleet, schedule| {
+        global_endpoint::query_during(&options.binary, fleet, schedule, run_until_clean)
+    });
 }
 
 /// Starts the fleet, calls `run`, and asserts that the report has no differences.
@@ -73,7 +76,7 @@ fn with_fleet(
     options: &Options,
     schedule: &Schedule,
     incidents: Vec<Incident>,
-    run: fn(&mut Environment, &Schedule) -> Report,
+    run: impl FnOnce(&mut Environment, &Schedule) -> Report,
 ) {
     let dir = tempfile::tempdir().expect("create a directory").keep();
     report(format!("logs are in {}", dir.display()));

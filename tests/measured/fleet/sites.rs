@@ -26,6 +26,6 @@ pub(super) const SINGLE_SERVERS: [&Site; 2] = [
     &Site { name: "ap-1", shards: 4, ..PLAIN },
 ];
 /// A site without incidents, whose sender is never cut off.
-const QUIET: &Site = &Site { name: "lab-1", tenant: QUIET_TENANT, ..PLAIN };
+pub(super) const QUIET: &Site = &Site { name: "lab-1", tenant: QUIET_TENANT, ..PLAIN };
 
 pub(super) const SITES: [&Site; 4] = [HA_PAIR, SINGLE_SERVERS[0], SINGLE_SERVERS[1], QUIET];

@@ -25,6 +25,9 @@ const SLICES: u64 = 4000;
 /// The number of scrapes per request. A series does not change its sample type within a request.
 const SCRAPES_PER_REQUEST: usize = 8;
 
+/// The values of the source label in distributed data.
+pub const SOURCES: [&str; 3] = ["0", "1", "2"];
+
 /// A generated sample.
 #[derive(Clone, Debug)]
 pub struct Sample {
@@ -56,6 +59,8 @@ pub struct Data {
     pub end: i64,
     /// Whether most queries are aligned to rollup windows.
     pub(super) aligns_queries: bool,
+    /// The label that identifies the cluster or tenant of each series, if the data is distributed.
+    pub(super) source_label: Option<&'static str>,
     step: i64,
     lines: Vec<GeneratedSeries>,
 }
@@ -87,7 +92,8 @@ impl Data {
         generator.info_metrics();
         let mut lines = generator.lines;
         lines.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Self { start, end: start + count * step, aligns_queries: false, step, lines }
+        let end = start + count * step;
+        Self { start, end, aligns_queries: false, source_label: None, step, lines }
     }
 
     /// Returns a copy with the series shuffled and every float changed by at most one unit in the
@@ -118,6 +124,46 @@ impl Data {
         perturbed
     }
 
+    /// Assigns every series to one of the [`SOURCES`], by renaming the label `a` to `source_label`.
+    /// Queries over the result use that label often.
+    #[must_use]
+    pub fn distributed(mut self, source_label: &'static str) -> Self {
+        for line in &mut self.lines {
+            let mut labels = line.labels.builder();
+            let source = match (line.labels.get("a"), line.labels.get("instance")) {
+                // An info metric is in another source than the series of its instance.
+                ("", "0") => "1",
+                ("", _) => "2",
+                ("3", _) => {
+                    labels.set("b", "y");
+                    "2"
+                }
+                (source, _) => source,
+            };
+            line.labels = labels.remove("a").set(source_label, source).build();
+        }
+        self.lines.sort_by(|a, b| a.labels.cmp(&b.labels));
+        Self { source_label: Some(source_label), ..self }
+    }
+
+    /// Returns the samples for whose labels and timestamp `keep` returns true.
+    pub fn filtered(&self, keep: impl Fn(&Labels, i64) -> bool) -> Self {
+        let mut subset = self.clone();
+        for GeneratedSeries { labels, samples } in &mut subset.lines {
+            samples.retain(|sample| keep(labels, sample.time));
+        }
+        subset
+    }
+
+    /// Adds `offset_ms` to the timestamp of every sample.
+    #[must_use]
+    pub fn shifted(mut self, offset_ms: i64) -> Self {
+        for sample in self.lines.iter_mut().flat_map(|line| &mut line.samples) {
+            sample.time += offset_ms;
+        }
+        Self { start: self.start + offset_ms, end: self.end + offset_ms, ..self }
+    }
+
     /// Keeps only the series that have the label `name`.
     #[must_use]
     pub fn with_label(mut self, name: &str) -> Self {
@@ -146,10 +192,15 @@ impl Data {
             series.floats.push(self.start - CREATION_OFFSET_MS, stale_nan(), 0);
             creation.push(&series, &[], None);
         }
+        std::iter::once(compress(&creation.finish())).chain(self.sample_requests()).collect()
+    }
+
+    /// Like [`Self::requests`], for series that already exist.
+    pub fn sample_requests(&self) -> Vec<Vec<u8>> {
         let span = SCRAPES_PER_REQUEST as i64 * self.step;
-        let rest = (0..=(self.end - self.start) / span)
-            .map(|i| self.request(self.start + i * span, self.start + (i + 1) * span));
-        std::iter::once(compress(&creation.finish())).chain(rest.flatten()).collect()
+        (0..=(self.end - self.start) / span)
+            .filter_map(|i| self.request(self.start + i * span, self.start + (i + 1) * span))
+            .collect()
     }
 
     fn request(&self, from: i64, to: i64) -> Option<Vec<u8>> {

@@ -17,7 +17,7 @@ use super::coverage::Coverage;
 use super::data::Data;
 use super::perturb::{per_sample_variants, scaled_variants};
 use super::query::{Query, subexpressions};
-use super::servers::{Targets, client};
+use super::servers::{Targets, tenant_client};
 use crate::client::Client;
 use crate::http::Response;
 
@@ -46,6 +46,10 @@ pub struct Report {
     pub ties: u64,
     /// The number of results that were not compared, because they report an approximation.
     pub approximated: u64,
+    /// The number of results that came partly or entirely from Varve's results cache.
+    pub cached: u64,
+    /// The number of results that Varve computed with shards.
+    pub sharded: u64,
     /// The PromQL features that the queries used.
     pub coverage: Coverage,
     /// The queries whose results differed.
@@ -78,6 +82,8 @@ impl Report {
         self.within_spread += other.within_spread;
         self.ties += other.ties;
         self.approximated += other.approximated;
+        self.cached += other.cached;
+        self.sharded += other.sharded;
         self.coverage.merge(&other.coverage);
         self.findings.extend(other.findings);
     }
@@ -86,13 +92,15 @@ impl Report {
     pub fn summary(&self) -> String {
         format!(
             "{} queries, {:.1} % with data, {} rejected by both, {} within the oracle's spread, \
-             {} ties, {} approximated, {} differ",
+             {} ties, {} approximated, {} cached, {} sharded, {} differ",
             self.queries,
             self.with_data as f64 * 100.0 / self.queries.max(1) as f64,
             self.refused,
             self.within_spread,
             self.ties,
             self.approximated,
+            self.cached,
+            self.sharded,
             self.findings.len()
         )
     }
@@ -134,20 +142,29 @@ impl Round {
 
 /// Runs the queries of a round and compares the responses. Both servers must already store `data`.
 pub fn run(targets: &Targets<'_>, data: &Data, round: &Round) -> Report {
+    run_queries(targets, round, |number| round.query(data, number))
+}
+
+/// Like [`run`], with a function that returns the query for each number of the round.
+pub fn run_queries(
+    targets: &Targets<'_>,
+    round: &Round,
+    query: impl Fn(u64) -> Query + Sync,
+) -> Report {
     let Round { numbers, options, threads, .. } = round;
     let next = AtomicU64::new(numbers.start);
     let total = Mutex::new(Report::default());
     std::thread::scope(|scope| {
         for _ in 0..*threads {
             scope.spawn(|| {
-                let checker = Checker { targets, client: client(), options };
+                let checker = Checker { targets, client: tenant_client(&targets.tenant), options };
                 let mut report = Report::default();
                 loop {
                     let number = next.fetch_add(1, Relaxed);
                     if number >= numbers.end {
                         break;
                     }
-                    checker.check(round, number, round.query(data, number), &mut report);
+                    checker.check(round, number, query(number), &mut report);
                 }
                 total.lock().unwrap_or_else(std::sync::PoisonError::into_inner).merge(report);
             });
@@ -244,6 +261,9 @@ impl Checker<'_> {
         let has_data = has_data(&oracle);
         report.queries += 1;
         report.with_data += u64::from(has_data);
+        let coverage = ours.coverage();
+        report.cached += u64::from(coverage["cached_steps"].as_u64() > Some(0));
+        report.sharded += u64::from(coverage["shards"].as_u64() > Some(0));
         if let Ok(expr) = parse_expr(&query.text, self.options) {
             report.coverage.add(&expr, has_data);
         }

@@ -16,6 +16,7 @@ use crate::varve::Varve;
 
 /// The number of perturbed oracles.
 const PERTURBED_ORACLES: u64 = 5;
+const DEFAULT_TENANT: &str = "anonymous";
 
 /// The endpoints of a server that accepts samples and serves queries.
 #[derive(Clone, Debug)]
@@ -49,7 +50,12 @@ impl Server {
 
 /// Returns a client for the `anonymous` tenant that reuses connections.
 pub fn client() -> Client {
-    Client::new("anonymous", Duration::from_secs(120))
+    tenant_client(DEFAULT_TENANT)
+}
+
+/// Returns a client for `tenant` that reuses connections.
+pub fn tenant_client(tenant: &str) -> Client {
+    Client::new(tenant, Duration::from_secs(120))
 }
 
 /// The two servers to compare, and perturbed oracles that are started on first use.
@@ -61,6 +67,8 @@ pub struct Targets<'a> {
     /// Whether the server under test may approximate results, because raw samples have expired.
     /// Results that report an approximation are then not compared.
     pub allows_approximations: bool,
+    /// The `X-Scope-OrgID` header of the queries.
+    pub tenant: String,
     perturbed_urls: OnceLock<Vec<String>>,
     start_perturbed: Box<dyn Fn() -> Vec<String> + Sync + 'a>,
 }
@@ -79,6 +87,7 @@ impl<'a> Targets<'a> {
             ours,
             oracle,
             allows_approximations: false,
+            tenant: DEFAULT_TENANT.to_owned(),
             perturbed_urls: OnceLock::new(),
             start_perturbed: Box::new(start_perturbed),
         }

@@ -67,16 +67,12 @@ impl Backend for Http {
         let url = &self.query_urls[0];
         let response = match query.step_ms {
             0 => {
-                let params = [("query", query.text.as_str()), ("time", &start)];
+                let params = [("query", &*query.text), ("time", &start)];
                 self.client.get(&format!("{url}/api/v1/query"), &params)
             }
             _ => {
-                let params = [
-                    ("query", query.text.as_str()),
-                    ("start", &start),
-                    ("end", &end),
-                    ("step", &step),
-                ];
+                let params =
+                    [("query", &*query.text), ("start", &start), ("end", &end), ("step", &step)];
                 self.client.get(&format!("{url}/api/v1/query_range"), &params)
             }
         };

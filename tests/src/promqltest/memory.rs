@@ -122,7 +122,8 @@ impl Backend for Memory {
                 block_on(engine.run_sharded(query, source, sharder, budget, cancel))
             }
         };
-        let result = result.map(QueryResult::from).map_err(|e| e.to_string());
+        let result =
+            result.map(|output| QueryResult::of(output, &query.text)).map_err(|e| e.to_string());
         assert_eq!(
             self.store.budget.in_use(),
             0,

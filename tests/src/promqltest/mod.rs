@@ -8,6 +8,7 @@
 //! | `variations.rs` | Derives queries that must return the same result |
 //! | `check.rs` | Checks errors, warnings and infos |
 //! | `compare.rs` | Checks values |
+//! | `stages.rs` | Extracts the series and queries, for a comparison with the oracle |
 //!
 //! The [`memory`] backend runs the engine over in-memory series, [`services`] runs it over a head
 //! or shipped blocks, and [`http`] uses the Varve binary. The script semantics follow Prometheus'
@@ -16,6 +17,7 @@
 pub mod http;
 pub mod memory;
 pub mod services;
+pub mod stages;
 
 mod api_histogram;
 mod check;

@@ -42,10 +42,11 @@ pub enum Point {
     ApiHistogram(ApiHistogram),
 }
 
-impl From<QueryOutput> for QueryResult {
-    fn from(output: QueryOutput) -> Self {
-        let QueryOutput { value, warnings, infos, stats: _, plan: _ } = output;
-        Self { value: value.into(), warnings, infos }
+impl QueryResult {
+    /// Converts the engine's output for the query `text`.
+    pub fn of(output: QueryOutput, text: &str) -> Self {
+        let (warnings, infos) = (output.warnings(text), output.infos(text));
+        Self { value: output.value.into(), warnings, infos }
     }
 }
 

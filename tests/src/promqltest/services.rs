@@ -246,7 +246,8 @@ impl Backend for Services {
             self.runtime.block_on(self.heads.seal_all());
         }
         let result = self.query(&self.engine, self.tenant(), query);
-        let result = result.map(QueryResult::from).map_err(|e| e.to_string());
+        let result =
+            result.map(|output| QueryResult::of(output, &query.text)).map_err(|e| e.to_string());
         // Reads that a failed query started may finish slightly later.
         let deadline = Instant::now() + MEMORY_RELEASE_TIMEOUT;
         while self.reader.memory_used() > 0 {

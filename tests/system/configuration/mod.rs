@@ -20,7 +20,7 @@ use crate::BINARY;
 
 /// Runs `varve config check` on a file with the given content. Returns the effective configuration,
 /// or the error output.
-fn check(dir: &Path, yaml: &str, args: &[&str]) -> Result<String, String> {
+pub(crate) fn check(dir: &Path, yaml: &str, args: &[&str]) -> Result<String, String> {
     let output = run_check(dir, yaml, args, &[]);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

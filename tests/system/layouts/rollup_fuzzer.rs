@@ -37,7 +37,7 @@ fn unlimited_budget() -> Arc<Unlimited> {
 fn generate(runner: &mut TestRunner, number: u64) -> Case {
     let mut case = cases::case().new_tree(runner).expect("generate a case").current();
     let name = format!("m{number}_total");
-    case.query.text = case.query.text.replace("m_total", &name);
+    case.query.text = case.query.text.replace("m_total", &name).into();
     for series in &mut case.series {
         let labels =
             Labels::from_pairs([("__name__", name.as_str()), ("a", series.labels.get("a"))]);
@@ -97,7 +97,7 @@ fn rollup_results_match_raw_results_on_every_layout() {
             let query =
                 Query { start_timestamps: Some(case.start_timestamps), ..case.query.clone() };
             let stored = services.query(&engine, tenant.clone(), &query);
-            let mut infos = stored.iter().flat_map(|output| &output.infos);
+            let mut infos = stored.iter().flat_map(|output| output.infos(&query.text));
             if layout.raw_expiry && infos.any(|info| info.contains(APPROXIMATION_INFO)) {
                 continue;
             }

@@ -106,7 +106,7 @@ fn mimir_groups_keep_their_fields_and_label_text() {
 
     let large = format!("- &a {{record: r, expr: up, labels: {{a: {}}}}}\n", "x".repeat(1 << 16));
     for (body, expected_error) in [
-        (group.replace("team-a", "team-b"), "source_tenants contains"),
+        (group.replace("team-a", "team-b"), "rule_source_tenants of tenant team-a"),
         (format!("{group}\n---\nname: h"), "single YAML document"),
         (format!("name: g\nrules:\n{large}{}", "- *a\n".repeat(64)), "split the group"),
     ] {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::response::Response;
+use futures::TryStreamExt;
 use serde::Serialize;
-use varve_model::{Error, TenantId};
+use varve_model::TenantId;
 use varve_wire::v1;
 
 use super::rules::api_types::time;
@@ -14,8 +15,10 @@ use super::rules::visibility::HIDDEN;
 use crate::readable_values::ReadableSenders;
 use crate::request::form::Form;
 use crate::request::identity::AccessMatchers;
-use crate::request::tenant::Tenant;
+use crate::request::scope::RequestScope;
+use crate::request::tenant::{Tenant, Tenants};
 use crate::response::envelope::{ApiError, success_json};
+use crate::response::tenant_list::{ListBody, fetch_each};
 use crate::state::ProcessState;
 
 type Reply = Result<Response, ApiError>;
@@ -24,6 +27,9 @@ type Reply = Result<Response, ApiError>;
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Sender {
+    /// The sender's tenant, if the request lists several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
     cluster: String,
     prometheus: String,
     replica: String,
@@ -42,38 +48,53 @@ struct Sender {
     last_refusal: String,
 }
 
-pub(crate) async fn list(
-    State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
-    access: AccessMatchers,
-) -> Reply {
-    let now = state.clock.now_ms();
-    let senders = state.senders()?.senders(tenant.clone()).await?;
-    let senders = visible_senders(&state, &tenant, &access, senders).await?;
-    let statuses = senders.into_iter().map(|sender| Sender {
-        cluster: sender.cluster,
-        prometheus: sender.prometheus,
-        replica: sender.replica,
-        down: sender.down,
-        newest_sample: time(sender.newest_ms),
-        lag: (now - sender.newest_ms) as f64 / 1_000.0,
-        last_write: time(sender.seen_ms),
-        samples_per_second: sender.rate,
-        rate_history: sender.rate_history,
-        samples: sender.samples,
-        refused: sender.refused.into_iter().collect(),
-        last_refusal: sender.last_refusal,
-    });
-    Ok(success_json(&statuses.collect::<Vec<_>>()))
+impl Sender {
+    fn new(sender: v1::Sender, tenant: Option<String>, now_ms: i64) -> Self {
+        Self {
+            tenant,
+            cluster: sender.cluster,
+            prometheus: sender.prometheus,
+            replica: sender.replica,
+            down: sender.down,
+            newest_sample: time(sender.newest_ms),
+            lag: (now_ms - sender.newest_ms) as f64 / 1_000.0,
+            last_write: time(sender.seen_ms),
+            samples_per_second: sender.rate,
+            rate_history: sender.rate_history,
+            samples: sender.samples,
+            refused: sender.refused.into_iter().collect(),
+            last_refusal: sender.last_refusal,
+        }
+    }
 }
 
-/// Returns the senders that the user may see, without label values of hidden series.
+pub(crate) async fn list(
+    State(state): State<Arc<ProcessState>>,
+    Extension(scope): Extension<Arc<RequestScope>>,
+    tenants: Tenants,
+    access: AccessMatchers,
+) -> Reply {
+    let (state, access, now) = (&state, &access, state.clock.now_ms());
+    let mut body = ListBody::new("", &tenants, &scope);
+    let mut lists = fetch_each(&tenants.0, |tenant| async move {
+        Ok((visible_senders(state, &tenant, access).await?, tenant))
+    });
+    while let Some((senders, tenant)) = lists.try_next().await? {
+        for sender in senders {
+            let tenant = tenants.has_several().then(|| tenant.to_string());
+            body.push(&Sender::new(sender, tenant, now))?;
+        }
+    }
+    Ok(body.finish(""))
+}
+
+/// Returns the tenant's senders that the user may see, without label values of hidden series.
 async fn visible_senders(
     state: &ProcessState,
     tenant: &TenantId,
     access: &AccessMatchers,
-    mut senders: Vec<v1::Sender>,
-) -> Result<Vec<v1::Sender>, Error> {
+) -> Result<Vec<v1::Sender>, ApiError> {
+    let mut senders = state.senders()?.senders(tenant.clone()).await?;
     if access.is_unrestricted() {
         return Ok(senders);
     }

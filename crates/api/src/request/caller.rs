@@ -26,6 +26,7 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Mat
         access_matchers,
         is_builtin: false,
         is_rule: false,
+        owner: None,
     }
 }
 

@@ -6,12 +6,14 @@
 //! `server.tenant_from_basic_auth` is enabled, the basic auth user name is the tenant. The default
 //! is `anonymous`.
 //!
-//! As in Mimir, queries can list several tenants in the header: `a|b`.
+//! As in Mimir, queries can list several tenants in the header: `a|b`. So can the requests for rules,
+//! alerts and senders.
 //!
 //! If authentication is enabled, the user must have access to the tenant. If it is disabled, Varve
 //! assumes that a proxy has checked the credentials, and ignores the password.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, RawPathParams};
@@ -25,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use varve_auth::Right;
 use varve_model::TenantId;
 use varve_runtime::trace::Span;
-use varve_service::TenantRegistry;
+use varve_service::{MAX_TENANTS_PER_QUERY, TenantRegistry};
 
 use crate::permission::Permission;
 use crate::request::audit_record::AuditRecord;
@@ -84,9 +86,6 @@ impl TenantSources {
     }
 }
 
-/// Maximum number of tenants in a list. A query opens a session for each of them.
-const MAX_LISTED_TENANTS: usize = 1000;
-
 /// Request extension with the first tenant of an authorized tenant list.
 #[derive(Clone, Debug)]
 struct FirstListedTenant(TenantId);
@@ -141,6 +140,38 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
     }
 }
 
+/// Extractor for routes that accept several tenants. The tenants are authorized, sorted and
+/// distinct, and there is at least one.
+#[derive(Clone, Debug)]
+pub(crate) struct Tenants(pub(crate) Vec<TenantId>);
+
+impl Tenants {
+    pub(crate) fn has_several(&self) -> bool {
+        self.0.len() > 1
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Tenants {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let listed = take_tenant_list(parts).await?;
+        let Tenant(first) = Tenant::from_request_parts(parts, state).await?;
+        Ok(Self(listed.unwrap_or_else(|| vec![first])))
+    }
+}
+
+/// Extractor that reports whether the tenant header is a list. It does not validate the list.
+pub(crate) struct HasTenantList(pub(crate) bool);
+
+impl<S: Send + Sync> FromRequestParts<S> for HasTenantList {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(requested(parts).await.ok().flatten().is_some_and(|named| named.is_list())))
+    }
+}
+
 /// Extractor for routes that apply to all tenants if the request specifies none.
 #[derive(Clone, Debug)]
 pub(crate) struct OptionalTenant(pub(crate) Option<TenantId>);
@@ -152,7 +183,7 @@ impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
         if let Some(FirstListedTenant(tenant)) = parts.extensions.get() {
             return Ok(Self(Some(tenant.clone())));
         }
-        let named = requested(parts).await?.map(|named| named.parse(&named.text)).transpose()?;
+        let named = requested(parts).await?.map(|named| named.single()).transpose()?;
         named.iter().for_each(|tenant| AuditRecord::set_tenant(&parts.extensions, tenant));
         let tenant = match identity(parts) {
             Some(caller) => caller.tenant(named)?,
@@ -168,7 +199,7 @@ impl<S: Send + Sync> FromRequestParts<S> for OptionalTenant {
 /// Records the tenant that a request specifies for the audit log, without authorizing it.
 pub(crate) async fn record_requested_tenant(parts: &mut Parts) {
     let named = requested(parts).await.ok().flatten();
-    if let Some(tenant) = named.and_then(|named| named.parse(&named.text).ok()) {
+    if let Some(tenant) = named.and_then(|named| named.single().ok()) {
         AuditRecord::set_tenant(&parts.extensions, &tenant);
     }
 }
@@ -183,6 +214,22 @@ struct RequestedTenant {
 }
 
 impl RequestedTenant {
+    fn is_list(&self) -> bool {
+        self.allows_list && self.text.contains('|')
+    }
+
+    /// Parses the text for a route that does not accept a list.
+    fn single(&self) -> Result<TenantId, ApiError> {
+        if self.is_list() {
+            return Err(ApiError::bad_data(format!(
+                "this endpoint supports only one tenant, but {} lists several; send one request \
+                 for each tenant",
+                self.source
+            )));
+        }
+        self.parse(&self.text)
+    }
+
     fn parse(&self, id: &str) -> Result<TenantId, ApiError> {
         TenantId::new(id)
             .map_err(|e| ApiError::bad_data(format!("invalid tenant in {}: {e}", self.source)))
@@ -233,11 +280,11 @@ async fn requested(parts: &mut Parts) -> Result<Option<RequestedTenant>, ApiErro
 pub(crate) async fn take_tenant_list(parts: &mut Parts) -> Result<Option<Vec<TenantId>>, ApiError> {
     // The `Tenant` extractor reports these errors, after the handler has validated its path.
     let named = requested(parts).await.ok().flatten();
-    let Some(named) = named.filter(|named| named.allows_list && named.text.contains('|')) else {
+    let Some(named) = named.filter(RequestedTenant::is_list) else {
         return Ok(None);
     };
-    if named.text.split('|').nth(MAX_LISTED_TENANTS).is_some() {
-        let message = format!("{} lists more than {MAX_LISTED_TENANTS} tenants", named.source);
+    if named.text.split('|').nth(MAX_TENANTS_PER_QUERY).is_some() {
+        let message = format!("{} lists more than {MAX_TENANTS_PER_QUERY} tenants", named.source);
         return Err(ApiError::bad_data(message));
     }
     let tenants: BTreeSet<_> =

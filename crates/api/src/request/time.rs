@@ -1,6 +1,6 @@
 //! Parsing and formatting of times and durations in parameters, compatible with Prometheus.
 
-use varve_model::date::days_since_epoch;
+use varve_model::date::parse_rfc3339;
 use varve_promql::parse::{parse_duration, quote};
 
 /// Prometheus' minimum and maximum time, as formatted text and in milliseconds.
@@ -28,7 +28,7 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
             return Ok(ms);
         }
     }
-    rfc3339(text).ok_or_else(|| format!("cannot parse {} to a valid timestamp", quote(text)))
+    parse_rfc3339(text).ok_or_else(|| format!("cannot parse {} to a valid timestamp", quote(text)))
 }
 
 /// Parses seconds or a Prometheus duration such as `5m` into nanoseconds.
@@ -75,56 +75,6 @@ pub(crate) fn format_go_duration(ns: i64) -> String {
 
 fn float(text: &str) -> Option<f64> {
     text.parse().ok()
-}
-
-/// Parses a time such as `2006-01-02T15:04:05.999Z` or `2006-01-02T15:04:05+07:00`. The fraction is
-/// truncated to milliseconds.
-fn rfc3339(text: &str) -> Option<i64> {
-    let bytes = text.as_bytes();
-    let number = |range: std::ops::Range<usize>| {
-        let digits = bytes.get(range)?;
-        digits
-            .iter()
-            .all(u8::is_ascii_digit)
-            .then(|| digits.iter().fold(0_i64, |n, d| n * 10 + i64::from(d - b'0')))
-    };
-    let is = |at: usize, c: u8| bytes.get(at) == Some(&c);
-    let shape = is(4, b'-') && is(7, b'-') && is(10, b'T') && is(13, b':') && is(16, b':');
-    if !shape {
-        return None;
-    }
-    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
-    let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
-    let mut at = 19;
-    let mut ms = 0;
-    if is(at, b'.') || is(at, b',') {
-        let digits = bytes[at + 1..].iter().take_while(|b| b.is_ascii_digit()).count();
-        if digits == 0 {
-            return None;
-        }
-        for i in 0..3 {
-            let digit = if i < digits { i64::from(bytes[at + 1 + i] - b'0') } else { 0 };
-            ms = ms * 10 + digit;
-        }
-        at += 1 + digits;
-    }
-    let offset = match bytes.get(at)? {
-        b'Z' if bytes.len() == at + 1 => 0,
-        sign @ (b'+' | b'-') if bytes.len() == at + 6 && is(at + 3, b':') => {
-            let (hours, minutes) = (number(at + 1..at + 3)?, number(at + 4..at + 6)?);
-            if hours > 24 || minutes > 59 {
-                return None;
-            }
-            let seconds = (hours * 60 + minutes) * 60;
-            if *sign == b'-' { -seconds } else { seconds }
-        }
-        _ => return None,
-    };
-    if hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let days = days_since_epoch(year, month, day)?;
-    Some((days * 86400 + hour * 3600 + minute * 60 + second - offset) * 1000 + ms)
 }
 
 #[cfg(test)]

@@ -8,3 +8,4 @@ pub(crate) mod list;
 pub(crate) mod offload;
 pub(crate) mod send_buffer;
 pub(crate) mod streaming;
+pub(crate) mod tenant_list;

@@ -225,6 +225,7 @@ fn plan(text: &str) -> PlanNode {
         seconds: 0.25,
     };
     PlanNode {
+        members: Vec::new(),
         operator: "select",
         span: ast::Span { start: 0, end: 2 },
         text: text.to_owned(),

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use varve_model::{Exemplar, Labels, Matcher, Metadata, MetricType, TenantId, TimeRange};
+use varve_model::{Exemplar, Labels, Matcher, Metadata, MetricType, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 
 use super::HttpClient;
-use crate::client::Failure;
+use crate::Origin;
+use crate::client::{Failure, ListResponse};
 use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
 use crate::unlimited::UnlimitedBudget;
@@ -49,38 +50,40 @@ fn labels(json: JsonLabels) -> Labels {
 impl HttpClient {
     pub(super) async fn list_series(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<Labels>, Failure> {
-        let list = self.list::<Vec<JsonLabels>>(tenant, "series", query, budget);
-        let (series, charge) = list.await?;
-        Ok(ListResult { items: series.into_iter().map(labels).collect(), charges: vec![charge] })
+    ) -> Result<ListResponse<ListResult<Labels>>, Failure> {
+        let list = self.list::<Vec<JsonLabels>>(origin, "series", query, budget);
+        Ok(list.await?.map(|(series, charge)| ListResult {
+            items: series.into_iter().map(labels).collect(),
+            charges: vec![charge],
+        }))
     }
 
     pub(super) async fn list_strings(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<String>, Failure> {
+    ) -> Result<ListResponse<ListResult<String>>, Failure> {
         let path = of.map_or("labels".to_owned(), |name| format!("label/{}/values", escaped(name)));
-        let (items, charge) = self.list(tenant, &path, query, budget).await?;
-        Ok(ListResult { items, charges: vec![charge] })
+        let response = self.list(origin, &path, query, budget).await?;
+        Ok(response.map(|(items, charge)| ListResult { items, charges: vec![charge] }))
     }
 
     pub(super) async fn list_exemplars(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
+    ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
         let selectors: Vec<String> = selectors.iter().map(|one| selector(one)).collect();
         let params = vec![("query", selectors.join(" or "))];
-        let (data, _) = self
+        let response = self
             .get::<Vec<JsonExemplars>>(
-                tenant,
+                origin,
                 "query_exemplars",
                 params,
                 range,
@@ -95,18 +98,18 @@ impl HttpClient {
         let series = |one: JsonExemplars| {
             (labels(one.series_labels), one.exemplars.into_iter().map(exemplar).collect())
         };
-        Ok(data.into_iter().map(series).collect())
+        Ok(response.map(|(data, _)| data.into_iter().map(series).collect()))
     }
 
     pub(super) async fn list_metadata(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         metric: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure> {
+    ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure> {
         type Families = BTreeMap<String, Vec<JsonMetadata>>;
         let params = metric.map(|metric| ("metric", metric.to_owned())).into_iter().collect();
-        let (data, _) = self
-            .get::<Families>(tenant, "metadata", params, TimeRange::ALL, &unlimited_budget())
+        let response = self
+            .get::<Families>(origin, "metadata", params, TimeRange::ALL, &unlimited_budget())
             .await?;
         let convert = |one: JsonMetadata| {
             let kind = MetricType::from_name(&one.r#type);
@@ -115,16 +118,16 @@ impl HttpClient {
         let family = |(name, all): (String, Vec<JsonMetadata>)| {
             (name, all.into_iter().map(convert).collect::<BTreeSet<_>>())
         };
-        Ok(data.into_iter().map(family).collect())
+        Ok(response.map(|(data, _)| data.into_iter().map(family).collect()))
     }
 
     async fn list<T: DeserializeOwned>(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         path: &str,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<(T, Reservation), Failure> {
+    ) -> Result<ListResponse<(T, Reservation)>, Failure> {
         let ListQuery { selectors, range, limit } = query;
         let mut params: Vec<_> = selectors.iter().map(|one| ("match[]", selector(one))).collect();
         if *limit > 0 {
@@ -133,7 +136,7 @@ impl HttpClient {
         let TimeRange { start, end } = range.unwrap_or(TimeRange::ALL);
         let start = if start == i64::MIN { WIDEST_RANGE.start } else { start };
         let end = if end == i64::MAX { WIDEST_RANGE.end } else { end };
-        self.get(tenant, path, params, TimeRange { start, end }, budget).await
+        self.get(origin, path, params, TimeRange { start, end }, budget).await
     }
 }
 

@@ -1,7 +1,9 @@
 //! Client for clusters that serve the Prometheus HTTP API: Varve and Prometheus.
 
+mod execute;
 mod frames;
 mod lists;
+mod query;
 mod read;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,26 +11,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use prost::Message;
+use parking_lot::Mutex;
+use reqwest::header::HeaderMap;
 use reqwest::{Client, RequestBuilder, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Subexpr};
+use varve_promql::engine::Query;
+use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_runtime::trace::{self, Span};
 use varve_runtime::watch_files;
 use varve_wire::OWN_DATA_HEADER;
-use varve_wire::v1::ExecuteResponse;
 
 use crate::client::{
-    CONNECT_TIMEOUT, ClusterClient, ExecuteResult, Failure, ReadResult, unavailable,
+    CONNECT_TIMEOUT, ClusterClient, Failure, ListResponse, ReadResult, root_cause, unavailable,
 };
 use crate::lists::{ListQuery, ListResult};
-use crate::{ClusterConfig, ConfigError, Execution};
+use crate::{ClusterConfig, ConfigError, Evaluator, Origin};
 
+const COVERAGE_HEADER: &str = "x-varve-coverage";
 /// Maximum number of bytes read from an error response.
 const MAX_ERROR_BODY: usize = 1024;
+/// The warning for a list that reached the requested limit, which is not missing data.
+const TRUNCATED: &str = "results truncated due to limit";
 /// Memory overhead of a list entry in addition to its text, in bytes.
 const ENTRY_OVERHEAD: usize = 64;
 
@@ -39,7 +46,11 @@ pub(crate) struct HttpClient {
     client: watch::Receiver<Arc<Client>>,
     name: String,
     base: String,
+    /// The configured headers.
+    headers: HeaderMap,
     tenant: Option<TenantId>,
+    /// The time at which the cluster last declined to evaluate parts.
+    declined_at: Mutex<Option<Instant>>,
 }
 
 /// The body of a Prometheus API error response.
@@ -65,6 +76,8 @@ fn request_error_kind(name: &str) -> Option<ErrorKind> {
 #[derive(Deserialize)]
 struct Data<T> {
     data: T,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 impl HttpClient {
@@ -72,21 +85,33 @@ impl HttpClient {
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
         let (headers, cluster) = (config.header_map()?, config.clone());
         let client = watch_files("certificates", move |files| {
-            let builder = cluster.read_tls(files)?.http_client().default_headers(headers.clone());
+            let builder = cluster.read_tls(files)?.http_client();
             builder.connect_timeout(CONNECT_TIMEOUT).build().map_err(|e| e.to_string())
         });
         let client = client.map_err(|e| config.error("TLS settings", &e))?;
         let base = config.url.trim_end_matches('/').to_owned();
-        Ok(Self { client, name: config.label_value.clone(), base, tenant: config.tenant()? })
+        Ok(Self {
+            client,
+            name: config.name().to_owned(),
+            base,
+            headers,
+            tenant: config.tenant()?,
+            declined_at: Mutex::default(),
+        })
     }
 
     fn client(&self) -> Arc<Client> {
         Arc::clone(&self.client.borrow())
     }
 
-    /// Sends a request. Any status other than 2xx is returned as an error.
-    async fn send(&self, request: RequestBuilder, tenant: &TenantId) -> Result<Response, Failure> {
-        let tenant = self.tenant.as_ref().unwrap_or(tenant);
+    /// Sends a request, and returns the response with any status.
+    async fn send_unchecked(
+        &self,
+        request: RequestBuilder,
+        origin: &Origin,
+    ) -> Result<Response, Failure> {
+        let tenant = self.tenant.as_ref().unwrap_or(&origin.tenant);
+        let request = request.headers(origin.headers(&self.headers));
         let request =
             request.header("X-Scope-OrgID", tenant.as_str()).header(OWN_DATA_HEADER, "true");
         let span = Span::start_call("federated request");
@@ -96,10 +121,15 @@ impl HttpClient {
         let request =
             headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         let response = request.send().await;
-        let mut response =
-            response.inspect_err(|_| span.fail("no response")).map_err(unavailable)?;
+        let response = response.inspect_err(|_| span.fail("no response")).map_err(unavailable)?;
+        span.set_number("http.response.status_code", response.status().as_u16());
+        Ok(response)
+    }
+
+    /// Sends a request. Any status other than 2xx is returned as an error.
+    async fn send(&self, request: RequestBuilder, origin: &Origin) -> Result<Response, Failure> {
+        let mut response = self.send_unchecked(request, origin).await?;
         let status = response.status();
-        span.set_number("http.response.status_code", status.as_u16());
         if status.is_success() {
             return Ok(response);
         }
@@ -117,20 +147,23 @@ impl HttpClient {
         }
         let text = format!("server returned {status}: {}", String::from_utf8_lossy(&text).trim());
         Err(match status.as_u16() {
+            // Remote read reports limits and blocked queries as plain text.
+            422 => Failure::Refused(Error::execution(text)),
             404 | 501 => Failure::Unsupported(text),
             _ => Failure::Unavailable(text),
         })
     }
 
-    /// Calls an API endpoint, such as `labels`, for a time range and returns its `data` field.
+    /// Calls an API endpoint, such as `labels`, for a time range and returns its `data` field and
+    /// its warnings.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         path: &str,
         mut params: Vec<(&str, String)>,
         range: TimeRange,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<(T, Reservation), Failure> {
+    ) -> Result<ListResponse<(T, Reservation)>, Failure> {
         if range.start > i64::MIN {
             params.push(("start", seconds(range.start + 1)));
         }
@@ -138,15 +171,40 @@ impl HttpClient {
             params.push(("end", seconds(range.end)));
         }
         let request = self.client().get(format!("{}/api/v1/{path}", self.base)).query(&params);
-        let mut response = self.send(request, tenant).await?;
+        let mut response = self.send(request, origin).await?;
+        let has_coverage = response.headers().contains_key(COVERAGE_HEADER);
+        let incomplete = incomplete_coverage(&response).map(str::to_owned);
         let (mut body, mut reserved) = (Vec::new(), Reservation::new(budget, 0)?);
         while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
             // Reserve twice the size, because the body is held both as text and as parsed values.
             reserved.grow(2 * fragment.len() + ENTRY_OVERHEAD)?;
             body.extend_from_slice(&fragment);
         }
-        let Data { data } = serde_json::from_slice(&body).map_err(unavailable)?;
-        Ok((data, reserved))
+        let Data { data, mut warnings } = serde_json::from_slice(&body).map_err(unavailable)?;
+        warnings.retain(|warning| warning != TRUNCATED);
+        // Varve reports missing data in a header. Any other server has only its warnings.
+        let is_complete = if has_coverage { incomplete.is_none() } else { warnings.is_empty() };
+        if warnings.is_empty() {
+            warnings.extend(incomplete);
+        }
+        Ok(ListResponse { list: (data, reserved), warnings, is_complete })
+    }
+
+    /// Checks health with an API endpoint that returns 503 until the server is ready for queries.
+    /// Other error statuses come from a running server, or from a proxy that hides the endpoint.
+    pub(crate) async fn check_endpoint(&self, path: &str, timeout: Duration) -> Result<(), String> {
+        let tenant = self.tenant.clone().unwrap_or_else(TenantId::anonymous);
+        let request = self.client().get(format!("{}/api/v1/{path}", self.base));
+        let request =
+            request.headers(self.headers.clone()).header("X-Scope-OrgID", tenant.as_str());
+        let mut response = request.timeout(timeout).send().await.map_err(|e| root_cause(&e))?;
+        let status = response.status();
+        // Read the body, so that the connection can be reused.
+        while let Ok(Some(_)) = response.chunk().await {}
+        match status.as_u16() {
+            502..=504 => Err(format!("server returned {status}")),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -156,7 +214,7 @@ fn incomplete_coverage(response: &Response) -> Option<&str> {
     struct Coverage {
         complete: bool,
     }
-    let header = response.headers().get("x-varve-coverage")?.to_str().ok()?;
+    let header = response.headers().get(COVERAGE_HEADER)?.to_str().ok()?;
     let Coverage { complete } = serde_json::from_str(header).ok()?;
     (!complete).then_some(header)
 }
@@ -170,83 +228,68 @@ pub(crate) fn seconds(ms: i64) -> String {
 
 #[async_trait]
 impl ClusterClient for HttpClient {
-    async fn is_reachable(&self) -> bool {
-        let url = format!("{}/api/v1/status/buildinfo", self.base);
-        let response = self.client().get(url).timeout(CONNECT_TIMEOUT).send().await;
-        response.is_ok_and(|response| !response.status().is_server_error())
+    async fn check_health(&self, timeout: Duration) -> Result<(), String> {
+        // Unlike the build information, this endpoint needs a running querier.
+        self.check_endpoint("features", timeout).await
     }
 
     async fn read(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         matchers: &[Matcher],
         range: TimeRange,
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
-        self.read_chunks(tenant, matchers, range, accounting).await
+        self.read_chunks(origin, matchers, range, accounting).await
     }
 
     async fn series(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<Labels>, Failure> {
-        self.list_series(tenant, query, budget).await
+    ) -> Result<ListResponse<ListResult<Labels>>, Failure> {
+        self.list_series(origin, query, budget).await
     }
 
     async fn strings(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<String>, Failure> {
-        self.list_strings(tenant, of, query, budget).await
+    ) -> Result<ListResponse<ListResult<String>>, Failure> {
+        self.list_strings(origin, of, query, budget).await
     }
 
     async fn exemplars(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
-        self.list_exemplars(tenant, selectors, range).await
+    ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
+        self.list_exemplars(origin, selectors, range).await
     }
 
     async fn metadata(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         metric: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure> {
-        self.list_metadata(tenant, metric).await
+    ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure> {
+        self.list_metadata(origin, metric).await
+    }
+
+    fn may_execute(&self) -> bool {
+        self.declined_at.lock().is_none_or(|at| at.elapsed() >= execute::DECLINED_RETRY_INTERVAL)
     }
 
     async fn execute(
         &self,
-        tenant: &TenantId,
-        execution: &Execution,
-        part: Subexpr,
-        (label, value): (&str, &str),
-        deadline: Duration,
-    ) -> Result<ExecuteResult, Failure> {
-        let mut form = execution.form.clone();
-        form.extend([
-            ("part", format!("{}-{}", part.span.start, part.span.end)),
-            ("label", label.to_owned()),
-            ("value", value.to_owned()),
-            ("timeout", format!("{}ms", deadline.as_millis())),
-        ]);
-        form.extend(part.aggregation.map(|op| ("aggregation", op.as_str().to_owned())));
-        let request = self.client().post(format!("{}/api/v1/execute", self.base)).form(&form);
-        let starts = execution.start_timestamps.to_string();
-        let request = request.header("X-Prometheus-Use-Start-Timestamps", starts);
-        let response = self.send(request, tenant).await?;
-        let is_complete = incomplete_coverage(&response).is_none();
-        let body = response.bytes().await.map_err(unavailable)?;
-        Ok(ExecuteResult {
-            response: ExecuteResponse::decode(body).map_err(unavailable)?,
-            is_complete,
-        })
+        origin: &Origin,
+        parts: &[Query],
+        evaluator: &Evaluator,
+        timeout: Duration,
+    ) -> Result<Option<(Vec<u8>, Reservation)>, Failure> {
+        self.execute_parts(origin, parts, evaluator, timeout).await
     }
 }

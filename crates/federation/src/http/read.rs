@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use varve_model::{Labels, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{Labels, MatchOp, Matcher, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_tsdb::{Chunk, Encoding};
 use varve_wire::prompb::{self, v1};
 
 use super::HttpClient;
 use super::frames::Frames;
+use crate::Origin;
 use crate::batches::EncodedSeries;
 use crate::client::{Failure, ReadResult, unavailable};
 
@@ -19,7 +20,7 @@ impl HttpClient {
     /// Reads the matching series, with the chunks that overlap `range`.
     pub(super) async fn read_chunks(
         &self,
-        tenant: &TenantId,
+        origin: &Origin,
         matchers: &[Matcher],
         range: TimeRange,
         (budget, reads): (&Arc<dyn MemoryBudget>, &ReadStats),
@@ -40,7 +41,7 @@ impl HttpClient {
             .header("Content-Encoding", "snappy")
             .header("X-Prometheus-Remote-Read-Version", "0.1.0");
         reads.record_request();
-        let mut response = self.send(request, tenant).await?;
+        let mut response = self.send(request, origin).await?;
         let content_type = response
             .headers()
             .get("content-type")
@@ -92,7 +93,7 @@ fn add(all: &mut Vec<EncodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failu
     let chunks = one.chunks.into_iter().map(chunk).collect::<Result<Vec<_>, _>>()?;
     match all.last_mut().filter(|last| last.labels == labels) {
         Some(last) => last.chunks.extend(chunks),
-        None => all.push(EncodedSeries { labels, chunks }),
+        None => all.push(EncodedSeries::new(labels, chunks)),
     }
     Ok(())
 }

@@ -8,8 +8,9 @@
 //! - the metric name contains a colon, which Prometheus reserves for recording rules, or is one of
 //!   the names that alerting rules write.
 //!
-//! All other series get the label of their cluster. Most selectors match no rule result, so each
-//! read first checks the local index, and reads the plain union of the clusters if it finds none.
+//! All other series get the label of their cluster. Rule results are guests of the local member, so
+//! the selectors that match them are not pushed down. A read of samples or of a list first checks the
+//! local index, and reads the plain union of the clusters if it finds no rule result.
 
 mod lists;
 mod source;
@@ -17,10 +18,12 @@ mod source;
 use std::sync::Arc;
 
 use varve_model::{METRIC_NAME, MatchOp, Matcher, MatcherError, literal_pattern};
+use varve_promql::source::SeriesSource;
 
 pub(crate) use self::lists::FederatedLists;
 pub(crate) use self::source::FederatedSource;
 use crate::selector::has_label;
+use crate::subset::Subset;
 use crate::{Config, SourceLabel};
 
 /// A regular expression for the metric names that only rules write.
@@ -52,9 +55,17 @@ impl LocalSelectors {
         })
     }
 
+    /// Divides the local series into the rule results and the other series.
+    pub(crate) fn divide(
+        &self,
+        own: &Arc<dyn SeriesSource>,
+    ) -> (Arc<dyn SeriesSource>, Arc<dyn SeriesSource>) {
+        (Subset::new(own, &self.results), Subset::new(own, &self.others))
+    }
+
     /// Returns whether federation sets the label `name`.
     fn is_source_label(&self, name: &str) -> bool {
-        name == self.label.name() || Some(name) == self.label.moved()
+        self.label.sets(name)
     }
 
     /// Removes the matchers on the labels that federation sets. The plain union is correct for

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use prost::Message;
+use varve_model::rollup::Resolution;
 use varve_model::{Exemplar, LabelSet, Labels, Matcher, Metadata, MetricType, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_wire::thanos::exemplars_client::ExemplarsClient;
@@ -14,8 +15,10 @@ use varve_wire::thanos::{
     from_thanos_labels, metric_metadata_response,
 };
 
+use super::read::expirable;
 use super::{StoreClient, failure, times};
-use crate::client::{Failure, unavailable};
+use crate::Origin;
+use crate::client::{Failure, ListResponse, unavailable};
 use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
 
@@ -24,63 +27,77 @@ const ABORT: i32 = PartialResponseStrategy::Abort as i32;
 impl StoreClient {
     pub(super) async fn list_series(
         &self,
+        origin: &Origin,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<Labels>, Failure> {
+    ) -> Result<ListResponse<ListResult<Labels>>, Failure> {
         let (mut all, mut charge) = (LabelSet::default(), Reservation::new(budget, 0)?);
-        let (min_time, max_time) = times(query.time());
         let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
-        for matchers in &query.selectors {
-            let request = SeriesRequest {
-                min_time,
-                max_time,
-                limit,
-                skip_chunks: true,
-                ..SeriesRequest::default()
-            };
-            let take = |one: Series| {
-                charge.grow(one.encoded_len())?;
-                all.insert(from_thanos_labels(&one.labels).map_err(unavailable)?);
-                Ok(())
-            };
-            self.each_series(matchers, request, take, &mut Vec::new()).await?;
+        let raw = (query.time(), Resolution::Raw);
+        let downsampled = expirable(query.time()).map(|range| (range, Resolution::Hour));
+        let mut warnings = Vec::new();
+        for (range, coarsest) in [raw].into_iter().chain(downsampled) {
+            let (min_time, max_time) = times(range);
+            for matchers in &query.selectors {
+                let request = SeriesRequest {
+                    min_time,
+                    max_time,
+                    max_resolution_window: coarsest.ms(),
+                    limit,
+                    skip_chunks: true,
+                    ..SeriesRequest::default()
+                };
+                let take = |one: Series| {
+                    if all.insert(from_thanos_labels(&one.labels).map_err(unavailable)?) {
+                        charge.grow(one.encoded_len())?;
+                    }
+                    Ok(())
+                };
+                self.each_series(origin, matchers, request, take, &mut warnings).await?;
+            }
         }
-        Ok(ListResult { items: all.into_iter().collect(), charges: vec![charge] })
+        let list = ListResult { items: all.into_iter().collect(), charges: vec![charge] };
+        Ok(ListResponse::new(list, warnings))
     }
 
     pub(super) async fn list_strings(
         &self,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<ListResult<String>, Failure> {
+    ) -> Result<ListResponse<ListResult<String>>, Failure> {
         let mut charge = Reservation::new(budget, 0)?;
-        if query.selectors.is_empty() {
+        let mut selectors: Vec<_> = query.selectors.iter().map(|one| self.matchers(one)).collect();
+        if selectors.is_empty() {
             // Omit the matchers that exclude directly queried clusters. Duplicate label names and
             // values from those clusters are harmless.
-            let items = self.strings_of(of, query, Vec::new(), &mut charge).await?;
-            return Ok(ListResult { items, charges: vec![charge] });
+            selectors.push(Vec::new());
         }
-        let mut all = BTreeSet::new();
-        for matchers in &query.selectors {
-            all.extend(self.strings_of(of, query, self.matchers(matchers), &mut charge).await?);
+        let (mut all, mut warnings) = (BTreeSet::new(), Vec::new());
+        for matchers in selectors {
+            let (strings, more) = self.strings_of(origin, of, query, matchers).await?;
+            charge.grow(strings.iter().map(|one| size_of::<String>() + one.len()).sum())?;
+            all.extend(strings);
+            warnings.extend(more);
         }
-        Ok(ListResult { items: all.into_iter().collect(), charges: vec![charge] })
+        let list = ListResult { items: all.into_iter().collect(), charges: vec![charge] };
+        Ok(ListResponse::new(list, warnings))
     }
 
-    /// Lists the label names or values for one selector.
+    /// Lists the label names or values for one selector. Also returns the warnings.
     async fn strings_of(
         &self,
+        origin: &Origin,
         of: Option<&str>,
         query: &ListQuery,
         matchers: Vec<LabelMatcher>,
-        charge: &mut Reservation,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<(Vec<String>, Vec<String>), Failure> {
         let (start, end) = times(query.time());
         let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
         let (partial_response_disabled, partial_response_strategy) = (true, ABORT);
         let without_replica_labels = Vec::new();
-        let strings = if let Some(label) = of {
+        if let Some(label) = of {
             let request = LabelValuesRequest {
                 label: label.to_owned(),
                 partial_response_disabled,
@@ -91,8 +108,9 @@ impl StoreClient {
                 without_replica_labels,
                 limit,
             };
-            let response = self.store().label_values(self.request(request)).await;
-            response.map_err(failure)?.into_inner().values
+            let response = self.store().label_values(self.request(origin, request)).await;
+            let response = response.map_err(failure)?.into_inner();
+            Ok((response.values, response.warnings))
         } else {
             let request = LabelNamesRequest {
                 partial_response_disabled,
@@ -103,61 +121,70 @@ impl StoreClient {
                 without_replica_labels,
                 limit,
             };
-            let response = self.store().label_names(self.request(request)).await;
-            response.map_err(failure)?.into_inner().names
-        };
-        charge.grow(strings.iter().map(|one| size_of::<String>() + one.len()).sum())?;
-        Ok(strings)
+            let response = self.store().label_names(self.request(origin, request)).await;
+            let response = response.map_err(failure)?.into_inner();
+            Ok((response.names, response.warnings))
+        }
     }
 
     pub(super) async fn list_exemplars(
         &self,
+        origin: &Origin,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Failure> {
+    ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
         let text = |one: &Vec<Matcher>| selector(&[&one[..], &self.exclusions].concat());
         let query = selectors.iter().map(text).collect::<Vec<_>>().join(" or ");
         let (start, end) = times(range);
         let request = ExemplarsRequest { query, start, end, partial_response_strategy: ABORT };
-        let mut client = ExemplarsClient::new(self.channel.clone());
+        let mut client = ExemplarsClient::new(self.channel());
         let mut all = Vec::new();
-        let mut frames = match client.exemplars(self.request(request)).await.map_err(failure) {
-            Ok(response) => response.into_inner(),
-            // Many Thanos components do not implement this API.
-            Err(Failure::Unsupported(_)) => return Ok(all),
-            Err(failure) => return Err(failure),
-        };
+        let mut warnings = Vec::new();
+        let mut frames =
+            match client.exemplars(self.request(origin, request)).await.map_err(failure) {
+                Ok(response) => response.into_inner(),
+                // Many Thanos components do not implement this API.
+                Err(Failure::Unsupported(_)) => return Ok(ListResponse::new(all, warnings)),
+                Err(failure) => return Err(failure),
+            };
         while let Some(frame) = frames.message().await.map_err(failure)? {
-            if let Some(exemplars_response::Result::Data(data)) = frame.result {
-                all.push(exemplars(data)?);
+            match frame.result {
+                Some(exemplars_response::Result::Data(data)) => all.push(exemplars(data)?),
+                Some(exemplars_response::Result::Warning(text)) => warnings.push(text),
+                None => {}
             }
         }
-        Ok(all)
+        Ok(ListResponse::new(all, warnings))
     }
 
     pub(super) async fn list_metadata(
         &self,
+        origin: &Origin,
         metric: Option<&str>,
-    ) -> Result<BTreeMap<String, BTreeSet<Metadata>>, Failure> {
+    ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure> {
         let metric = metric.unwrap_or_default().to_owned();
         let request = MetricMetadataRequest { metric, limit: -1, partial_response_strategy: ABORT };
-        let mut client = MetadataClient::new(self.channel.clone());
+        let mut client = MetadataClient::new(self.channel());
         let mut all: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-        let mut frames = match client.metric_metadata(self.request(request)).await.map_err(failure)
-        {
-            Ok(response) => response.into_inner(),
-            Err(Failure::Unsupported(_)) => return Ok(all),
-            Err(failure) => return Err(failure),
-        };
-        while let Some(frame) = frames.message().await.map_err(failure)? {
-            let Some(metric_metadata_response::Result::Metadata(data)) = frame.result else {
-                continue;
+        let mut warnings = Vec::new();
+        let mut frames =
+            match client.metric_metadata(self.request(origin, request)).await.map_err(failure) {
+                Ok(response) => response.into_inner(),
+                Err(Failure::Unsupported(_)) => return Ok(ListResponse::new(all, warnings)),
+                Err(failure) => return Err(failure),
             };
-            for (family, meta) in data.metadata {
-                all.entry(family).or_default().extend(meta.metas.into_iter().map(metadata));
+        while let Some(frame) = frames.message().await.map_err(failure)? {
+            match frame.result {
+                Some(metric_metadata_response::Result::Metadata(data)) => {
+                    for (family, meta) in data.metadata {
+                        all.entry(family).or_default().extend(meta.metas.into_iter().map(metadata));
+                    }
+                }
+                Some(metric_metadata_response::Result::Warning(text)) => warnings.push(text),
+                None => {}
             }
         }
-        Ok(all)
+        Ok(ListResponse::new(all, warnings))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use varve_block::{ChunkBatch, EncodedSeries, Estimate};
+use varve_model::TimeRange;
 
 use super::slice::Slice;
 use crate::Result;
@@ -59,6 +60,12 @@ impl HeadRead {
         let mut sum = Estimate::default();
         self.unread().for_each(|(slice, series)| sum += estimate(slice, series));
         sum
+    }
+
+    /// Returns the time range from the first to the last sample of each unread chunk.
+    pub fn spans(&self) -> impl Iterator<Item = TimeRange> {
+        let chunks = self.unread().flat_map(|(slice, series)| slice.chunks.get(series));
+        chunks.map(|chunk| TimeRange::between(chunk.span.0, chunk.span.1))
     }
 
     /// Like [`Self::estimate`], but returns one estimate per series, with the series' value of label

@@ -37,6 +37,8 @@ impl RemoteRead {
     pub(super) async fn fetch(&self, dir: &Path, print: PrintFn) -> Result<(), CommandError> {
         let Self { url, start, end, .. } = self;
         let server = ClusterConfig {
+            min_time: None,
+            max_time: None,
             label_value: String::new(),
             kind: Kind::Prometheus,
             url: url.clone(),

@@ -326,19 +326,24 @@ impl Expr {
 
     /// Returns whether the expression or any of its subexpressions calls the function `name`.
     pub fn calls(&self, name: &str) -> bool {
-        match &self.kind {
-            ExprKind::Call(c) => c.func.name == name || c.args.iter().any(|arg| arg.calls(name)),
-            ExprKind::Subquery(s) => s.expr.calls(name),
-            ExprKind::Aggregate(a) => {
-                a.expr.calls(name) || a.param.as_ref().is_some_and(|param| param.calls(name))
+        self.contains(&|expr| matches!(&expr.kind, ExprKind::Call(call) if call.func.name == name))
+    }
+
+    /// Returns whether the expression or any of its subexpressions satisfies `predicate`.
+    pub fn contains(&self, predicate: &dyn Fn(&Self) -> bool) -> bool {
+        let contains = |expr: &Self| expr.contains(predicate);
+        predicate(self)
+            || match &self.kind {
+                ExprKind::Call(c) => c.args.iter().any(contains),
+                ExprKind::Subquery(s) => contains(&s.expr),
+                ExprKind::Aggregate(a) => contains(&a.expr) || a.param.iter().any(contains),
+                ExprKind::Binary(b) => contains(&b.lhs) || contains(&b.rhs),
+                ExprKind::Unary(_, e) | ExprKind::Paren(e) => contains(e),
+                ExprKind::Number { .. }
+                | ExprKind::String(_)
+                | ExprKind::Selector(_)
+                | ExprKind::Range(_) => false,
             }
-            ExprKind::Binary(b) => b.lhs.calls(name) || b.rhs.calls(name),
-            ExprKind::Unary(_, e) | ExprKind::Paren(e) => e.calls(name),
-            ExprKind::Number { .. }
-            | ExprKind::String(_)
-            | ExprKind::Selector(_)
-            | ExprKind::Range(_) => false,
-        }
     }
 
     /// Returns the type of value that the expression evaluates to.

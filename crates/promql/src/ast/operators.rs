@@ -1,7 +1,9 @@
 //! The aggregation, binary and unary operators.
 
+use serde::{Deserialize, Serialize};
+
 /// An aggregation operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum AggregateOp {
     Sum,
@@ -99,6 +101,12 @@ impl AggregateOp {
     /// Returns whether the operator requires the `promql-experimental-functions` feature.
     pub fn is_experimental(self) -> bool {
         matches!(self, Self::Limitk | Self::LimitRatio)
+    }
+
+    /// Returns whether the operator returns some of its input series instead of one series for each
+    /// group.
+    pub fn selects_series(self) -> bool {
+        matches!(self, Self::Topk | Self::Bottomk | Self::Limitk | Self::LimitRatio)
     }
 
     /// Returns whether the operator takes a parameter before the aggregated expression.

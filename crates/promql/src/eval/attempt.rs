@@ -8,11 +8,12 @@ use std::sync::Arc;
 use varve_model::Error;
 
 use super::context::{Context, Environment};
+use super::delegated::{self, Delegation};
 use super::shard::{Coordinator, Days};
 use super::{prefetch, result};
 use crate::ast::Expr;
-use crate::engine::Query;
-use crate::plan::Plan;
+use crate::engine::{Query, is_limit_error};
+use crate::plan::{NodeId, Plan};
 use crate::source::Sharder;
 use crate::value::QueryValue;
 
@@ -27,6 +28,8 @@ pub(super) struct Strategy {
     pub(super) hash_labels: bool,
     /// Whether range functions buffer all of their output.
     pub(super) buffer_ranges: bool,
+    /// The division by cluster or tenant, if the source has members.
+    pub(super) delegation: Delegation,
 }
 
 /// The change of strategy that an aborted attempt requires.
@@ -42,6 +45,15 @@ pub(crate) enum Restart {
     /// The shards cannot produce the exact result or error. The value is the PromQL error or the
     /// exceeded memory limit that they reported, if any.
     Unsharded(Option<Error>),
+    /// The partial results of these aggregations cannot be merged exactly.
+    Unmerged(Vec<NodeId>),
+    /// A part of several members cannot produce the exact annotations or error. The value is the
+    /// PromQL error of a member, if any.
+    SelectorsOnly(Option<Error>),
+    /// A delegated selector may match guest series.
+    WithGuestCheck,
+    /// The upper bounds that the members have reported exceed a read limit.
+    WithExactCounts,
 }
 
 /// Evaluates a query. Also returns the context, which holds its annotations and statistics.
@@ -50,7 +62,7 @@ pub(super) async fn evaluate<'a>(
     (query, expr, plan): (&Query, &Expr, &Plan),
     mut strategy: Strategy,
 ) -> Result<(QueryValue, Context<'a>), Error> {
-    let mut shard_error = None;
+    let mut first_error = None;
     loop {
         let ctx = Context::new(env, (query, plan), strategy.buffer_ranges);
         let error = match attempt(env, &ctx, (query, expr, plan), &strategy).await {
@@ -61,10 +73,21 @@ pub(super) async fn evaluate<'a>(
             Some(Restart::Buffered) => strategy.buffer_ranges = true,
             Some(Restart::WithLabelHashes) => strategy.hash_labels = true,
             Some(Restart::Unsplit) => strategy.split = false,
-            Some(Restart::Unsharded(error)) => (strategy.sharder, shard_error) = (None, error),
-            // If the query is too large without shards, the shard's error is the more useful one.
-            None if ctx.memory.is_exhausted() || error.kind.is_retryable() => {
-                return Err(shard_error.unwrap_or(error));
+            Some(Restart::Unsharded(error)) => (strategy.sharder, first_error) = (None, error),
+            Some(Restart::Unmerged(nodes)) => {
+                strategy.delegation.restrictions.unmerged.extend(nodes);
+            }
+            Some(Restart::SelectorsOnly(error)) => {
+                (strategy.delegation.restrictions.selectors_only, first_error) = (true, error);
+            }
+            Some(Restart::WithGuestCheck) => strategy.delegation.checks_guests = true,
+            Some(Restart::WithExactCounts) => strategy.delegation.counts_exactly = true,
+            // If the query is too large for the cautious strategy, the first error is more useful.
+            None if ctx.memory.is_exhausted()
+                || is_limit_error(&error)
+                || error.kind.is_retryable() =>
+            {
+                return Err(first_error.unwrap_or(error));
             }
             None => return Err(ctx.note_approximation(error)),
         }
@@ -77,6 +100,13 @@ async fn attempt(
     (query, expr, plan): (&Query, &Expr, &Plan),
     strategy: &Strategy,
 ) -> Result<QueryValue, Error> {
+    if !ctx.source.members().is_empty()
+        && let Some(value) =
+            Box::pin(delegated::evaluate_parts(ctx, (query, expr, plan), &strategy.delegation))
+                .await?
+    {
+        return Ok(value);
+    }
     if let Some(sharder) = &strategy.sharder {
         let mut is_small = false;
         if strategy.split

@@ -1,7 +1,7 @@
 //! The evaluation context shared by the operators of a query: series source, memory budget,
 //! cancellation token and annotations.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -12,15 +12,16 @@ use varve_model::{Error, ErrorKind};
 
 use super::attempt::Restart;
 use super::common::{CommonResults, SideEffects};
+use super::delegated::PartResults;
 use super::memory::MemoryAccounts;
 use super::profile::NodeProfile;
 use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
 use super::shard::{Coordinator, Shard};
 use super::workers::Workers;
-use crate::annotations::{APPROXIMATED, Annotation, Annotations, Severity};
+use crate::annotations::{APPROXIMATED, Annotation, Annotations};
 use crate::classic::{self, Conversion};
-use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
+use crate::engine::{Cancel, EngineOptions, Query, ReadLimits, TOO_MANY_SAMPLES, is_query_error};
 use crate::explain::Cost;
 use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{
@@ -47,14 +48,10 @@ pub(crate) struct Context<'a> {
     pub(crate) cancel: Cancel,
     pub(super) common_results: Arc<CommonResults>,
     annotations: Arc<Mutex<Annotations>>,
-    /// The warning and info annotations that other clusters returned for delegated subexpressions,
-    /// as text. The array is indexed by severity.
-    remote_annotations: Arc<Mutex<[Vec<String>; 2]>>,
-    /// Whether subexpressions may be delegated to other clusters.
-    pub(crate) can_delegate: bool,
-    /// The annotations of a speculative evaluation, which is an evaluation whose result may be
-    /// discarded. The annotations are reported only if the result is used.
-    speculative_annotations: Option<Arc<Mutex<Annotations>>>,
+    /// The results that members have returned, if the query is divided by cluster or tenant.
+    pub(super) parts: Arc<OnceLock<PartResults>>,
+    /// Whether the query is a part that other members evaluate too.
+    pub(super) is_shared: bool,
     counters: Arc<Counters>,
     sample_stats: Arc<SampleStats>,
     limits: ReadLimits,
@@ -148,16 +145,13 @@ impl<'a> Context<'a> {
         let root = Self {
             options,
             workers,
-            // Delayed name removal disables delegation, because the results of other clusters would
-            // have to keep their metric names until the end of the query.
-            can_delegate: source.has_delegates() && !options.delayed_name_removal,
             source: Arc::clone(source),
             memory: MemoryAccounts::new(Arc::clone(budget), &query.text, plan),
             cancel: cancel.clone(),
             common_results: Arc::new(CommonResults::new(&common_subexprs.sizes)),
             annotations: Arc::default(),
-            remote_annotations: Arc::default(),
-            speculative_annotations: None,
+            parts: Arc::default(),
+            is_shared: query.part.as_ref().is_some_and(|part| part.is_shared),
             counters: Arc::default(),
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
             limits: query.limits,
@@ -187,63 +181,11 @@ impl<'a> Context<'a> {
         Self { common_contexts, ..self }
     }
 
-    /// Returns a copy of this context that reads from `source`. The copy neither delegates
-    /// subexpressions to other clusters nor reuses the results of common subexpressions.
-    pub(super) fn with_source(&self, source: Arc<dyn SeriesSource>) -> Self {
-        Self { source, can_delegate: false, common_contexts: HashMap::new(), ..self.clone() }
-    }
-
     /// Converts this context to the context of a shard. A shard evaluates only one selector, so it
     /// shares neither reads nor results.
     pub(super) fn for_shard(self, shard: &'a Shard<'a>) -> Self {
         let (shared_reads, common_contexts) = Default::default();
         Self { shard: Some(shard), shared_reads, common_contexts, ..self }
-    }
-
-    /// Returns a context for a speculative evaluation, whose result may be discarded.
-    pub(super) fn speculative(&self) -> Self {
-        Self { speculative_annotations: Some(Arc::default()), ..self.clone() }
-    }
-
-    /// Returns whether the speculative evaluation produced a warning or an annotation about custom
-    /// buckets.
-    pub(super) fn has_speculative_warnings(&self) -> bool {
-        self.speculative_annotations.as_deref().map(locked).is_some_and(|pending| {
-            pending.has(Severity::Warning) || pending.any_contains(super::delegated::CUSTOM_BUCKETS)
-        })
-    }
-
-    /// Reports the annotations of a speculative evaluation whose result is used.
-    pub(super) fn commit_speculative(&self, speculative_ctx: &Self) {
-        let pending = speculative_ctx
-            .speculative_annotations
-            .as_ref()
-            .map(|pending| std::mem::take(&mut *locked(pending)));
-        pending.into_iter().flatten().for_each(|annotation| self.annotate(annotation));
-    }
-
-    /// Records the warning and info annotations that another cluster returned for a delegated
-    /// subexpression.
-    pub(super) fn add_remote_annotations(&self, warnings: Vec<String>, infos: Vec<String>) {
-        let mut remote_annotations = locked(&self.remote_annotations);
-        remote_annotations[0].extend(warnings);
-        remote_annotations[1].extend(infos);
-    }
-
-    /// Appends the annotations of the given severity that other clusters returned to `own`. An
-    /// annotation is skipped if an earlier one has the same text, ignoring the position suffix.
-    pub(super) fn merge_remote_annotations(
-        &self,
-        mut own: Vec<String>,
-        severity: Severity,
-    ) -> Vec<String> {
-        let text = |rendered: &str| {
-            rendered.rsplit_once(" (").map_or(rendered, |(text, _)| text).to_owned()
-        };
-        let mut seen: HashSet<String> = own.iter().map(|rendered| text(rendered)).collect();
-        let others = std::mem::take(&mut locked(&self.remote_annotations)[severity as usize]);
-        own.extend(others.into_iter().filter(|rendered| seen.insert(text(rendered))));
-        own
     }
 
     /// Returns an error that aborts the evaluation and makes the query restart. If there are several
@@ -261,7 +203,7 @@ impl<'a> Context<'a> {
     /// Returns whether an error of this evaluation is defined by PromQL, rather than caused by a
     /// limit or a failure.
     pub(super) fn is_promql_error(&self, error: &Error) -> bool {
-        error.kind == ErrorKind::Execution && !self.memory.is_exhausted()
+        is_query_error(error) && !self.memory.is_exhausted()
     }
 
     /// Adds a note to a PromQL error that approximated values may have caused. An error response
@@ -366,9 +308,6 @@ impl<'a> Context<'a> {
 
     /// Adds an annotation to the query result.
     pub(crate) fn annotate(&self, annotation: Annotation) {
-        if let Some(speculative_annotations) = &self.speculative_annotations {
-            return locked(speculative_annotations).add(annotation);
-        }
         self.record_side_effect(|effects| effects.annotate(annotation.clone()));
         locked(&self.annotations).add(annotation);
     }
@@ -470,12 +409,7 @@ impl<'a> Context<'a> {
         let limit = self.options.max_samples;
         if limit > 0 && now > limit {
             self.memory.exhaust();
-            return Err(Error {
-                kind: ErrorKind::Execution,
-                message:
-                    "query processing would load too many samples into memory in query execution"
-                        .to_owned(),
-            });
+            return Err(Error::execution(TOO_MANY_SAMPLES));
         }
         Ok(guard)
     }

@@ -5,17 +5,13 @@
 //! at most one series are estimated at one series.
 
 use std::collections::HashSet;
-use std::sync::Arc;
-use varve_model::Error;
-
-use futures::future::try_join_all;
 
 use super::context::Context;
+use super::estimates::Estimates;
 use crate::ast::{AggregateOp, BinaryOp, Span, ValueType};
-use crate::engine::EngineOptions;
 use crate::explain::{Cost, PlanNode};
 use crate::plan::{Grid, Input, Node, NodeId, Op, Plan, RangeSource};
-use crate::source::{Estimate, SeriesSource};
+use crate::source::Estimate;
 
 /// Time to read, decode and merge one sample, in nanoseconds. This and `CELL_NANOS` were measured
 /// with `analyze` on blocks with a 15 s scrape interval.
@@ -36,28 +32,6 @@ fn abbreviate(text: &str) -> String {
     match text.len() > MAX_TEXT_BYTES {
         true => format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]),
         false => text.to_owned(),
-    }
-}
-
-/// The storage estimates for the selectors of a plan, indexed by plan node.
-pub(crate) struct Estimates(Vec<Option<Estimate>>);
-
-impl Estimates {
-    /// Requests the estimates for all selectors from storage concurrently.
-    pub(crate) async fn fetch(
-        options: &EngineOptions,
-        plan: &Plan,
-        source: &Arc<dyn SeriesSource>,
-    ) -> Result<Self, Error> {
-        let requests = plan.reads(options).into_iter().map(|leaf| async move {
-            let estimate = source.estimate(leaf.selection).await?;
-            Ok::<_, Error>((leaf.node_id, estimate))
-        });
-        let mut all = vec![None; plan.nodes.len()];
-        for (node_id, estimate) in try_join_all(requests).await? {
-            all[node_id] = Some(estimate.and(all[node_id].unwrap_or_default()));
-        }
-        Ok(Self(all))
     }
 }
 
@@ -92,20 +66,21 @@ impl<'a> PlanExplainer<'a> {
             Input::Range(source) => self.range(source, node.grid),
         };
         let children: Vec<PlanNode> = node.inputs().into_iter().map(of).collect();
-        let (read, steps) = (self.estimates.0[node.id], node.grid.steps);
+        let (read, steps) = (self.estimates.reads[node.id], node.grid.steps);
         let series = read.map_or_else(|| series_upper_bound(node, &children), |read| read.series);
         let (read, children) = match self.repeated.contains(&node.id) {
             true => (None, Vec::new()),
             false => (read, children),
         };
         let cost = Self::cost(read, series, steps, &children);
-        self.plan_node((node.id, node.span), steps, cost, children)
+        let members = self.estimates.members(node.id);
+        PlanNode { members, ..self.plan_node((node.id, node.span), steps, cost, children) }
     }
 
     fn range(&self, source: &RangeSource, grid: Grid) -> PlanNode {
         let children: Vec<PlanNode> =
             source.subquery().map(|node| self.node(node)).into_iter().collect();
-        let (read, span) = (self.estimates.0[source.id], self.plan.nodes[source.id].span);
+        let (read, span) = (self.estimates.reads[source.id], self.plan.nodes[source.id].span);
         let series = read.map_or_else(|| max_series(&children), |read| read.series);
         let cost = Self::cost(read, series, grid.steps, &children);
         self.plan_node((source.id, span), grid.steps, cost, children)
@@ -144,6 +119,7 @@ impl<'a> PlanExplainer<'a> {
                 self.text.get(span.start as usize..span.end as usize).unwrap_or_default(),
             ),
             steps,
+            members: Vec::new(),
             estimated,
             measured: self.measured.and_then(|ctx| ctx.cost(node_id)),
             children,
@@ -164,16 +140,7 @@ fn series_upper_bound(node: &Node, children: &[PlanNode]) -> u64 {
         Op::Aggregate(a) if a.op == AggregateOp::CountValues => {
             return max_series(children).saturating_mul(node.grid.steps as u64);
         }
-        Op::Aggregate(a) => {
-            let one_per_group = !matches!(
-                a.op,
-                AggregateOp::Topk
-                    | AggregateOp::Bottomk
-                    | AggregateOp::Limitk
-                    | AggregateOp::LimitRatio
-            );
-            one_per_group && a.grouping.is_empty() && !a.without
-        }
+        Op::Aggregate(a) => !a.op.selects_series() && a.grouping.is_empty() && !a.without,
         Op::HistogramQuantiles(_, _, quantiles) => {
             return max_series(children).saturating_mul(quantiles.len() as u64);
         }
@@ -190,8 +157,7 @@ fn unions_operands(mut node: &Node) -> bool {
     loop {
         node = match &node.op {
             Op::VectorBinary(b) => {
-                let filled = b.matching.fill_left.is_some() || b.matching.fill_right.is_some();
-                if b.op == BinaryOp::Or || filled {
+                if b.op == BinaryOp::Or || b.is_filled() {
                     return true;
                 }
                 &b.lhs

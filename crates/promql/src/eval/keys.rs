@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use varve_model::{LabelMap, Labels, ListInterner, is_metadata_label};
 
+use crate::plan::KeyNames;
 use crate::source::{Rank, SeriesLabels};
 
 /// The distinct keys found so far, numbered in the order of their first series.
@@ -14,20 +15,6 @@ pub(super) struct Keys<'a> {
     coded: Vec<CodedKeys>,
     text_buffer: Vec<u8>,
     id_buffer: Vec<u32>,
-}
-
-/// The labels that make up a key: the listed labels, or all others except for metadata labels.
-#[derive(Clone, Copy)]
-pub(super) struct KeyNames<'a> {
-    pub(super) listed: &'a [String],
-    pub(super) keeps_listed: bool,
-}
-
-impl KeyNames<'_> {
-    pub(super) fn contains(&self, name: &str) -> bool {
-        let is_listed = self.listed.iter().any(|listed| listed == name);
-        if self.keeps_listed { is_listed } else { !is_listed && !is_metadata_label(name) }
-    }
 }
 
 #[derive(Default)]

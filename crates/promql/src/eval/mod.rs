@@ -15,6 +15,7 @@ mod cost;
 mod cursor;
 mod delegated;
 mod distinct;
+mod estimates;
 mod explain;
 pub(crate) mod exponential;
 pub(crate) mod functions;
@@ -53,13 +54,13 @@ use self::attempt::Strategy;
 use self::context::Context;
 pub(crate) use self::context::Environment;
 pub(crate) use self::cost::estimate;
-use self::explain::{Estimates, PlanExplainer};
+use self::estimates::Estimates;
+use self::explain::PlanExplainer;
 use self::functions::{absent, date as date_functions, histograms, labels, map, sort};
 use self::row::{Batch, Row};
 use self::select::SampleProperty;
 use self::stream::{BatchStream, collect_batch, merge_duplicates};
 pub(crate) use self::workers::Workers;
-use crate::annotations::Severity;
 use crate::ast::{Expr, ValueType};
 use crate::engine::{EngineOptions, Query};
 use crate::explain::PlanNode;
@@ -75,23 +76,29 @@ pub(crate) async fn run(
     sharder: Option<Arc<dyn Sharder>>,
 ) -> Result<QueryOutput, Error> {
     let plan = crate::plan::plan(env.options, query, expr)?;
-    let estimates = match query.analyze {
-        true => Some(Estimates::fetch(env.options, &plan, &env.source).await?),
-        false => None,
+    let fetch = || Estimates::fetch(env.options, (query, expr, &plan), &env.source);
+    let estimates = match &query.part {
+        Some(part) if part.estimates_only => {
+            return Ok(QueryOutput {
+                costs: fetch().await?.costs(&plan),
+                ..QueryOutput::default()
+            });
+        }
+        None if query.analyze => Some(fetch().await?),
+        _ => None,
     };
     let strategy = Strategy { sharder, split: true, ..Strategy::default() };
     let (value, ctx) = attempt::evaluate(env, (query, expr, &plan), strategy).await?;
-    let annotations = ctx.take_annotations();
-    let text = &query.text;
-    let render =
-        |severity| ctx.merge_remote_annotations(annotations.render(text, severity), severity);
-    let build_plan =
-        |estimates: &Estimates| PlanExplainer::new((text, &plan), estimates, Some(&ctx)).root();
+    let explain =
+        |estimates| PlanExplainer::new((&query.text, &plan), estimates, Some(&ctx)).root();
+    // A step-invariant node has the same position as its input.
+    let nodes = plan.nodes.iter().enumerate().filter(|(_, node)| node.operator != "once");
+    let costs = nodes.filter_map(|(id, node)| Some((node.span, ctx.cost(id)?)));
     Ok(QueryOutput {
         value,
-        plan: estimates.as_ref().map(build_plan),
-        warnings: render(Severity::Warning),
-        infos: render(Severity::Info),
+        plan: estimates.as_ref().map(explain),
+        costs: if query.part.is_some() { costs.collect() } else { Vec::new() },
+        annotations: ctx.take_annotations(),
         stats: ctx.stats(&plan),
     })
 }
@@ -104,7 +111,7 @@ pub(crate) async fn explain(
     source: &Arc<dyn SeriesSource>,
 ) -> Result<PlanNode, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
-    let estimates = Estimates::fetch(options, &plan, source).await?;
+    let estimates = Estimates::fetch(options, (query, expr, &plan), source).await?;
     Ok(PlanExplainer::new((&query.text, &plan), &estimates, None).root())
 }
 
@@ -142,7 +149,7 @@ pub(crate) async fn for_each_batch(
     consume: &mut (dyn FnMut(&Batch) -> Result<(), Error> + Send),
 ) -> Result<(), Error> {
     // These features replace or observe the stream of a node.
-    let needs_stream = ctx.can_delegate
+    let needs_stream = delegated::covers(ctx, node.id)
         || ctx.buffer_ranges
         || ctx.common(node.id).is_some()
         || ctx.profile(node.id).is_some()
@@ -282,7 +289,7 @@ async fn single_batch<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Batch,
         Op::VectorBinary(_) | Op::VectorScalar(_) => binary::chain(ctx, node).await,
         Op::Aggregate(a) => match shard::aggregate(ctx, node).await? {
             Some(merged) => Ok(merged),
-            None => aggregate::aggregate(ctx, node, a, a.op).await,
+            None => aggregate::aggregate(ctx, node, a).await,
         },
         _ => Err(Error::invalid("expected an instant vector")),
     }

@@ -16,6 +16,7 @@ use super::stream::{DUPLICATE_LABELS, merge_series};
 use crate::ast::ValueType;
 use crate::engine::Query;
 use crate::order::sorted;
+use crate::part::DROP_NAME_LABEL;
 use crate::plan::{Grid, Op, Plan};
 use crate::value::{InstantSample, QueryValue, Value};
 
@@ -50,7 +51,11 @@ pub(crate) async fn value(
         }
         ValueType::Vector => {
             let batch = super::collect_vector(ctx, node).await?;
-            let rows = if keeps_duplicates { batch.rows } else { drop_delayed_names(batch.rows)? };
+            let rows = match plan.is_operand {
+                true => batch.rows.into_iter().map(mark_delayed_name).collect(),
+                false if keeps_duplicates => batch.rows,
+                false => drop_delayed_names(batch.rows)?,
+            };
             Ok(match instant {
                 true => {
                     QueryValue::Vector(rows.iter().filter_map(|r| sample(r, time_ms)).collect())
@@ -80,7 +85,15 @@ fn drop_delayed_names(mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
     merge_series(rows)
 }
 
-fn sample(row: &Row, time_ms: i64) -> Option<InstantSample> {
+/// Records in the labels of an operand's row whether its metric name is marked for removal.
+fn mark_delayed_name(mut row: Row) -> Row {
+    if row.drop_name {
+        row.labels = row.labels.builder().set(DROP_NAME_LABEL, "true").build().into();
+    }
+    row
+}
+
+pub(super) fn sample(row: &Row, time_ms: i64) -> Option<InstantSample> {
     let value = match row.cell(0) {
         Cell::Absent => return None,
         Cell::Float(v) => Value::Float(v),

@@ -1,6 +1,7 @@
 //! The planner, which converts a syntax tree to a plan.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, Matcher};
@@ -19,8 +20,9 @@ use crate::ast::{
 };
 use crate::classic::Conversion;
 use crate::engine::{EngineOptions, Query};
+use crate::part::Part;
 
-/// Plans a query.
+/// Plans a query. If the query has a part, `expr` must be the subexpression of that part.
 pub(crate) fn plan(options: &EngineOptions, query: &Query, expr: &Expr) -> Result<Plan, Error> {
     let kind = value_type(expr);
     let instant = query.step_ms == 0;
@@ -30,29 +32,29 @@ pub(crate) fn plan(options: &EngineOptions, query: &Query, expr: &Expr) -> Resul
             "invalid expression type {name:?} for range query, must be Scalar or instant Vector"
         )));
     }
-    let grid = match instant {
-        true => Grid::instant(query.start_ms),
-        false => Grid::range(query.start_ms, query.end_ms, query.step_ms),
-    };
+    let (grid, part) = (Grid::of(query), query.part.as_ref());
+    let enclosing = part.map(|part| part.enclosing).unwrap_or_default();
     let lookback = query.lookback_ms.unwrap_or(options.lookback_ms);
-    let times = QueryTimes::new(query);
+    let times = enclosing.times.unwrap_or_else(|| QueryTimes::new(query));
     let whole = Scope { parent: 0, grid, kind: ScopeKind::Query };
     let planner = Planner {
         options,
         max_resolution: query.max_source_resolution,
         lookback,
         times,
+        part,
         depth: Cell::new(0),
         scope: Cell::new(0),
         scopes: RefCell::new(vec![whole]),
         nodes: RefCell::default(),
     };
-    let root = planner.node(expr, grid, HistogramNeeds::default())?;
+    let root = planner.node(expr, grid, enclosing.needs)?;
     let converts_histograms = options.histograms_as_classic
         && expr.selectors().into_iter().any(|s| Conversion::of(options, &s.matchers).is_some());
     Ok(Plan {
         root,
         converts_histograms,
+        is_operand: part.is_some_and(|part| part.is_operand),
         nodes: planner.nodes.into_inner(),
         scopes: planner.scopes.into_inner(),
     })
@@ -98,6 +100,7 @@ pub(super) struct Planner<'a> {
     pub(super) max_resolution: Option<Resolution>,
     pub(super) lookback: i64,
     pub(super) times: QueryTimes,
+    part: Option<&'a Part>,
     /// Nesting depth of the expression being planned.
     depth: Cell<usize>,
     /// The index in `scopes` of the grid (sequence of evaluation times) for which nodes are
@@ -119,9 +122,9 @@ enum Planned {
 
 impl Planner<'_> {
     /// Registers a plan node and returns its ID.
-    fn add_node(&self, span: Span, operator: &'static str) -> NodeId {
+    fn add_node(&self, span: Span, operator: &'static str, needs: HistogramNeeds) -> NodeId {
         let mut nodes = self.nodes.borrow_mut();
-        nodes.push(NodeInfo { span, operator });
+        nodes.push(NodeInfo { span, operator, needs });
         nodes.len() - 1
     }
 
@@ -140,11 +143,13 @@ impl Planner<'_> {
 
     /// Returns whether the current scope is inside a subquery.
     fn in_subquery(&self) -> bool {
-        let (scopes, mut at) = (self.scopes.borrow(), self.scope.get());
-        while at > 0 && !matches!(scopes[at].kind, ScopeKind::Subquery { .. }) {
-            at = scopes[at].parent;
-        }
-        at > 0
+        self.part.is_some_and(|part| part.enclosing.in_subquery)
+            || super::scope::is_in_subquery(&self.scopes.borrow(), self.scope.get())
+    }
+
+    /// Returns the matchers that a selector passes to the source.
+    fn matchers(&self, matchers: &[Matcher]) -> Arc<[Matcher]> {
+        self.part.map_or_else(|| matchers.into(), |part| part.remaining_matchers(matchers))
     }
 
     /// Plans an expression for evaluation at the times in `grid`. An expression that has the same
@@ -180,7 +185,7 @@ impl Planner<'_> {
                 Op::Number(v) => Op::Number(v),
                 _ => Op::Invariant(Box::new(inner)),
             };
-            let (id, scope) = (self.add_node(span, "once"), self.scope.get());
+            let (id, scope) = (self.add_node(span, "once", needs), self.scope.get());
             return Ok(Node { id, scope, span, value_type, grid, op });
         }
         self.plan_stepwise(expr, grid, needs)
@@ -203,7 +208,7 @@ impl Planner<'_> {
             Err(e) if e.kind == ErrorKind::Execution => Op::Fail(e),
             Err(e) => return Err(e),
         };
-        let (id, scope) = (self.add_node(expr.span, operator(expr)), self.scope.get());
+        let (id, scope) = (self.add_node(expr.span, operator(expr), needs), self.scope.get());
         Ok(Node { id, scope, span: expr.span, value_type: value_type(expr), grid, op })
     }
 
@@ -250,7 +255,7 @@ impl Planner<'_> {
         // earlier, so that a sample at exactly that step is found even with a lookback of 0.
         let later = shift.at.is_none() && self.in_subquery();
         Ok(Select {
-            matchers: matchers.as_slice().into(),
+            matchers: self.matchers(matchers),
             lookup: self.times.lookup(shift)?,
             lookback: self.lookback,
             fetch_lookback: self.lookback.max(later.into()),
@@ -274,14 +279,14 @@ impl Planner<'_> {
                 let RangeSelector { selector, selector_span: _, range } = &**r;
                 let VectorSelector { matchers, shift, extended, .. } = selector;
                 Ok(RangeSource {
-                    id: self.add_node(expr.span, "range"),
+                    id: self.add_node(expr.span, "range", needs),
                     scope: self.scope.get(),
                     lookup: self.times.lookup(shift)?,
                     range: self.times.duration(range, false)?,
                     extended: *extended,
                     lookback: self.lookback,
                     from: RangeFrom::Series {
-                        matchers: matchers.as_slice().into(),
+                        matchers: self.matchers(matchers),
                         stats_only: needs.stats_only(),
                         rollups: access.up_to(self.max_resolution),
                     },
@@ -325,7 +330,8 @@ impl Planner<'_> {
         let kind = ScopeKind::Subquery { lookup, range };
         let plan = || self.boxed(inner, inner_grid, HistogramNeeds::Subquery);
         let from = RangeFrom::Subquery(self.in_scope(inner_grid, kind, plan)?);
-        let (id, scope) = (self.add_node(span, "subquery"), self.scope.get());
+        let (id, scope) =
+            (self.add_node(span, "subquery", HistogramNeeds::Subquery), self.scope.get());
         let lookback = self.lookback;
         Ok(RangeSource { id, scope, lookup, range, extended: None, lookback, from })
     }
@@ -371,7 +377,7 @@ impl Planner<'_> {
         while let Some((expr, b, needs)) = links.pop() {
             let right = self.node(&b.rhs, grid, needs)?;
             let op = Self::binary(b, left, right)?;
-            let (id, scope) = (self.add_node(expr.span, operator(expr)), self.scope.get());
+            let (id, scope) = (self.add_node(expr.span, operator(expr), needs), self.scope.get());
             let span = expr.span;
             left = Node { id, scope, span, value_type: value_type(expr), grid, op };
         }

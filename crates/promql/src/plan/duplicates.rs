@@ -12,6 +12,11 @@ impl Plan {
         while let Op::Plus(inner) | Op::Invariant(inner) = &node.op {
             node = inner;
         }
+        // An operand is not checked at the end, so only the groups of an aggregation are distinct.
+        let has_groups = matches!(&node.op, Op::Aggregate(a) if !a.op.selects_series());
+        if self.is_operand {
+            return self.converts_histograms && !has_groups;
+        }
         self.converts_histograms
             && !options.delayed_name_removal
             && match node.op {

@@ -2,8 +2,10 @@
 //!
 //! The decision affects reset hints and annotations, so it must be the same as in Prometheus.
 
+use serde::{Deserialize, Serialize};
+
 /// The parts of a native histogram that the expressions around a selector need.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum HistogramNeeds {
     /// Whole histograms.
     #[default]

@@ -1,6 +1,10 @@
 //! Traversal of the inputs of plan nodes.
 
-use super::{Node, Op, Plan, RangeFrom, RangeSource, Select};
+use std::sync::Arc;
+
+use varve_model::Matcher;
+
+use super::{Node, NodeId, Op, Plan, RangeFrom, RangeSource, Select};
 
 /// An input of a plan node.
 #[derive(Clone, Copy, Debug)]
@@ -9,16 +13,23 @@ pub(crate) enum Input<'a> {
     Range(&'a RangeSource),
 }
 
+impl<'a> Input<'a> {
+    /// Returns the node that produces the input, or `None` for a range selector.
+    fn node(self) -> Option<&'a Node> {
+        match self {
+            Self::Node(node) => Some(node),
+            Self::Range(source) => source.subquery(),
+        }
+    }
+}
+
 impl Plan {
     /// Returns the nodes in query order. A chain of binary operators counts as one node.
     pub(crate) fn operators(&self) -> Vec<&Node> {
         let (mut all, mut pending) = (Vec::new(), vec![&self.root]);
         while let Some(node) = pending.pop() {
             all.push(node);
-            pending.extend(node.inputs().into_iter().rev().filter_map(|input| match input {
-                Input::Node(node) => Some(node),
-                Input::Range(source) => source.subquery(),
-            }));
+            pending.extend(node.inputs().into_iter().rev().filter_map(Input::node));
         }
         all
     }
@@ -76,6 +87,31 @@ impl Node {
             Op::Info(call) => vec![N(&call.arg)],
             Op::Aggregate(a) => a.param.iter().chain([&a.arg]).map(N).collect(),
             Op::ScalarBinary(..) | Op::VectorScalar(_) | Op::VectorBinary(_) => self.operands(),
+        }
+    }
+
+    /// Returns the nodes that directly produce the node's inputs, in query order.
+    pub(crate) fn children(&self) -> Vec<&Self> {
+        match &self.op {
+            Op::ScalarBinary(_, lhs, rhs) => vec![lhs, rhs],
+            Op::VectorBinary(b) => vec![&b.lhs, &b.rhs],
+            Op::VectorScalar(b) if b.swapped => vec![&b.scalar, &b.vector],
+            Op::VectorScalar(b) => vec![&b.vector, &b.scalar],
+            _ => self.inputs().into_iter().filter_map(Input::node).collect(),
+        }
+    }
+
+    /// Returns the ID and the matchers of the instant or range selector that the node reads, if any.
+    pub(crate) fn matchers(&self) -> Option<(NodeId, &Arc<[Matcher]>)> {
+        let source = match &self.op {
+            Op::Range(call) => &call.source,
+            Op::AbsentOverTime(source, _) => source,
+            Op::Matrix(source) => source,
+            _ => return self.selector().map(|select| (self.id, &select.matchers)),
+        };
+        match &source.from {
+            RangeFrom::Series { matchers, .. } => Some((source.id, matchers)),
+            RangeFrom::Subquery(_) => None,
         }
     }
 

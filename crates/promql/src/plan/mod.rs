@@ -9,20 +9,28 @@
 mod build;
 mod calls;
 mod common;
+mod division;
 mod duplicates;
+mod enclosing;
+mod flow;
 mod histogram_needs;
 mod info;
 mod inputs;
 mod invariant;
 mod leaves;
 mod lifetime;
+mod member_label;
 mod rollups;
 mod scope;
 mod shardable;
+mod splittable;
 mod time;
 
 pub(crate) use build::{changes_schema, plan};
 pub(crate) use common::{CommonId, Occurrence};
+pub(crate) use division::{PlannedPart, Restrictions};
+pub(crate) use enclosing::Enclosing;
+pub(crate) use flow::{Flow, KeyNames};
 pub(crate) use inputs::Input;
 pub(crate) use leaves::{Leaf, SampleUsage};
 pub(crate) use rollups::RollupAccess;
@@ -34,7 +42,9 @@ use std::sync::Arc;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, Labels, Matcher, TimeRange};
 
+use self::histogram_needs::HistogramNeeds;
 use crate::ast::{AggregateOp, BinaryOp, RangeModifier, Span, ValueType, VectorMatching};
+use crate::engine::Query;
 use crate::source::{Ranges, Rollups, Selection};
 
 /// A sequence of `steps` evaluation times: `start`, `start + step`, and so on.
@@ -51,6 +61,14 @@ pub(crate) struct Grid {
 }
 
 impl Grid {
+    /// Returns the evaluation times of a query.
+    pub(crate) fn of(query: &Query) -> Self {
+        match query.step_ms {
+            0 => Self::instant(query.start_ms),
+            step => Self::range(query.start_ms, query.end_ms, step),
+        }
+    }
+
     /// Creates a grid with a single evaluation time.
     pub(crate) fn instant(time: i64) -> Self {
         Self { start: time, step: 1, steps: 1, end: time }
@@ -124,6 +142,8 @@ pub(crate) struct Plan {
     pub(crate) scopes: Vec<Scope>,
     /// Whether a selector also returns classic series that are converted from native histograms.
     pub(crate) converts_histograms: bool,
+    /// Whether the result is the input of further operators in another plan.
+    pub(crate) is_operand: bool,
 }
 
 /// The description of a plan node, used in explain output and memory limit errors.
@@ -133,6 +153,8 @@ pub(crate) struct NodeInfo {
     pub(crate) span: Span,
     /// Name of the operator. This is the PromQL name if there is one.
     pub(crate) operator: &'static str,
+    /// The parts of histograms that the enclosing expression needs.
+    needs: HistogramNeeds,
 }
 
 /// The index of a plan node in [`Plan::nodes`].
@@ -402,6 +424,16 @@ pub(crate) struct Aggregation {
     pub(crate) without: bool,
     /// The label names in the `by` or `without` clause, sorted.
     pub(crate) grouping: Vec<String>,
+}
+
+impl Aggregation {
+    /// Returns the label in which `count_values` stores the values, or `None` for other operators.
+    pub(crate) fn value_label(&self) -> Option<&str> {
+        match &self.param.as_ref()?.op {
+            Op::String(label) => calls::label_name(label),
+            _ => None,
+        }
+    }
 }
 
 impl Select {

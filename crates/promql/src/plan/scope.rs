@@ -32,3 +32,11 @@ pub(crate) enum Kind {
         range: i64,
     },
 }
+
+/// Returns whether the grid with the index `at` is inside a subquery.
+pub(super) fn is_in_subquery(scopes: &[Scope], mut at: ScopeId) -> bool {
+    while at > 0 && !matches!(scopes[at].kind, Kind::Subquery { .. }) {
+        at = scopes[at].parent;
+    }
+    at > 0
+}

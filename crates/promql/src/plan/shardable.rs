@@ -4,7 +4,7 @@
 //! pipeline derives an output series from one input series. It may also use constants, or the other
 //! operand of a join, which every shard receives.
 
-use super::{Aggregation, Input, Node, NodeId, Op, Plan, VectorBinary, changes_schema};
+use super::{Aggregation, Flow, Input, Node, NodeId, Op, Plan, VectorBinary, changes_schema};
 use crate::ast::{AggregateOp, BinaryOp, Cardinality, ValueType};
 use crate::source::Selection;
 
@@ -34,30 +34,33 @@ impl Node {
     /// Returns a description of the node if it is an aggregation that can be sharded.
     pub(crate) fn shardable(&self) -> Option<Shardable<'_>> {
         let Op::Aggregate(aggregation) = &self.op else { return None };
-        if !aggregation.is_mergeable() || !aggregation.param.iter().all(is_constant) {
+        if !aggregation.is_mergeable() || !has_constant_arguments(self) {
             return None;
         }
         let (mut node, mut joins) = (&aggregation.arg, Vec::new());
         for _ in 0..MAX_PIPELINE_LENGTH {
-            let selected = match &node.op {
-                Op::Range(call) if call.params.iter().all(is_constant) => {
-                    call.source.selection(&node.grid).map(|selection| (call.source.id, selection))
+            node = match node.flow() {
+                // A step-invariant input has other steps than the shard's aggregation.
+                _ if !has_constant_arguments(node) || matches!(node.op, Op::Invariant(_)) => break,
+                Flow::Stored => {
+                    let (selector, selection) = stored_selection(node)?;
+                    joins.reverse();
+                    let shardable =
+                        Shardable { node: self, aggregation, selector, selection, joins };
+                    return (node.grid.steps > 0).then_some(shardable);
                 }
-                // The annotations of a smoothed selector depend on the order of its series.
-                _ => node
-                    .selector()
-                    .filter(|select| !select.smoothed)
-                    .map(|select| (node.id, select.selection(&node.grid))),
+                Flow::PerSeries(input) => input,
+                Flow::Join(join) if join.is_per_series() => {
+                    joins.push(join);
+                    join.sides().0
+                }
+                // The series that these operators combine can be in different hash ranges.
+                Flow::Join(_)
+                | Flow::Buckets(_)
+                | Flow::Groups(_)
+                | Flow::Sorted(_)
+                | Flow::Whole => break,
             };
-            if let Some((selector, selection)) = selected {
-                joins.reverse();
-                let shardable = Shardable { node: self, aggregation, selector, selection, joins };
-                return (node.grid.steps > 0).then_some(shardable);
-            }
-            if let Op::VectorBinary(join) = &node.op {
-                joins.push(&**join);
-            }
-            node = pipeline_input(node)?;
         }
         None
     }
@@ -85,7 +88,6 @@ impl VectorBinary {
     /// that side.
     fn is_per_series(&self) -> bool {
         let matching = &self.matching;
-        let is_filled = matching.fill_left.is_some() || matching.fill_right.is_some();
         match matching.card {
             // Without `on`, the two operands usually have a similar number of series.
             Cardinality::ManyToMany => self.op != BinaryOp::Or && matching.on,
@@ -94,30 +96,25 @@ impl VectorBinary {
             // samples. Shards could not detect this, so the comparison must not change labels.
             Cardinality::ManyToOne | Cardinality::OneToMany => {
                 let is_filter = !changes_schema(self.op) && !self.return_bool;
-                !is_filled && (!is_filter || matching.include.is_empty())
+                !self.is_filled() && (!is_filter || matching.include.is_empty())
             }
         }
     }
 }
 
-/// Returns the node's vector input if the node derives each output series from one of its series.
-fn pipeline_input(node: &Node) -> Option<&Node> {
-    match &node.op {
-        Op::Map(_, arg)
-        | Op::Negate(arg)
-        | Op::Plus(arg)
-        | Op::HistogramMap(_, arg)
-        | Op::TimestampOf(arg)
-        | Op::Date(_, Some(arg)) => Some(arg),
-        Op::Clamp(arg, min, max) if min.iter().chain(max).all(|n| is_constant(n)) => Some(arg),
-        Op::Round(arg, nearest) if nearest.iter().all(|n| is_constant(n)) => Some(arg),
-        Op::Range(call) if call.params.iter().all(is_constant) => call.source.subquery(),
-        Op::LabelReplace(call) => Some(&call.arg),
-        Op::LabelJoin(call) => Some(&call.arg),
-        Op::VectorScalar(b) if is_constant(&b.scalar) => Some(&b.vector),
-        Op::VectorBinary(b) if b.is_per_series() => Some(b.sides().0),
-        _ => None,
+/// Returns the selector of a node that reads stored series.
+fn stored_selection(node: &Node) -> Option<(NodeId, Selection)> {
+    if let Op::Range(call) = &node.op {
+        return Some((call.source.id, call.source.selection(&node.grid)?));
     }
+    // The annotations of a smoothed selector depend on the order of its series.
+    let select = node.selector().filter(|select| !select.smoothed)?;
+    Some((node.id, select.selection(&node.grid)))
+}
+
+/// Returns whether no scalar argument of the node depends on series.
+fn has_constant_arguments(node: &Node) -> bool {
+    node.children().into_iter().all(|arg| arg.value_type != ValueType::Scalar || is_constant(arg))
 }
 
 /// Returns whether the node is a scalar that does not depend on any series, such as `time() - 60`.

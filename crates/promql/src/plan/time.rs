@@ -2,13 +2,15 @@
 //!
 //! The arithmetic and the errors follow promql/durations.go in Prometheus.
 
+use serde::{Deserialize, Serialize};
+
 use super::Lookup;
 use crate::ast::{At, BinaryOp, DurationExpr, DurationKind, Shift, Span, UnaryOp};
 use crate::engine::Query;
 use varve_model::Error;
 
 /// The start, end and step of a query, in milliseconds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct QueryTimes {
     pub(super) start: i64,
     pub(super) end: i64,

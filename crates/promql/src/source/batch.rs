@@ -1,9 +1,11 @@
 //! Batches of series, which are the only form in which the engine receives stored data.
 
+use std::sync::Arc;
+
 use varve_model::rollup::Windows;
 use varve_model::{Error, FloatSamples, HistogramSamples, Series};
 
-use super::{Reservation, SeriesLabels};
+use super::{Reservation, STORED_MEMBER_LABEL, SeriesLabels};
 
 /// A batch of series that may still be encoded.
 ///
@@ -28,6 +30,9 @@ pub trait SeriesReader: Send {
 
     /// Returns the reader's reservation, which covers the floats of at least the latest series.
     fn reservation(&self) -> &Reservation;
+
+    /// Returns false only if no remaining series has the label `name`.
+    fn may_have_label(&self, name: &str) -> bool;
 }
 
 /// One decoded series.
@@ -95,6 +100,24 @@ impl SeriesBatch {
         Ok(DecodedBatch { series, windows, reserved })
     }
 
+    /// Returns the same batch, which fails now or during decoding if a series may have one of the
+    /// labels `names`.
+    pub(super) fn reject_labels(self, names: &Arc<[String]>) -> Result<Self, Error> {
+        let rejected = || Error::execution(STORED_MEMBER_LABEL);
+        let (names, decode) = match self.0 {
+            Content::Reader(reader) if names.iter().any(|name| reader.may_have_label(name)) => {
+                return Err(rejected());
+            }
+            Content::Reader(_) => return Ok(self),
+            Content::Decoded(decode) => (Arc::clone(names), decode),
+        };
+        Ok(Self::lazy(move || {
+            let batch = decode()?;
+            let has_label = names.iter().any(|name| any_has_label(&batch.series, name));
+            if has_label { Err(rejected()) } else { Ok(batch) }
+        }))
+    }
+
     pub(crate) fn into_reader(self) -> Result<Box<dyn SeriesReader>, Error> {
         let DecodedBatch { series, windows, reserved } = match self.0 {
             Content::Reader(reader) => return Ok(reader),
@@ -106,6 +129,10 @@ impl SeriesBatch {
             reserved,
         }))
     }
+}
+
+fn any_has_label(series: &[Series], name: &str) -> bool {
+    series.iter().any(|one| !one.labels.get(name).is_empty())
 }
 
 struct DecodedReader {
@@ -129,5 +156,9 @@ impl SeriesReader for DecodedReader {
 
     fn reservation(&self) -> &Reservation {
         &self.reserved
+    }
+
+    fn may_have_label(&self, name: &str) -> bool {
+        any_has_label(self.series.as_slice(), name)
     }
 }

@@ -3,12 +3,15 @@
 //! Callers implement these traits, so the engine does not depend on storage or the network.
 
 mod batch;
-mod delegates;
 mod labels;
+mod members;
 mod ranked;
 mod rollups;
 mod shards;
+mod source_label;
 mod tails;
+mod union;
+mod without_labels;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,14 +23,17 @@ use varve_model::rollup::Resolutions;
 use varve_model::{Error, ErrorKind, Matcher, TimeRange};
 
 pub use self::batch::{DecodedBatch, SeriesBatch, SeriesReader, StoredSeries};
-pub use self::delegates::{Delegate, DelegateResult, Delegates, Subexpr};
 pub(crate) use self::labels::Rank;
 pub use self::labels::{SeriesLabels, SharedLabels};
+pub use self::members::{Delegate, Guests, Member, PartOutputs};
 pub use self::ranked::{RankedLabels, Ranker};
 pub use self::rollups::{Ranges, Rollups};
 pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
+pub use self::source_label::{SourceLabel, SourceSelector};
 pub(crate) use self::tails::MAX_TAIL_MS;
 pub use self::tails::dense_tails;
+pub use self::union::Union;
+pub(crate) use self::without_labels::{STORED_MEMBER_LABEL, WithoutLabels};
 
 /// The samples that a selector needs.
 ///
@@ -152,22 +158,10 @@ pub trait SeriesSource: Send + Sync {
         drop(request);
     }
 
-    /// Returns whether other clusters can evaluate subexpressions over their own series.
-    fn has_delegates(&self) -> bool {
-        false
-    }
-
-    /// Returns the other clusters (delegates) that can evaluate a subexpression with the given
-    /// selectors, or `None` if there are none.
-    fn delegates(&self, selectors: &[&[Matcher]]) -> Option<Delegates> {
-        let _ = selectors;
-        None
-    }
-
-    /// Returns a handle for evaluating subexpressions remotely, if all series of this source are in
-    /// one other cluster that supports remote evaluation.
-    fn delegate(&self) -> Option<Arc<dyn Delegate>> {
-        None
+    /// Returns the members among which queries are divided, or none if the engine must select all
+    /// series itself. Apart from guests, the members have exactly the series of this source.
+    fn members(&self) -> &[Member] {
+        &[]
     }
 
     /// Counts the distinct matching series that have samples in the time range.
@@ -189,10 +183,13 @@ pub trait MemoryBudget: Send + Sync {
     }
 }
 
+/// A substring of the message of every [`OverBudget`] error.
+pub(crate) const OVER_BUDGET: &str = "bytes would be exceeded";
+
 /// The error returned when a query needs more memory than a limit allows.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "the {scope} memory limit of {limit} bytes would be exceeded: {used} bytes are in use and \
+    "the {scope} memory limit of {limit} {OVER_BUDGET}: {used} bytes are in use and \
      {requested} more were requested (setting {setting}){}",
     LargestNode::error_suffix(.largest.as_ref())
 )]

@@ -96,7 +96,7 @@ impl RankedLabels {
     }
 
     /// Returns whether any set has a label with this name.
-    pub(crate) fn has_label(&self, name: &str) -> bool {
+    pub fn has_label(&self, name: &str) -> bool {
         self.names.binary_search_by(|(other, _)| (**other).cmp(name)).is_ok()
     }
 

@@ -86,10 +86,10 @@ fn check(text: &str, other: &str, reads: (usize, usize)) {
             (run(&query(text)), run(&query(other)));
         assert_eq!((read, read_separate), reads, "{text}");
         shared.stats.peak_samples = separate.stats.peak_samples;
-        let notes = |o: &QueryOutput| [o.warnings.clone(), o.infos.clone()];
+        let notes = |o: &QueryOutput| [o.warnings(text), o.infos(text)];
         let renamed = notes(&separate).map(|all| all.join("\n").replace(other, text));
         assert_eq!(notes(&shared).map(|all| all.join("\n")), renamed, "{text}");
-        assert_eq!(shared, separate, "{text}");
+        assert_eq!((shared.value, shared.stats), (separate.value, separate.stats), "{text}");
     }
 }
 
@@ -154,6 +154,7 @@ fn large_results_are_not_cached() {
 
 #[test]
 fn annotation_of_a_repeated_subquery_points_to_the_start_of_the_query() {
-    let (output, _) = run(&Query::instant("rate(m[5m:1m]) + rate(m[5m:1m])", 1_200_000));
-    assert!(output.infos.len() == 1 && output.infos[0].ends_with("(1:1)"), "{:?}", output.infos);
+    let text = "rate(m[5m:1m]) + rate(m[5m:1m])";
+    let infos = run(&Query::instant(text, 1_200_000)).0.infos(text);
+    assert!(infos.len() == 1 && infos[0].ends_with("(1:1)"), "{infos:?}");
 }

@@ -35,7 +35,7 @@ fn invalid_quantile_warning_refers_to_the_argument_of_the_last_step() {
     );
     let output = run_unlimited(&engine(false), Vec::new(), &query).expect("valid query");
     let expected = "PromQL warning: quantile value should be between 0 and 1, got 2 (1:35)";
-    assert_eq!(output.warnings, [expected]);
+    assert_eq!(output.warnings(&query.text), [expected]);
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn annotations(
 ) -> Result<Vec<String>, String> {
     let query = Query::range(text, start, end, step);
     let output = run_unlimited(&engine(false), series(data), &query).map_err(|e| e.message)?;
-    Ok(output.warnings.into_iter().chain(output.infos).collect())
+    Ok([output.warnings(text), output.infos(text)].concat())
 }
 
 #[test]

@@ -23,8 +23,8 @@ fn run(text: &str, time: i64) -> (usize, Vec<String>) {
     let query = Query::instant(text, time);
     let output = run_unlimited(&engine(true), series(&DATA), &query);
     let output = output.unwrap_or_else(|e| panic!("{text}: {}", e.message));
-    let QueryValue::Vector(samples) = output.value else { panic!("{text}: expected a vector") };
-    (samples.len(), output.warnings.into_iter().chain(output.infos).collect())
+    let QueryValue::Vector(samples) = &output.value else { panic!("{text}: expected a vector") };
+    (samples.len(), [output.warnings(text), output.infos(text)].concat())
 }
 
 #[test]

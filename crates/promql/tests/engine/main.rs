@@ -3,6 +3,7 @@
 mod common_subexprs;
 mod compatibility;
 mod consistency;
+mod division;
 mod explain;
 mod histograms;
 mod limits;

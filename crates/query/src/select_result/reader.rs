@@ -107,6 +107,10 @@ impl SeriesReader for ResultReader {
     fn reservation(&self) -> &Reservation {
         &self.reserved
     }
+
+    fn may_have_label(&self, name: &str) -> bool {
+        self.labels.ranked.has_label(name)
+    }
 }
 
 /// Narrows `range` so that it still contains its newest sample, and overlaps as few chunks as possible.

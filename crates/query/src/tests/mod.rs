@@ -71,7 +71,7 @@ impl World {
         let raw = Query { max_source_resolution: Some(Resolution::Raw), ..query.clone() };
         let ((ours, read), (expected, _)) = (self.run(&query).await, self.run(&raw).await);
         assert_close(text, &numbers(&ours), &numbers(&expected));
-        assert_eq!((ours.infos, ours.warnings), (expected.infos, expected.warnings), "{text}");
+        assert_eq!(ours.annotations, expected.annotations, "{text}");
         read
     }
 }
@@ -127,7 +127,7 @@ async fn rollups_return_the_same_results_as_raw_samples() {
         let (after, read) = world.run(&Query::instant(text, end)).await;
         assert!(!read.contains(&Resolution::Raw), "{text}");
         let is_exact = !resolutions.contains("raw");
-        assert_eq!(after.infos.is_empty(), is_exact, "{text}: {:?}", after.infos);
+        assert_eq!(after.infos(text).is_empty(), is_exact, "{text}: {:?}", after.annotations);
         let after = numbers(&after);
         assert_eq!(after.len(), 3, "{text}");
         if is_exact {

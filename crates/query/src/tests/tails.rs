@@ -43,7 +43,7 @@ async fn compare(world: &World, text: &str) -> String {
     let raw = Query { max_source_resolution: Some(Resolution::Raw), ..panel(text) };
     let ((ours, read), (expected, _)) = (world.run(&panel(text)).await, world.run(&raw).await);
     assert!(matches!(&ours.value, QueryValue::Matrix(series) if !series.is_empty()), "{text}");
-    assert_eq!((ours.value, ours.infos), (expected.value, expected.infos), "{text}");
+    assert_eq!((ours.infos(text), ours.value), (expected.infos(text), expected.value), "{text}");
     names(&read)
 }
 
@@ -105,7 +105,7 @@ async fn explicit_resolution_reads_rollups_at_any_step() {
     ] {
         let query = Query { step_ms, max_source_resolution, ..panel(text) };
         let (output, read) = world.run(&query).await;
-        assert_eq!((&*names(&read), !output.infos.is_empty()), expected, "{text}");
+        assert_eq!((&*names(&read), !output.infos(text).is_empty()), expected, "{text}");
         let QueryValue::Matrix(series) = output.value else { panic!("expected a matrix") };
         let steps = (query.end_ms - query.start_ms) / step_ms + 1;
         assert_eq!(series[0].floats.len() as i64, steps, "{text}");

@@ -17,6 +17,11 @@ pub use deletion::{DeletedTenants, DeletionState, TenantDeletion};
 pub use known::{KnownTenants, TenantCreator};
 pub use meter::{OTHER_TENANTS, UsageMeter};
 
+/// The label that identifies the tenant in a result for several tenants, as in Mimir.
+pub const TENANT_LABEL: &str = "__tenant_id__";
+/// Maximum number of tenants that one query reads. The query opens a session for each of them.
+pub const MAX_TENANTS_PER_QUERY: usize = 1000;
+
 /// The usage and the deletion of tenants, for the whole cluster.
 #[async_trait]
 pub trait Tenants: Send + Sync {

@@ -38,8 +38,10 @@ impl AlertState {
         let each = group.key.each.iter().map(|each| Matcher::equal(&each.label, &each.value));
         let matchers = output.selector().into_iter().chain(each).map(|m| m.to_string());
         let expr = format!("{{{}}}", matchers.collect::<Vec<_>>().join(","));
-        let stored =
-            shared.storage.query(group.scope(), &expr, first_slot - group.offset - 1).await;
+        let stored = shared
+            .storage
+            .query(group.scope().for_results(), &expr, first_slot - group.offset - 1)
+            .await;
         let stored = stored
             .or_else(|e| if e.kind.is_retryable() { Err(e) } else { Ok(RuleResult::default()) })?;
         let active_since = |InstantSample { labels, value, .. }| match value {

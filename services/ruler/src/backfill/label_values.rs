@@ -2,27 +2,26 @@
 
 use futures::TryStreamExt;
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
-use varve_service::{LabelOrigin, SeriesQuery, builtin_querier, label_origin};
+use varve_service::{LabelOrigin, SeriesQuery, label_origin};
 
 use super::output::ALERTS_FOR_STATE;
 use super::run::Run;
-use crate::for_each::CLUSTER_LABEL;
+use crate::for_each::{CLUSTER_LABEL, LabelKey};
+use crate::storage::SourceReader;
 
 /// Time for which a value stays active after its last sample.
 const LOOKBACK_MS: i64 = 3_600_000;
 
 impl Run<'_> {
-    /// Returns the values of `label` that were active at some time in `range`. As in a live
+    /// Returns the values of a label that were active at some time in `range`. As in a live
     /// evaluation, rule output does not keep a value active, and exporters do not create clusters.
     pub(super) async fn label_values(
         &self,
-        label: &str,
+        key: &LabelKey,
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let is_cluster = label == CLUSTER_LABEL;
-        let groups = self.loaded.iter();
-        let groups = groups.filter(|group| is_cluster || group.for_each.as_deref() == Some(label));
-        let recorded = groups.flat_map(|group| &group.config.rules).map(|rule| &*rule.record);
+        let (label, recorded) = (key.label.as_str(), self.ruler.recorded_metrics(key).await);
+        let recorded = recorded.iter().map(String::as_str);
         let pattern = literal_pattern(["ALERTS", ALERTS_FOR_STATE].into_iter().chain(recorded));
         let matcher = |op, name, value| {
             Matcher::new(op, name, value).map_err(|e| Error::invalid(e.to_string()))
@@ -35,16 +34,15 @@ impl Run<'_> {
         let range = TimeRange { start: range.start - LOOKBACK_MS, ..range };
         let selectors = vec![filter.to_vec()];
         let query = SeriesQuery { selectors, range: Some(range), ..SeriesQuery::default() };
-        let querier = builtin_querier(&self.ruler.shared.storage.querier);
-        let response = querier.label_values(self.tenant.clone(), label.to_owned(), query).await?;
+        let SourceReader { querier, tenant } = key.reader(&self.ruler.shared.storage)?;
+        let response = querier.label_values(tenant.clone(), label.to_owned(), query).await?;
         let candidates: Vec<String> = response.value.map_ok(|batch| batch.0).try_concat().await?;
-        if !is_cluster {
+        if label != CLUSTER_LABEL {
             return Ok(candidates);
         }
         let mut clusters = Vec::new();
         for value in candidates {
-            let origin =
-                label_origin(&*querier, self.tenant, (label, &value), &filter, range).await?;
+            let origin = label_origin(&*querier, &tenant, (label, &value), &filter, range).await?;
             if origin.is_some_and(|origin| origin != LabelOrigin::Exporter) {
                 clusters.push(value);
             }

@@ -108,7 +108,7 @@ impl Ruler {
         }
         report.publish(0.0);
 
-        let mut run = Run { ruler: self, tenant: &tenant, range, limits, loaded, report };
+        let mut run = Run { ruler: self, tenant: &tenant, range, limits, report };
         let result = async {
             if request.replace {
                 run.delete_results(&stages.concat(), retention.expired_ms).await?;

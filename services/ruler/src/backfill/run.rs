@@ -11,7 +11,7 @@ use super::report::Report;
 use super::selection::SelectedRule;
 use super::stages::Stage;
 use crate::Ruler;
-use crate::discovery::GroupDefinition;
+use crate::for_each::LabelKey;
 use crate::rules::ForEachValue;
 
 /// The evaluators of a stage, by the index of their rule and their `for_each` value.
@@ -24,8 +24,6 @@ pub(super) struct Run<'a> {
     /// The range of the slots to evaluate.
     pub(super) range: TimeRange,
     pub(super) limits: Box<dyn WriteLimits>,
-    /// The tenant's loaded groups.
-    pub(super) loaded: Vec<GroupDefinition>,
     pub(super) report: Report<'a>,
 }
 
@@ -69,11 +67,15 @@ impl Run<'_> {
         let mut values = BTreeMap::from([(None, vec![None])]);
         let mut evaluators = Evaluators::new();
         for (index, rule) in stage.iter().enumerate() {
-            let for_each = rule.for_each.as_ref();
-            if let Some(label) = for_each.filter(|_| !values.contains_key(&for_each)) {
-                let each = |value| Some(ForEachValue { label: label.clone(), value });
-                let active = self.label_values(label, day).await?;
-                values.insert(for_each, active.into_iter().map(each).collect());
+            let for_each = rule.for_each.clone().map(|label| LabelKey {
+                tenant: self.tenant.clone(),
+                sources: rule.group.sources.clone(),
+                label,
+            });
+            if let Some(key) = for_each.as_ref().filter(|_| !values.contains_key(&for_each)) {
+                let each = |value| Some(ForEachValue { label: key.label.clone(), value });
+                let active = self.label_values(key, day).await?;
+                values.insert(for_each.clone(), active.into_iter().map(each).collect());
             }
             for each in &values[&for_each] {
                 let key = (index, each.clone());

@@ -27,7 +27,8 @@ impl SelectedRule {
 }
 
 impl Ruler {
-    /// Returns the rules that `request` selects. Invalid loaded groups are reported and skipped.
+    /// Returns the rules that `request` selects. A loaded group is reported and skipped if it is
+    /// invalid or may not read its source tenants.
     ///
     /// # Errors
     /// Fails if the request's rules are invalid, a requested group does not exist or no rule remains.
@@ -56,7 +57,8 @@ impl Ruler {
             if request.rules.is_some() {
                 group.config.charge(&self.shared.storage.parse_options(), &request.memory)?;
             }
-            match self.split_group(tenant, group) {
+            let allowed = self.shared.storage.access.check_group(tenant, &group.config);
+            match allowed.map_err(Error::invalid).and_then(|()| self.split_group(tenant, group)) {
                 Ok(split) => rules.extend(split),
                 Err(error) if request.rules.is_some() => return Err(error),
                 Err(error) => {

@@ -8,7 +8,7 @@ use varve_promql::parse::{Options, parse_expr};
 use super::output::Output;
 use super::report::Report;
 use super::selection::SelectedRule;
-use crate::rules::{Kind, Rule};
+use crate::rules::Kind;
 
 /// Rules that do not read each other's output.
 pub(super) type Stage = Vec<Arc<SelectedRule>>;
@@ -25,7 +25,7 @@ pub(super) fn plan(
     rules: Vec<Arc<SelectedRule>>,
     report: &mut Report<'_>,
 ) -> Result<Vec<Stage>, Error> {
-    let dependencies = dependencies(&rules.iter().map(|rule| rule.rule()).collect::<Vec<_>>())?;
+    let dependencies = dependencies(&rules)?;
     let (mut stages, mut is_planned) = (Vec::new(), vec![false; rules.len()]);
     loop {
         let is_ready =
@@ -55,10 +55,11 @@ pub(super) fn plan(
 ///
 /// A rule that does not name a metric can still read it, for example through a regular expression
 /// or a template. Such a dependency counts only if it creates no cycle.
-fn dependencies(rules: &[&Rule]) -> Result<Vec<Vec<usize>>, Error> {
-    let outputs: Vec<_> = rules.iter().map(|rule| Output::of(rule)).collect();
+fn dependencies(rules: &[Arc<SelectedRule>]) -> Result<Vec<Vec<usize>>, Error> {
+    let outputs: Vec<_> = rules.iter().map(|rule| Output::of(rule.rule())).collect();
     let (mut dependencies, mut possible) = (vec![Vec::new(); rules.len()], Vec::new());
-    for (reader, rule) in rules.iter().enumerate() {
+    let readers = rules.iter().enumerate().filter(|(_, rule)| rule.group.reads_own_tenant());
+    for (reader, rule) in readers.map(|(index, rule)| (index, rule.rule())) {
         let expr =
             parse_expr(&rule.expr, &Options::all()).map_err(|e| Error::invalid(e.to_string()))?;
         let (selectors, reads_any) =
@@ -67,7 +68,7 @@ fn dependencies(rules: &[&Rule]) -> Result<Vec<Vec<usize>>, Error> {
             let is_read = |test: fn(&Output<'_>, &[Matcher]) -> bool| {
                 outputs.iter().any(|output| selectors.iter().any(|s| test(output, &s.matchers)))
             };
-            let is_recorded = matches!(rules[writer].kind, Kind::Record(_));
+            let is_recorded = matches!(rules[writer].rule().kind, Kind::Record(_));
             if is_read(is_named_by) {
                 dependencies[reader].push(writer);
             } else if is_read(is_matched_by) || (reads_any && is_recorded) {

@@ -37,8 +37,8 @@ impl Shared {
         let groups = self.groups();
         let entry = self.cycle_cache.lock().entry(&groups, tenant);
         let search = || {
-            let own = groups.values().filter(|group| group.key.tenant == *tenant);
-            Arc::new(cyclic_rules(own.map(Arc::as_ref)))
+            let all: Vec<_> = groups.values().map(Arc::as_ref).collect();
+            Arc::new(cyclic_rules(tenant, &all))
         };
         Arc::clone(entry.get_or_init(|| run_cpu_intensive(tenant.as_str(), search)).await)
     }

@@ -113,7 +113,8 @@ impl GroupRunner {
         index: usize,
         at: i64,
     ) -> Option<RuleError> {
-        let (rule, later) = group.rules[index..].split_first()?;
+        let (rule, later) =
+            group.rules[index..].split_first().filter(|_| group.reads_own_tenant())?;
         let missing = self.missing.lock();
         let mut inputs = missing.rules_at(at).filter(|name| rule.inputs.contains(name));
         let name =
@@ -133,6 +134,7 @@ impl GroupRunner {
         at: i64,
     ) -> FailedInputs {
         let mut failed = Vec::new();
+        let earlier = if group.reads_own_tenant() { earlier } else { 0 };
         for (rule, state) in group.rules.iter().zip(&state.lock().rules).take(earlier) {
             let failure = state.failure.filter(|_| matches!(rule.kind, Kind::Record(_)));
             failed.extend(failure.map(|failure| (rule.name.clone(), failure)));

@@ -3,6 +3,7 @@
 //! These series are not known in memory. They are the stored series of the group's metrics that have
 //! a sample at the exact time of its last evaluation.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,7 +85,8 @@ impl Shared {
         let querier = varve_service::builtin_querier(&self.storage.querier);
         let querier = querier.local_querier().unwrap_or(querier);
         let storage = Storage { querier, ..self.storage.clone() };
-        let scope = Scope { tenant: &key.tenant, strategy: Strategy::Warn, each: None };
+        let sources = slice::from_ref(&key.tenant);
+        let scope = Scope { tenant: &key.tenant, sources, strategy: Strategy::Warn, each: None };
         let expr = format!("last_over_time({{{names}{each}}}[1ms])");
         storage.query(scope, &expr, output.time_ms).await
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use varve_model::TenantId;
+use varve_service::TenantProgress;
 
 use super::{GroupRunner, Shared};
 use crate::checkpoint::ON_TIME_MS;
@@ -47,25 +48,41 @@ pub(super) struct Horizon {
     limit: Option<(Cause, String)>,
 }
 
-impl Shared {
-    pub(super) fn horizon(&self, group: &Group) -> Horizon {
-        let present = Horizon { time_ms: self.clock.now_ms(), limit: None };
-        let all = self.progress.borrow().clone().unwrap_or_default();
-        let Some(progress) = all.get(&group.key.tenant) else { return present };
+impl Horizon {
+    /// Returns the horizon of `group` in one of its source tenants. The time can be in the future.
+    fn of_source(group: &Group, source: &TenantId, progress: &TenantProgress) -> Self {
         let delivered = match group.key.each.as_ref().filter(|each| each.label == CLUSTER_LABEL) {
             Some(each) => (progress.clusters.get(&each.value))
                 .map(|ms| (*ms, Cause::Cluster, format!("samples from cluster {:?}", each.value))),
             None => (progress.recovering.as_ref())
                 .map(|(sender, ms)| (*ms, Cause::Outage, format!("the backlog of {sender}"))),
         };
-        let delivered = delivered.map(|(missing_ms, cause, input)| Horizon {
-            time_ms: missing_ms.saturating_add(group.offset - 1),
-            limit: Some((cause, input)),
+        let delivered = delivered.map(|(missing_ms, cause, input)| {
+            let is_own = *source == group.key.tenant;
+            let input = if is_own { input } else { format!("{input} in tenant {source}") };
+            let time_ms = missing_ms.saturating_add(group.offset - 1);
+            Self { time_ms, limit: Some((cause, input)) }
         });
         // The progress is outdated if this process was frozen.
-        let limit = Some((Cause::Outage, "the status of the senders".to_owned()));
-        let known = Horizon { time_ms: progress.valid_until_ms, limit };
-        let earliest = [known].into_iter().chain(delivered).min_by_key(|horizon| horizon.time_ms);
+        delivered.filter(|horizon| horizon.time_ms < progress.valid_until_ms).unwrap_or_else(|| {
+            let limit = Some((Cause::Outage, "the status of the senders".to_owned()));
+            Self { time_ms: progress.valid_until_ms, limit }
+        })
+    }
+}
+
+impl Shared {
+    /// Returns the earliest horizon among the source tenants of `group`. A group that may not read
+    /// them does not wait, because the wait would reveal their senders and delay the error.
+    pub(super) fn horizon(&self, group: &Group) -> Horizon {
+        let present = Horizon { time_ms: self.clock.now_ms(), limit: None };
+        if !self.storage.access.allows(group) {
+            return present;
+        }
+        let all = self.progress.borrow().clone().unwrap_or_default();
+        let horizons = (group.sources.iter())
+            .filter_map(|source| Some(Horizon::of_source(group, source, all.get(source)?)));
+        let earliest = horizons.min_by_key(|horizon| horizon.time_ms);
         earliest.filter(|horizon| horizon.time_ms < present.time_ms).unwrap_or(present)
     }
 
@@ -135,13 +152,21 @@ impl GroupRunner {
             let is_reported = is_waiting && self.shared.clock.now_ms() > slot + ON_TIME_MS;
             *self.wait.lock() = late.as_ref().filter(|_| is_reported).map(|input| Wait {
                 cause: Cause::Group,
-                input: format!("rule group {:?} of {}", input.key.name, input.key.api_file()),
+                input: self.describe(input),
                 since_ms: slot,
             });
             if !is_waiting {
                 return late.is_none();
             }
             sleep(GROUP_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Describes an input group. Permission to read a tenant's series does not extend to its rules.
+    fn describe(&self, input: &Group) -> String {
+        match input.key.tenant == self.group().key.tenant {
+            true => format!("rule group {:?} of {}", input.key.name, input.key.api_file()),
+            false => format!("a rule group in tenant {}", input.key.tenant),
         }
     }
 
@@ -182,8 +207,11 @@ impl GroupRunner {
         input.key.each != self.group().key.each && self.shared.waits_for_cluster(input, next_ms)
     }
 
-    /// Returns the other groups whose output this group reads.
+    /// Returns the other groups whose output this group reads, or none if its queries are not allowed.
     pub(super) fn input_groups(&self) -> Arc<[Arc<Group>]> {
+        if !self.shared.storage.access.allows(&self.group()) {
+            return Arc::default();
+        }
         let all = self.shared.groups();
         let mut cached = self.input_groups.lock();
         if !std::ptr::eq(cached.0.as_ptr(), Arc::as_ptr(&all)) {

@@ -230,6 +230,7 @@ impl Selection {
             limits
                 .check_group(group)
                 .map_err(|cause| format!("group {:?}: {cause}", group.name))?;
+            shared.storage.access.check_group(&self.tenant, group)?;
             let (tenant, file, name) = (self.tenant.clone(), file_name(object), group.name.clone());
             let key = GroupKey { tenant, file, name, each: each.clone() };
             Group::new(key, group, config, &parse_options)?;

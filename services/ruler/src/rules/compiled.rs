@@ -11,6 +11,7 @@ use varve_template::Template;
 use super::dependencies::Inputs;
 use super::format::{GroupConfig, RuleConfig, Strategy};
 use super::metadata::RuleMetadata;
+use super::source_tenants::Sources;
 use crate::Config;
 use crate::schedule::Schedule;
 use crate::storage::Scope;
@@ -38,6 +39,8 @@ pub(crate) struct ForEachValue {
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) key: GroupKey,
+    /// The tenants that the rules read. The results belong to the tenant of `key`.
+    pub(crate) sources: Sources,
     pub(crate) schedule: Schedule,
     /// Evaluation interval, in milliseconds.
     pub(crate) interval: i64,
@@ -131,7 +134,6 @@ impl Group {
         if name.is_empty() {
             return Err("group name must not be empty".to_owned());
         }
-        config.check_source_tenants(&key.tenant)?;
         let ms_or = |value: Option<HumanDuration>, default| value.unwrap_or(default).as_ms();
         // An interval of 0 selects the default.
         let interval = interval.filter(|interval| interval.as_ms() > 0);
@@ -163,6 +165,7 @@ impl Group {
             outputs: rules.iter().flat_map(Rule::outputs).collect(),
             rules,
             config: config.clone(),
+            sources: config.source_tenants.resolve(&key.tenant),
             key,
         })
     }
@@ -170,7 +173,7 @@ impl Group {
     /// Returns the scope in which the group's expressions are evaluated.
     pub(crate) fn scope(&self) -> Scope<'_> {
         let GroupKey { tenant, each, .. } = &self.key;
-        Scope { tenant, strategy: self.strategy, each: each.as_ref() }
+        Scope { tenant, sources: &self.sources, strategy: self.strategy, each: each.as_ref() }
     }
 }
 

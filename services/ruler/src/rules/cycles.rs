@@ -1,40 +1,72 @@
 //! Finds the recording rules that read each other's results in a cycle.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use varve_model::TenantId;
 
 use super::{Group, Kind, Rule};
 
-/// Returns the names of the recording rules that depend on their own results through other rules.
-/// `groups` are the groups of one tenant, in the order of their keys.
+/// Returns the names of the recording rules of `tenant` that depend on their own results through other
+/// rules. `all` has the groups of all tenants, in the order of their keys.
 ///
-/// Rules are identified by name, and all `for_each` values of a group count as one group. The time
-/// is linear in the number of rules, except that a regex for metric names is tested on every name.
-pub(crate) fn cyclic_rules<'a>(groups: impl Iterator<Item = &'a Group>) -> BTreeSet<String> {
-    let mut groups: Vec<&Group> = groups.collect();
+/// Rules are identified by tenant and name, and all `for_each` values of a group count as one group.
+/// The time is linear in the number of rules and their source tenants, except that a regex for metric
+/// names is tested on every name.
+pub(crate) fn cyclic_rules<'a>(tenant: &'a TenantId, all: &[&'a Group]) -> BTreeSet<String> {
+    let mut groups = reachable_groups(tenant, all);
     let definition = |group: &'a Group| {
         let key = &group.key;
-        (&key.file, &key.name, key.each.as_ref().map(|each| &each.label))
+        (&key.tenant, &key.file, &key.name, key.each.as_ref().map(|each| &each.label))
     };
     groups.dedup_by(|&mut a, &mut b| definition(a) == definition(b));
-    let mut by_name: BTreeMap<&str, Vec<&Rule>> = BTreeMap::new();
+    let mut by_name: BTreeMap<(&TenantId, &str), Vec<(&Group, &Rule)>> = BTreeMap::new();
     let (mut self_reading, mut cyclic) = (BTreeMap::new(), BTreeSet::new());
     for (i, group) in groups.into_iter().enumerate() {
+        let may_read_itself = group.key.tenant == *tenant && group.reads_own_tenant();
         for rule in group.rules.iter().filter(|rule| matches!(rule.kind, Kind::Record(_))) {
-            by_name.entry(&rule.name).or_default().push(rule);
+            by_name.entry((&group.key.tenant, &rule.name)).or_default().push((group, rule));
             // Rules that read their own name form a cycle only if they are in different groups.
-            if rule.inputs.contains(&rule.name)
+            if may_read_itself
+                && rule.inputs.contains(&rule.name)
                 && self_reading.insert(&rule.name, i).is_some_and(|other| other != i)
             {
                 cyclic.insert(rule.name.clone());
             }
         }
     }
-    let (names, rules): (Vec<&str>, Vec<Vec<&Rule>>) = by_name.into_iter().unzip();
-    let (names, rules) = (names.as_slice(), rules.as_slice());
-    let inputs =
-        move |node: usize| rules[node].iter().flat_map(move |rule| rule.inputs.positions(names));
-    cyclic.extend(cyclic_nodes(names.len(), inputs).into_iter().map(|node| names[node].to_owned()));
+    let ((owners, names), rules): ((Vec<_>, Vec<_>), Vec<_>) = by_name.into_iter().unzip();
+    let (owners, names, rules) = (owners.as_slice(), names.as_slice(), rules.as_slice());
+    let inputs = move |node: usize| {
+        rules[node].iter().flat_map(move |(group, rule)| {
+            group.sources.iter().flat_map(move |source| {
+                let range = equal_range(owners, |owner| (*owner).cmp(source));
+                rule.inputs.positions(&names[range.clone()]).map(move |at| range.start + at)
+            })
+        })
+    };
+    let nodes = cyclic_nodes(names.len(), inputs).into_iter();
+    cyclic.extend(nodes.filter(|node| owners[*node] == tenant).map(|node| names[node].to_owned()));
     cyclic
+}
+
+/// Returns the groups of `tenant`, and of the tenants that it reads directly or indirectly.
+fn reachable_groups<'a>(tenant: &'a TenantId, all: &[&'a Group]) -> Vec<&'a Group> {
+    let (mut groups, mut seen, mut pending) = (Vec::new(), BTreeSet::from([tenant]), vec![tenant]);
+    while let Some(tenant) = pending.pop() {
+        for &group in &all[equal_range(all, |group| group.key.tenant.cmp(tenant))] {
+            pending.extend(group.sources.iter().filter(|source| seen.insert(*source)));
+            groups.push(group);
+        }
+    }
+    groups
+}
+
+/// Returns the positions in `sorted` at which `compare` returns `Equal`.
+fn equal_range<T>(sorted: &[T], compare: impl Fn(&T) -> Ordering) -> Range<usize> {
+    let start = sorted.partition_point(|item| compare(item).is_lt());
+    start..sorted.partition_point(|item| compare(item).is_le())
 }
 
 /// The state of a node in the depth-first search.

@@ -85,11 +85,16 @@ impl Rule {
 }
 
 impl Group {
+    /// Returns whether the rules read the tenant to which they write.
+    pub(crate) fn reads_own_tenant(&self) -> bool {
+        self.sources.contains(&self.key.tenant)
+    }
+
     /// Returns whether a rule of this group reads the output of `other`, which may be this group.
     pub(crate) fn reads_from(&self, other: &Self) -> bool {
         let are_disjoint = matches!((&self.key.each, &other.key.each),
             (Some(own), Some(other)) if own.label == other.label && own.value != other.value);
-        self.key.tenant == other.key.tenant
+        self.sources.binary_search(&other.key.tenant).is_ok()
             && !are_disjoint
             && self.rules.iter().any(|rule| rule.inputs.contains_any(&other.outputs))
     }

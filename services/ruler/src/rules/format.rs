@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use varve_model::TenantId;
 use varve_runtime::config::{HumanDuration, parse_first_document};
+
+use super::source_tenants::SourceTenants;
 
 /// The contents of a rule file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,9 +32,9 @@ pub(crate) struct GroupConfig {
     /// Whether the group is evaluated at multiples of its interval, as in Mimir.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) align_evaluation_time_on_interval: bool,
-    /// The tenants that a Mimir group reads. Only the group's own tenant is supported.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) source_tenants: Vec<String>,
+    /// The tenants that the group reads instead of its own tenant, as in Mimir.
+    #[serde(skip_serializing_if = "SourceTenants::is_empty")]
+    pub(crate) source_tenants: SourceTenants,
     /// Maximum number of series or alerts that each rule may produce. 0 or less means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) limit: Option<i64>,
@@ -59,18 +60,6 @@ impl GroupConfig {
                 ))
             }
             (offset, delay) => Ok(offset.max(delay)),
-        }
-    }
-
-    /// Checks that `source_tenants` names no tenant other than `own`.
-    pub(crate) fn check_source_tenants(&self, own: &TenantId) -> Result<(), String> {
-        match self.source_tenants.iter().find(|tenant| *tenant != own.as_str()) {
-            None => Ok(()),
-            Some(other) => Err(format!(
-                "group {:?}: source_tenants contains {other:?}, but rules can read only their own \
-                 tenant {own}; move the group to that tenant or remove source_tenants",
-                self.name
-            )),
         }
     }
 }

@@ -9,6 +9,7 @@ mod format;
 mod memory;
 mod metadata;
 mod signature;
+mod source_tenants;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -21,4 +22,5 @@ pub(crate) use memory::action_bytes;
 pub use metadata::MetadataFeatures;
 pub(crate) use metadata::RuleMetadata;
 pub(crate) use signature::{Signature, predecessors};
+pub(crate) use source_tenants::Sources;
 pub(crate) use stored::{RuleStore, UploadedGroups};

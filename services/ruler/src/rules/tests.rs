@@ -57,12 +57,15 @@ fn aligned_groups_are_evaluated_at_multiples_of_the_interval() {
 }
 
 #[test]
-fn source_tenants_may_name_only_the_own_tenant() {
-    for tenants in ["", "[]", "[own]"] {
-        assert!(group_with(&format!("source_tenants: {tenants}")).is_ok(), "{tenants}");
+fn source_tenants_are_validated_and_default_to_the_own_tenant() {
+    for (tenants, expected) in [("", "own"), ("[]", "own"), ("[a]", "a"), ("[b, 007, b]", "007 b")]
+    {
+        let group = group_with(&format!("source_tenants: {tenants}")).unwrap();
+        let sources: Vec<_> = group.sources.iter().map(TenantId::as_str).collect();
+        assert_eq!(sources.join(" "), expected);
     }
-    for tenants in ["[other]", "[own, other]", "[own|other]"] {
-        let error = group_with(&format!("source_tenants: {tenants}")).unwrap_err();
-        assert!(error.contains("source_tenants contains"), "{error}");
+    for tenants in ["a|b".to_owned(), ["a"; 1_001].join(",")] {
+        let error = group_with(&format!("source_tenants: [{tenants}]")).unwrap_err();
+        assert!(error.contains("source_tenants"), "{error}");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests that a failure reaches all rules that depend on the failed rule, and that they recover.
 
-use super::world::{MINUTE, World, groups};
+use super::world::{MINUTE, World, groups, tenant_groups};
 use crate::discovery::Groups;
 
 /// The readers of the metric `second`.
@@ -54,6 +54,24 @@ async fn failure_follows_a_chain_across_groups() {
     let rules = "{name: a, rules: [{record: first, expr: load}]}, \
                  {name: b, rules: [{record: second, expr: first}]}";
     assert_readers_follow_failure(3, groups("", rules), "first", -1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_follows_a_chain_across_tenants() {
+    let mut all = tenant_groups("team", "", "{name: a, rules: [{record: first, expr: load}]}");
+    all.extend(groups(
+        "",
+        "{name: b, source_tenants: [team], rules: [{record: second, expr: first}]}",
+    ));
+    assert_readers_follow_failure(3, all, "first", -1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cycle_across_tenants_recovers() {
+    let rules = "{name: a, source_tenants: [anonymous], rules: [{record: a, expr: load or b}]}";
+    let mut all = tenant_groups("team", "", rules);
+    all.extend(groups("", "{name: b, source_tenants: [team], rules: [{record: b, expr: a}]}"));
+    assert_cycle_recovers(all).await;
 }
 
 #[tokio::test(start_paused = true)]

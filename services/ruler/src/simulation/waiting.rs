@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use varve_service::TenantProgress;
 
-use super::world::{MINUTE, World, groups};
+use super::world::{MINUTE, World, groups, tenant_groups};
 use crate::group::Cause;
 
 const BROKEN: &str = "{name: alerts, rules: [{alert: Broken, expr: broken}]}";
@@ -62,6 +62,33 @@ async fn group_waits_for_its_cluster_and_keeps_its_alert_firing() {
     world.assert_no_gap(eu);
     assert!(world.evaluations(eu).is_sorted_by(|a, b| a < b));
     assert_eq!((world.alertmanager.history("Broken"), world.waits()), ((1, true), Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_waits_for_the_senders_of_the_tenants_that_it_reads() {
+    let group = |name: &str, sources: &str| {
+        format!(
+            "{{name: {name}, source_tenants: [{sources}], rules: [{{record: r, expr: {name}}}]}}"
+        )
+    };
+    let mut all = tenant_groups("global", "", &group("reader", "anonymous"));
+    all.extend(tenant_groups("global", "", &group("denied", "anonymous, forbidden")));
+    all.extend(groups("", &group("unaffected", "team")));
+    let world = World::new(1, all);
+    world.run(3).await;
+    let cut_ms = world.now();
+    world.set_progress(recovering(cut_ms));
+    world.run(5).await;
+
+    assert!(world.evaluations("reader").iter().all(|time| *time < cut_ms));
+    let [wait] = &world.waits()[..] else { panic!("{:?}", world.waits()) };
+    assert_eq!(wait.input, r#"the backlog of cluster "eu" in tenant anonymous"#);
+    world.assert_no_gap("unaffected");
+    assert!(world.evaluations("denied").is_empty());
+
+    world.set_progress(TenantProgress::default());
+    world.run(1).await;
+    world.assert_no_gap("reader");
 }
 
 #[tokio::test(start_paused = true)]

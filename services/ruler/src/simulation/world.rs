@@ -30,6 +30,7 @@ use crate::group::{AlertQuota, Shared, Wait};
 use crate::limits::RuleLimits;
 use crate::metrics::Metrics;
 use crate::rules::{ForEachValue, Group, GroupKey, RuleFile};
+use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
 use crate::{Config, MetadataFeatures};
@@ -38,12 +39,18 @@ pub(super) const MINUTE: i64 = 60_000;
 
 /// Compiles the groups of a rule file, for one cluster unless `cluster` is empty.
 pub(super) fn groups(cluster: &str, yaml: &str) -> Groups {
+    tenant_groups(TenantId::ANONYMOUS, cluster, yaml)
+}
+
+/// Compiles groups like [`groups`], for another tenant.
+pub(super) fn tenant_groups(tenant: &str, cluster: &str, yaml: &str) -> Groups {
+    let tenant = TenantId::new(tenant).unwrap();
     let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes(), "rules").unwrap();
     let each = ForEachValue { label: "cluster".to_owned(), value: cluster.to_owned() };
     let each = (!cluster.is_empty()).then_some(each);
     let groups = file.groups.iter().map(|config| {
         let (file, name) = ("rules".to_owned(), config.name.clone());
-        let key = GroupKey { tenant: TenantId::anonymous(), file, name, each: each.clone() };
+        let key = GroupKey { tenant: tenant.clone(), file, name, each: each.clone() };
         let group = Group::new(key.clone(), config, &Config::default(), &Options::all());
         (key, Arc::new(group.unwrap()))
     });
@@ -158,8 +165,10 @@ impl World {
         let is_reachable = Box::new(move || network.lock().view(node).is_current);
         let storage = Arc::new(FakeStorage { data: Arc::clone(&self.data), is_reachable });
         let config = Config::default();
+        let grants = Arc::new(|_: &TenantId, source: &TenantId| source.as_str() != "forbidden");
+        let access = SourceAccess { grants, tenants: Arc::default() };
         let shared = Arc::new(Shared {
-            storage: Storage { querier: Arc::clone(&storage) as _, writer: storage },
+            storage: Storage { querier: Arc::clone(&storage) as _, writer: storage, access },
             bucket,
             store: Arc::clone(&store),
             checkpoints: Checkpoints::new(),

@@ -54,6 +54,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) distributor: OnceLock<Arc<Distributor>>,
     /// Set once the querier has started, if this process runs one.
     pub(crate) querier: OnceLock<Arc<varve_querier::Service>>,
+    /// Set once the querier has started, if federation is configured.
+    pub(crate) federation: OnceLock<Arc<varve_federation::Federation>>,
     /// Set once the ruler has started, if this process has that role.
     pub(crate) ruler: OnceLock<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
@@ -261,6 +263,7 @@ impl ProcessAdmin {
             .chain(compactor)
             .chain(limited)
             .chain(self.tenant_manager.get().and_then(|manager| manager.upgrade()?.problem()))
+            .chain(self.federation.get().into_iter().flat_map(|all| all.problems()))
             .chain(rule_problems)
             .collect()
     }

@@ -6,11 +6,13 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
 use prometheus::Registry;
 use varve_auth::{Authenticator, WebConfig};
 use varve_distributor::{Limits, Overrides};
 use varve_federation::Federation;
+use varve_model::TenantId;
 use varve_promql::engine::EngineOptions;
 use varve_runtime::Files;
 
@@ -32,7 +34,11 @@ pub(crate) fn check_config(config: &Config) -> Result<(), Failure> {
         unreadable.for_each(|error| print_warning(&error));
         let mut options = EngineOptions::default();
         config.querier.features.apply(&mut options);
-        errors.extend(varve_ruler::check(&config.ruler, &options.parse));
+        // Invalid limits have their own error.
+        let grants = Arc::new(move |owner: &TenantId, source: &TenantId| {
+            overrides.iter().all(|overrides| overrides.tenant(owner).allows_rule_source(source))
+        });
+        errors.extend(varve_ruler::check(&config.ruler, &options.parse, grants));
     }
     report(config, &errors)
 }

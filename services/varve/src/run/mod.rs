@@ -159,6 +159,7 @@ pub(crate) async fn serve(
         compactor: OnceLock::new(),
         distributor: OnceLock::new(),
         querier: OnceLock::new(),
+        federation: OnceLock::new(),
         ruler: OnceLock::new(),
         ingester: OnceLock::new(),
         gateway: OnceLock::new(),

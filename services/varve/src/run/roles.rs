@@ -104,7 +104,8 @@ pub(super) async fn start(
     } else {
         None
     };
-    let own_querier = if rules.is_some() { Some(start_querier(shared, stores)?) } else { None };
+    let own_querier =
+        if rules.is_some() { Some(start_querier(shared, stores, admin)?) } else { None };
     if let Some(querier) = &own_querier {
         let _ = admin.querier.set(Arc::clone(querier));
     }
@@ -197,6 +198,7 @@ async fn distributor(
 fn start_querier(
     shared: &SharedDeps,
     stores: Stores,
+    admin: &ProcessAdmin,
 ) -> Result<Arc<varve_querier::Service>, Failure> {
     let reader = Reader::new(
         shared.config.querier.reads.clone(),
@@ -211,6 +213,10 @@ fn start_querier(
     let (config, clock) = (shared.config.querier.clone(), Arc::clone(&shared.clock));
     let limits = Arc::new(TenantLimits(shared.overrides.clone()));
     let federation = Federation::new(shared.config.federation.clone(), &shared.registry)?;
+    if let Some(federation) = federation.clone() {
+        let _ = admin.federation.set(Arc::clone(&federation));
+        tokio::spawn(async move { federation.monitor().await });
+    }
     let reads = (reader, federation);
     let bucket = shared.catalog.bucket().clone();
     let (tenants, registry) = (Arc::clone(&shared.tenants), &shared.registry);

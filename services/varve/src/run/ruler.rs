@@ -11,7 +11,7 @@ use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
-use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler};
+use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler, SourceGrantsFn};
 use varve_ruler_state::StateStore;
 use varve_sender_monitor::SenderMonitor;
 use varve_service::{Querier, Writer};
@@ -104,6 +104,7 @@ impl RulerServices {
             progress: sender_monitor.progress(),
             tenants: Arc::clone(&shared.tenants),
             limits: rule_limits(shared),
+            source_grants: source_grants(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
             metadata_features: varve_ruler::MetadataFeatures {
@@ -173,6 +174,11 @@ fn rule_limits(shared: &SharedDeps) -> RuleLimitsFn {
             max_alerts: limits.max_alerts,
         }
     })
+}
+
+fn source_grants(shared: &SharedDeps) -> SourceGrantsFn {
+    let overrides = shared.overrides.clone();
+    Arc::new(move |owner, source| overrides.borrow().tenant(owner).allows_rule_source(source))
 }
 
 fn to_status(error: Error) -> Status {

@@ -14,7 +14,9 @@ impl Generator {
         if depth == 0 {
             return Fragment::atom(self.selector(metric_kind));
         }
-        match self.random.weighted(&[8, 40, 20, 24, 5, 2, 2]) {
+        // Aggregations and joins determine how a query over distributed data is divided.
+        let calls = if self.is_distributed { 20 } else { 40 };
+        match self.random.weighted(&[8, calls, 20, 24, 5, 2, 2]) {
             0 => Fragment::atom(self.selector(metric_kind)),
             1 => self.vector_call(depth, metric_kind),
             2 => self.aggregate(depth, metric_kind),
@@ -142,6 +144,9 @@ impl Generator {
         let n = self.random.below(max + 1);
         let mut all: Vec<&str> =
             (0..n).map(|_| LABELS[self.random.weighted(&[8, 6, 3, 2, 2, 1, 1, 1])]).collect();
+        if self.is_distributed && !all.contains(&"a") && self.random.percent(35) {
+            all.push("a");
+        }
         all.dedup();
         all.join(", ")
     }

@@ -11,6 +11,7 @@ mod call;
 mod expr;
 mod mutate;
 mod selector;
+mod sources;
 
 use varve_promql::ast::{Expr, ExprKind};
 use varve_promql::parse::Options;
@@ -45,7 +46,10 @@ impl Query {
             start: data.start,
             end: data.end,
             grid: None,
+            is_distributed: data.source_label.is_some(),
+            source_matcher: None,
         };
+        g.choose_source_matcher();
         if data.aligns_queries {
             g.grid = g.random.choose(&[None, Some(300_000), Some(3_600_000), Some(3_600_000)]);
         }
@@ -59,6 +63,10 @@ impl Query {
             _ => g.string(),
         };
         let text = if g.random.percent(6) { g.vary_whitespace(&text) } else { text };
+        let text = match data.source_label {
+            Some(label) => sources::rename_label(&text, label),
+            None => text,
+        };
         let (start, end, step) = g.times(instant);
         let lookback = g.random.percent(5).then(|| g.random.choose(&[1, 30_000, 600_000]));
         Self { text, start, end, step, lookback }
@@ -73,7 +81,7 @@ impl Query {
 
     /// Returns the HTTP API path and parameters for this query.
     pub fn request(&self) -> (&'static str, Vec<(&'static str, String)>) {
-        let seconds = |ms: i64| format!("{}.{:03}", ms / 1000, ms % 1000);
+        let seconds = |ms: i64| format!("{:.3}", ms as f64 / 1000.0);
         let mut params = vec![("query", self.text.clone())];
         let path = if self.step == 0 {
             params.push(("time", seconds(self.start)));
@@ -144,6 +152,10 @@ struct Generator {
     end: i64,
     /// The length of the rollup windows that times and durations are aligned to, in milliseconds.
     grid: Option<i64>,
+    /// Whether the label `a` identifies the cluster or tenant of a series.
+    is_distributed: bool,
+    /// A matcher that restricts every selector to the same cluster or tenant.
+    source_matcher: Option<String>,
 }
 
 impl Generator {

@@ -84,8 +84,8 @@ impl Generator {
             return format!("{{\"{name}\"{}}}", self.matchers(", ", named));
         }
         match self.random.weighted(&[60, 35, 5]) {
-            0 => name.to_owned(),
-            1 => format!("{name}{{{}}}", self.matchers("", named)),
+            0 if self.source_matcher.is_none() => name.to_owned(),
+            0 | 1 => format!("{name}{{{}}}", self.matchers("", named)),
             _ => format!("{{__name__=\"{name}\"{}}}", self.matchers(",", &MATCHERS)),
         }
     }
@@ -93,6 +93,7 @@ impl Generator {
     /// Generates up to two matchers from `all`. The first is preceded by `prefix`.
     fn matchers(&mut self, prefix: &str, all: &[&str]) -> String {
         let mut out = String::new();
+        out.extend(self.source_matcher.iter().flat_map(|matcher| [prefix, matcher]));
         for _ in 0..self.random.weighted(&[3, 6, 1]) {
             out.push_str(if out.is_empty() { prefix } else { "," });
             out.push_str(self.random.pick(all));

@@ -13,6 +13,9 @@ pub(crate) fn render(node: &PlanNode) -> Value {
         "steps": node.steps,
         "estimated": cost(&node.estimated),
     });
+    if !node.members.is_empty() {
+        out["evaluatedBy"] = json!(node.members);
+    }
     if let Some(measured) = &node.measured {
         out["measured"] = cost(measured);
     }

@@ -1,23 +1,28 @@
-//! Prometheus-compatible handlers of `/rules`, `/alerts` and `/alertmanagers`.
+//! Prometheus-compatible handlers of `/rules`, `/alerts` and `/alertmanagers`. Each accepts several
+//! tenants.
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures::TryStreamExt;
 use serde::Serialize;
 use varve_model::{Matcher, TenantId};
 use varve_promql::parse::quote;
 use varve_wire::v1;
 
 use super::api_types::{Alert, Group};
+use super::tenant_names::{add_tenant, split_tenant};
 use super::visibility::visible_groups;
 use crate::request::form::Form;
 use crate::request::identity::AccessMatchers;
 use crate::request::params::{parse_bool, parse_int};
-use crate::request::tenant::Tenant;
+use crate::request::scope::RequestScope;
+use crate::request::tenant::Tenants;
 use crate::response::envelope::{ApiError, success_json};
+use crate::response::tenant_list::{ListBody, fetch_each};
 use crate::state::ProcessState;
 
 type Reply = Result<Response, ApiError>;
@@ -27,6 +32,8 @@ struct RuleFilter<'a> {
     form: &'a Form,
     selectors: Vec<Vec<Matcher>>,
     kind: String,
+    /// Whether file names start with their tenant.
+    has_several_tenants: bool,
 }
 
 impl RuleFilter<'_> {
@@ -35,6 +42,14 @@ impl RuleFilter<'_> {
     fn in_names(&self, parameter: &str, name: &str) -> bool {
         let mut names = self.form.all(parameter).peekable();
         names.peek().is_none() || names.any(|listed| listed == name)
+    }
+
+    /// Returns whether the group passes the filters. A file name matches with or without its tenant.
+    fn matches_group(&self, group: &v1::RuleGroup) -> bool {
+        let split = split_tenant(&group.file).filter(|_| self.has_several_tenants);
+        self.in_names("rule_group[]", &group.name)
+            && (self.in_names("file[]", &group.file)
+                || split.is_some_and(|(_, file)| self.in_names("file[]", file)))
     }
 
     fn matches_rule(&self, rule: &v1::Rule) -> bool {
@@ -48,20 +63,26 @@ impl RuleFilter<'_> {
     }
 }
 
-/// Returns the parts of the tenant's rule groups that the user may read.
+/// Returns the parts of the rule groups of `tenant` that the user may read. `requested` has all tenants
+/// of the request.
 async fn groups(
     state: &ProcessState,
+    requested: &Tenants,
     tenant: TenantId,
     access: &AccessMatchers,
 ) -> Result<Vec<v1::RuleGroup>, ApiError> {
     let Some(rules) = state.optional_rules()? else { return Ok(Vec::new()) };
-    let groups = rules.groups(tenant.clone()).await?;
+    let mut groups = rules.groups(tenant.clone()).await?;
+    // As in a query, the user's matchers also apply to the tenant label.
+    if requested.has_several() {
+        groups.iter_mut().for_each(|group| add_tenant(group, &tenant));
+    }
     Ok(visible_groups(state, &tenant, access, groups).await?)
 }
 
 pub(crate) async fn rules(
     State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
     access: AccessMatchers,
     form: Form,
 ) -> Reply {
@@ -80,41 +101,42 @@ pub(crate) async fn rules(
         })?,
     };
     let (limit, token) = page(&form)?;
-    let filter = RuleFilter { form: &form, selectors, kind };
-    let mut groups = groups(&state, tenant, &access).await?.into_iter().peekable();
-    if !token.is_empty() {
-        while groups.next_if(|group| page_token(group) != token).is_some() {}
-        if groups.peek().is_none() {
+    let has_several_tenants = tenants.has_several();
+    let filter = RuleFilter { form: &form, selectors, kind, has_several_tenants };
+    let mut body = ListBody::new("{\"groups\":", &tenants, &form.scope);
+    let mut has_started = token.is_empty();
+    let remaining = &tenants.0[first_tenant(&tenants, token)..];
+    let mut lists = fetch_each(remaining, |tenant| groups(&state, &tenants, tenant, &access));
+    while let Some(list) = lists.try_next().await? {
+        for mut group in list {
+            has_started = has_started || page_token(&group) == token;
+            if !has_started || !filter.matches_group(&group) {
+                continue;
+            }
+            group.rules.retain(|rule| filter.matches_rule(rule));
+            if group.rules.is_empty() {
+                continue;
+            }
+            if body.len() == limit {
+                return Ok(
+                    body.finish(&format!(",\"groupNextToken\":\"{}\"}}", page_token(&group)))
+                );
+            }
+            body.push(&Group::new(group, include_alerts))?;
+        }
+        if !has_started {
             let message = format!("invalid group_next_token '{token}'. were rule groups changed?");
             return Err(ApiError::parameter("group_next_token", message));
         }
     }
-    let mut selected = Vec::new();
-    let mut next = None;
-    for mut group in groups {
-        if !filter.in_names("rule_group[]", &group.name) || !filter.in_names("file[]", &group.file)
-        {
-            continue;
-        }
-        let group_token = page_token(&group);
-        group.rules.retain(|rule| filter.matches_rule(rule));
-        if group.rules.is_empty() {
-            continue;
-        }
-        if selected.len() == limit {
-            next = Some(group_token);
-            break;
-        }
-        selected.push(Group::new(group, include_alerts));
-    }
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct RuleDiscovery {
-        groups: Vec<Group>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        group_next_token: Option<String>,
-    }
-    Ok(success_json(&RuleDiscovery { groups: selected, group_next_token: next }))
+    Ok(body.finish("}"))
+}
+
+/// Returns the index of the tenant at which the page of `token` starts, or 0 if the token names none.
+fn first_tenant(tenants: &Tenants, token: &str) -> usize {
+    let decoded = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
+    let named = str::from_utf8(&decoded).ok().and_then(split_tenant).map(|(tenant, _)| tenant);
+    tenants.0.iter().position(|tenant| Some(tenant.as_str()) == named).unwrap_or(0)
 }
 
 /// Returns the pagination token of a page that starts at `group`.
@@ -143,21 +165,23 @@ fn page(form: &Form) -> Result<(usize, &str), ApiError> {
 
 pub(crate) async fn alerts(
     State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
+    Extension(scope): Extension<Arc<RequestScope>>,
+    tenants: Tenants,
     access: AccessMatchers,
 ) -> Reply {
-    #[derive(Serialize)]
-    struct AlertDiscovery {
-        alerts: Vec<Alert>,
+    let mut body = ListBody::new("{\"alerts\":", &tenants, &scope);
+    let mut lists = fetch_each(&tenants.0, |tenant| groups(&state, &tenants, tenant, &access));
+    while let Some(list) = lists.try_next().await? {
+        for alert in list.into_iter().flat_map(|group| group.rules).flat_map(|rule| rule.alerts) {
+            body.push(&Alert::from(alert))?;
+        }
     }
-    let groups = groups(&state, tenant, &access).await?;
-    let alerts = groups.into_iter().flat_map(|group| group.rules).flat_map(|rule| rule.alerts);
-    Ok(success_json(&AlertDiscovery { alerts: alerts.map(Alert::from).collect() }))
+    Ok(body.finish("}"))
 }
 
 pub(crate) async fn alertmanagers(
     State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
+    Tenants(tenants): Tenants,
 ) -> Reply {
     #[derive(Serialize)]
     struct Address {
@@ -169,8 +193,14 @@ pub(crate) async fn alertmanagers(
         active_alertmanagers: Vec<Address>,
         dropped_alertmanagers: Vec<Address>,
     }
-    let urls =
-        state.optional_rules()?.map(|rules| rules.alertmanagers(&tenant)).unwrap_or_default();
+    let mut urls = Vec::new();
+    if let Some(rules) = state.optional_rules()? {
+        for url in tenants.iter().flat_map(|tenant| rules.alertmanagers(tenant)) {
+            if !urls.contains(&url) {
+                urls.push(url);
+            }
+        }
+    }
     let active_alertmanagers = urls.into_iter().map(|url| Address { url }).collect();
     Ok(success_json(&AlertmanagerDiscovery {
         active_alertmanagers,

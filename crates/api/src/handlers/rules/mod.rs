@@ -3,5 +3,6 @@
 pub(crate) mod api_types;
 pub(crate) mod backfill;
 pub(crate) mod list;
+mod tenant_names;
 pub(crate) mod upload;
 pub(crate) mod visibility;

@@ -35,6 +35,10 @@ pub(super) async fn visible_groups(
         if access.rejects(label, value) {
             continue;
         }
+        // The missing input can be a hidden sender, or the `for_each` group of a hidden value.
+        if !group.waiting_for.is_empty() {
+            group.waiting_for = format!("input {HIDDEN}");
+        }
         group.rules.retain_mut(|rule| restrict_rule(rule, access));
         if group.is_builtin && !group.rules.is_empty() {
             let readable = ReadableSenders::load(state, tenant, access).await?;

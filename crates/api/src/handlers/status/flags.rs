@@ -11,7 +11,7 @@ use axum::response::Response;
 use varve_promql::parse::format_duration;
 use varve_service::Settings;
 
-use crate::request::tenant::Tenant;
+use crate::request::tenant::Tenants;
 use crate::response::envelope::success;
 use crate::response::json::push_strings;
 use crate::services::AllowedOrigin;
@@ -23,11 +23,8 @@ const UNLIMITED_RETENTION: &str = "100y";
 
 const BLOCK_DURATION: &str = "2h";
 
-pub(crate) async fn flags(
-    State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
-) -> Response {
-    let settings = state.admin.settings(&tenant);
+pub(crate) async fn flags(State(state): State<Arc<ProcessState>>, tenants: Tenants) -> Response {
+    let settings = settings(&state, &tenants);
     let flags = [
         ("enable-feature", settings.features.join(",")),
         ("query.lookback-delta", duration(settings.lookback)),
@@ -53,6 +50,13 @@ pub(crate) async fn flags(
         ),
     ];
     success(|out| push_strings(out, flags.each_ref().map(|(name, value)| (*name, &**value))))
+}
+
+/// Returns the settings of the tenant with the shortest retention, for which all tenants have data.
+pub(super) fn settings(state: &ProcessState, tenants: &Tenants) -> Settings {
+    let all = tenants.0.iter().map(|tenant| state.admin.settings(tenant));
+    all.min_by_key(|settings| (settings.retention.is_zero(), settings.retention))
+        .expect("a request has at least one tenant")
 }
 
 /// Formats the allowed origins as the regular expression that Prometheus uses.

@@ -18,7 +18,7 @@ use varve_promql::parse::{parse_metric_selector_within, quote};
 
 use crate::request::form::Form;
 use crate::request::params::integer;
-use crate::request::tenant::Tenant;
+use crate::request::tenant::{HasTenantList, Tenant, Tenants};
 use crate::response::envelope::{ApiError, json, query_success, success};
 use crate::response::json::{push_list, push_string, push_strings, push_utc};
 use crate::services::BuildInfo;
@@ -50,9 +50,15 @@ fn build_fields(build: &BuildInfo) -> [(&'static str, &str); 8] {
 }
 
 /// Returns build information, with Mimir's `features` field so that Grafana enables rule editing.
-pub(crate) async fn build_info(State(state): State<Arc<ProcessState>>) -> Response {
+///
+/// The ruler configuration API accepts only one tenant. For a tenant list, the feature is disabled, so
+/// that Grafana shows the rules read-only and does not call that API.
+pub(crate) async fn build_info(
+    State(state): State<Arc<ProcessState>>,
+    HasTenantList(has_list): HasTenantList,
+) -> Response {
     let mut data: serde_json::Value = build_fields(&state.build).into_iter().collect();
-    data["features"] = serde_json::json!({"ruler_config_api": "true"});
+    data["features"] = serde_json::json!({"ruler_config_api": (!has_list).to_string()});
     success(|out| out.push_str(&data.to_string()))
 }
 
@@ -67,10 +73,10 @@ pub(crate) async fn version(State(state): State<Arc<ProcessState>>) -> Response 
 
 pub(crate) async fn runtime_info(
     State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
 ) -> Response {
     let (process, now) = (&state.process, state.clock.now_ms());
-    let retention = flags::retention(&state.admin.settings(&tenant));
+    let retention = flags::retention(&flags::settings(&state, &tenants));
     // Report Tokio tasks as goroutines.
     let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     success(|out| {

@@ -9,6 +9,7 @@ use crate::annotations::Annotation;
 use crate::ast::Span;
 use crate::codec::{decode_steps, encode_steps};
 use crate::number::NAN;
+use crate::plan::{Aggregation, Node};
 
 /// An aggregation that consumes one row (one series at all steps) at a time.
 pub(super) trait Fold: Sync {
@@ -70,14 +71,20 @@ pub(super) struct Scope<'a> {
     pub(super) ctx: &'a Context<'a>,
     /// Position of the aggregated expression in the query.
     pub(super) span: Span,
+    /// Position of the whole aggregation in the query.
+    aggregation: Span,
     pub(super) steps: usize,
 }
 
 impl Scope<'_> {
+    /// Adds an annotation, which replaces an equal annotation of the aggregated expression.
+    pub(super) fn annotate(&self, annotation: Annotation) {
+        self.ctx.annotate(annotation.emitted_by(self.aggregation));
+    }
+
     /// Adds an annotation that reports that the aggregation ignored histograms.
     pub(super) fn ignored(&self, aggregation: &str) {
-        let annotation = Annotation::histogram_ignored_in_aggregation(aggregation, self.span);
-        self.ctx.annotate(annotation);
+        self.annotate(Annotation::histogram_ignored_in_aggregation(aggregation, self.span));
     }
 }
 
@@ -89,8 +96,9 @@ pub(super) struct Folds<'a, F: Fold> {
 }
 
 impl<'a, F: Fold> Folds<'a, F> {
-    pub(super) fn new(ctx: &'a Context<'a>, fold: &'a F, steps: usize, span: Span) -> Self {
-        Self { fold, scope: Scope { ctx, span, steps }, states: Vec::new() }
+    pub(super) fn new(ctx: &'a Context<'a>, fold: &'a F, node: &Node, a: &Aggregation) -> Self {
+        let scope = Scope { ctx, span: a.arg.span, aggregation: node.span, steps: node.grid.steps };
+        Self { fold, scope, states: Vec::new() }
     }
 
     /// Adds a row to a group. `group` must be an existing index or the next unused one.

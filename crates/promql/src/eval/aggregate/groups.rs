@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use varve_model::{Error, Labels};
 
 use super::super::context::Context;
-use super::super::keys::{KeyNames, Keys};
+use super::super::keys::Keys;
 use super::super::row::Row;
 use crate::order::sorted;
-use crate::plan::Aggregation;
+use crate::plan::{Aggregation, KeyNames};
 use crate::source::SeriesLabels;
 
 /// The aggregation groups found so far.
@@ -31,7 +31,12 @@ pub(super) struct Group {
 
 impl<'a> Groups<'a> {
     pub(super) fn new(aggregation: &'a Aggregation) -> Self {
-        Self { keys: Keys::new(key_names(aggregation)), groups: Vec::new() }
+        Self::by(aggregation.key_names())
+    }
+
+    /// Creates groups that are identified by the labels `names`.
+    pub(super) fn by(names: KeyNames<'a>) -> Self {
+        Self { keys: Keys::new(names), groups: Vec::new() }
     }
 
     /// Returns the index of a row's group, and whether the group was newly created.
@@ -113,9 +118,5 @@ impl MinLabels {
 
 /// Returns the labels of the group that a series belongs to.
 pub(super) fn group_labels(a: &Aggregation, labels: &Labels) -> Labels {
-    labels.filter(|name| key_names(a).contains(name))
-}
-
-fn key_names(a: &Aggregation) -> KeyNames<'_> {
-    KeyNames { listed: &a.grouping, keeps_listed: !a.without }
+    labels.filter(|name| a.key_names().contains(name))
 }

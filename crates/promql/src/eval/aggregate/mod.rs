@@ -19,18 +19,16 @@ use self::select::Keep;
 use super::context::{Context, MemoryGuard};
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
-use crate::plan::{Aggregation, Node};
+use crate::plan::{Aggregation, KeyNames, Node};
 use crate::source::SeriesLabels;
 
-/// Evaluates the aggregation `a` with the operator `op`. The operator may differ from the one in
-/// the query: for example, a federated `avg` is evaluated as a `sum` and a `count`.
+/// Evaluates the aggregation `a`.
 pub(crate) async fn aggregate(
     ctx: &Context<'_>,
     node: &Node,
     a: &Aggregation,
-    op: AggregateOp,
 ) -> Result<Batch, Error> {
-    match op {
+    match a.op {
         AggregateOp::Sum => fold(ctx, node, a, &sum::SUM).await,
         AggregateOp::Avg => fold(ctx, node, a, &sum::AVG).await,
         AggregateOp::Count => fold(ctx, node, a, &fold::Count).await,
@@ -48,7 +46,8 @@ pub(crate) async fn aggregate(
     }
 }
 
-/// Combines the partial results of an aggregation that was evaluated over disjoint sets of series.
+/// Combines the partial results of the operator `op`, which was evaluated over disjoint sets of
+/// series with the grouping of `a`.
 pub(crate) async fn aggregate_results(
     ctx: &Context<'_>,
     node: &Node,
@@ -57,7 +56,9 @@ pub(crate) async fn aggregate_results(
 ) -> Result<Batch, Error> {
     match op {
         // Partial counts are combined by summing them.
-        AggregateOp::Sum | AggregateOp::Count => fold_rows(ctx, node, a, &sum::SUM, &rows),
+        AggregateOp::Sum | AggregateOp::Count | AggregateOp::CountValues => {
+            fold_rows(ctx, node, a, &sum::SUM, &rows)
+        }
         AggregateOp::Group => fold_rows(ctx, node, a, &fold::Present, &rows),
         AggregateOp::Min => fold_rows(ctx, node, a, &fold::Extreme { max: false }, &rows),
         AggregateOp::Max => fold_rows(ctx, node, a, &fold::Extreme { max: true }, &rows),
@@ -72,8 +73,11 @@ fn fold_rows<F: Fold>(
     fold: &F,
     rows: &[Row],
 ) -> Result<Batch, Error> {
-    let mut groups = Groups::new(a);
-    let mut folds = Folds::new(ctx, fold, node.grid.steps, a.arg.span);
+    // The results of `count_values` have one more label than its groups.
+    let value_label = a.value_label().filter(|_| !a.without).map(str::to_owned);
+    let listed: Vec<String> = a.grouping.iter().cloned().chain(value_label).collect();
+    let mut groups = Groups::by(KeyNames { listed: &listed, ..a.key_names() });
+    let mut folds = Folds::new(ctx, fold, node, a);
     for row in rows {
         folds.add(groups.of(row).0, row)?;
     }
@@ -118,7 +122,7 @@ impl<'a, F: Fold> Accumulation<'a, F> {
             node,
             arg: &a.arg,
             groups: Groups::new(a),
-            folds: Folds::new(ctx, fold, node.grid.steps, a.arg.span),
+            folds: Folds::new(ctx, fold, node, a),
             min_labels: is_unordered.then(MinLabels::default),
             guard: ctx.reserve(0, 0)?,
         })

@@ -94,7 +94,7 @@ impl<R: Accumulators> Fold for Total<R> {
                     if total.failed() && !failed {
                         let metric = row.labels.metric_name();
                         let text = Annotation::mixed_exponential_custom(metric, scope.span);
-                        scope.ctx.annotate(text);
+                        scope.annotate(text);
                     }
                 }
             }
@@ -107,17 +107,17 @@ impl<R: Accumulators> Fold for Total<R> {
         for step in 0..state.steps {
             let total = histograms.next().flatten();
             if let Some(total) = &total {
-                total.annotate_reconciled(&|a| scope.ctx.annotate(a), scope.span);
+                total.annotate_reconciled(&|a| scope.annotate(a), scope.span);
             }
             match (state.floats.get(step), total) {
                 (Some(_), Some(_)) => {
                     let text = Annotation::mixed_floats_histograms_aggregation(scope.span);
-                    scope.ctx.annotate(text);
+                    scope.annotate(text);
                 }
                 (Some(float), None) => row.floats[step] = float.value(),
                 (None, Some(total)) if total.failed() => {}
                 (None, Some(total)) => {
-                    let annotate = |a| scope.ctx.annotate(a);
+                    let annotate = |a| scope.annotate(a);
                     if let Some(h) = total.finish_compact(&annotate, scope.span, "") {
                         row.set_histogram(step, h);
                     }

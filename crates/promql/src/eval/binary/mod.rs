@@ -15,11 +15,9 @@ pub(crate) use self::cell::Note;
 use self::cell::{Outcome, apply, apply_floats, is_plain};
 use super::context::Context;
 use super::functions::map::{drop_name, unique};
-use super::keys::KeyNames;
 use super::row::{Batch, Cell};
 use super::scalar::{Scalars, scalar, scalars_after};
 use super::stream::{BatchStream, collect_batch, merge_duplicates};
-use crate::ast::VectorMatching;
 use crate::plan::{Node, Op, VectorBinary, VectorScalar, changes_schema};
 
 /// Evaluates a binary operation between a scalar and a vector. Use `chain` instead if the vector
@@ -99,6 +97,7 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
     let mut end = node;
     loop {
         let inner = match &end.op {
+            _ if !links.is_empty() && super::delegated::covers(ctx, end.id) => break,
             Op::VectorBinary(b) => &b.lhs,
             Op::VectorScalar(b) => &b.vector,
             _ => break,
@@ -156,10 +155,6 @@ pub(super) fn apply_vectors(
 }
 
 /// Returns the labels that a series is matched on.
-pub(super) fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
-    labels.filter(|name| key_names(matching).contains(name))
-}
-
-fn key_names(matching: &VectorMatching) -> KeyNames<'_> {
-    KeyNames { listed: &matching.labels, keeps_listed: matching.on }
+pub(super) fn signature(labels: &Labels, b: &VectorBinary) -> Labels {
+    labels.filter(|name| b.key_names().contains(name))
 }

@@ -2,7 +2,6 @@
 
 use varve_model::Error;
 
-use super::key_names;
 use crate::ast::BinaryOp;
 use crate::eval::context::Context;
 use crate::eval::keys::Keys;
@@ -19,7 +18,7 @@ fn filter(
     other: &[Row],
     keep_matched: bool,
 ) -> Result<(), Error> {
-    let mut keys = Keys::new(key_names(&b.matching));
+    let mut keys = Keys::new(b.key_names());
     // For each key, the steps at which `other` has a sample.
     let mut presence: Vec<Vec<bool>> = Vec::new();
     for row in other {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use varve_model::{Error, LabelMap, Labels, is_metadata_label};
 
 use super::cell::{Note, Outcome, apply, apply_floats, is_plain};
-use super::key_names;
 use crate::ast::Cardinality;
 use crate::eval::added_labels::AddedLabels;
 use crate::eval::attempt::Restart;
@@ -25,6 +24,8 @@ const NOT_EXPLICIT_ERROR: &str =
     "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)";
 const NOT_UNIQUE_ERROR: &str =
     "multiple matches for labels: grouping labels must ensure unique matches";
+const INCOMPATIBLE_OPERANDS_ERROR: &str =
+    "a join of incompatible sample types cannot be evaluated separately for each cluster or tenant";
 
 /// The indexes of the series on each side that have the same matching labels.
 #[derive(Default)]
@@ -54,6 +55,8 @@ struct VectorJoin<'a> {
     /// For each step, whether a match is possible. This requires samples in both operands, or in
     /// either operand if there is a fill value.
     active: Vec<bool>,
+    /// Whether other members have further series of both operands.
+    is_shared: bool,
     /// The earliest error so far, as a tuple of its step, its order among the errors of that step,
     /// and its message.
     failure: Option<(usize, usize, String)>,
@@ -81,9 +84,8 @@ pub(super) fn combine(
     let (left, right) = (b.matching.fill_left, b.matching.fill_right);
     let (fill_many, fill_one) = if swapped { (right, left) } else { (left, right) };
     let _cells_guard = ctx.reserve_cells(many.len() + one.len(), steps)?;
-    let filled = left.is_some() || right.is_some();
     let any = |rows: &[Row], step| rows.iter().any(|r| r.has(step));
-    let active = (0..steps).map(|s| match filled {
+    let active = (0..steps).map(|s| match b.is_filled() {
         true => any(many, s) || any(one, s),
         false => any(many, s) && any(one, s),
     });
@@ -97,6 +99,7 @@ pub(super) fn combine(
         fill_many,
         fill_one,
         active,
+        is_shared: ctx.is_shared,
         failure: None,
         notes: vec![None; steps],
         drop_name: b.return_bool && !ctx.options.delayed_name_removal,
@@ -107,9 +110,14 @@ pub(super) fn combine(
     if let Some((_, _, message)) = combine.failure {
         return Err(Error::execution(message));
     }
-    // Only the last series of a step causes an annotation, and a shard does not know that series.
-    if ctx.shard.is_some() && combine.notes.iter().any(Option::is_some) {
-        return Err(ctx.restart(Restart::Unsharded(None)));
+    // Only the last series of a step causes an annotation, and neither a shard nor a member knows
+    // that series.
+    if combine.notes.iter().any(Option::is_some) {
+        if ctx.shard.is_some() {
+            return Err(ctx.restart(Restart::Unsharded(None)));
+        } else if ctx.is_shared {
+            return Err(Error::execution(INCOMPATIBLE_OPERANDS_ERROR));
+        }
     }
     for (_, note) in combine.notes.into_iter().flatten() {
         ctx.annotate(note.annotation(b.op, node.span));
@@ -124,7 +132,7 @@ pub(super) fn combine(
 impl VectorJoin<'_> {
     /// Returns the match groups, ordered by their first series.
     fn groups(&self) -> Vec<(Labels, Group)> {
-        let mut keys = Keys::new(key_names(&self.b.matching));
+        let mut keys = Keys::new(self.b.key_names());
         let mut groups: Vec<(Labels, Group)> = Vec::new();
         let mut at = |labels: &SeriesLabels, groups: &mut Vec<(Labels, Group)>| {
             let key = keys.of(labels);
@@ -243,7 +251,7 @@ impl VectorJoin<'_> {
             let one = self.one;
             let mut present = group.one.iter().filter(|i| one[**i].has(step));
             let (Some(a), Some(b)) = (present.next(), present.next()) else { continue };
-            if !self.active[step] {
+            if !self.active[step] && !self.is_shared {
                 continue;
             }
             let side = if self.swapped { "left" } else { "right" };

@@ -47,6 +47,7 @@ impl<'g> Corrections<'g> {
             max_bucket: correction.max_bucket,
             max_diff: correction.max_diff,
             count: 0,
+            first_corrections: 0,
         };
         let steps = self.grid.steps;
         let by_metric = self
@@ -72,6 +73,7 @@ impl<'g> Corrections<'g> {
     pub(super) fn annotate(self, ctx: &Context<'_>) {
         for (name, MetricCorrections { mut detail, counts }) in self.by_metric {
             detail.count = prometheus_count(&counts);
+            detail.first_corrections = counts.iter().find(|n| **n > 0).map_or(0, |n| (*n).into());
             ctx.annotate(Annotation::forced_monotonicity(&name, detail, self.span));
         }
     }

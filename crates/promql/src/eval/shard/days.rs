@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use varve_model::{Column, DAY_MS, Error, HashRange, LabelMap, METRIC_NAME, Series};
+use varve_model::{Column, DAY_MS, Error, HashRange, LabelMap, Series};
 
 use super::report::Report;
 use super::{dispatch, encode_query};
 use crate::annotations::Annotation;
-use crate::ast::{BinaryOp, Expr};
+use crate::ast::Expr;
 use crate::codec::{Codec, malformed};
 use crate::engine::Query;
 use crate::eval::attempt::{self, Restart, Strategy};
@@ -61,11 +61,7 @@ impl<'a> Days<'a> {
     ) -> Option<Self> {
         let (grid, day) = (plan.root.grid, sharder.split_interval_ms().max(1));
         let length = grid.last().saturating_sub(grid.start);
-        if length <= day
-            || !expr.is_stepwise()
-            || !has_independent_steps(ctx, plan)
-            || plan.may_return_duplicates(ctx.options)
-        {
+        if length <= day || !plan.is_splittable(ctx.options, expr) {
             return None;
         }
         // Consecutive fragments read overlapping time ranges. The overlap is at most half of a
@@ -117,28 +113,6 @@ impl<'a> Days<'a> {
             (grid.time(steps.start.saturating_sub(early)), grid.time(steps.end - 1));
         Query { start_ms, end_ms, ..self.query.clone() }
     }
-}
-
-/// Returns whether no operator of a stepwise expression depends on all steps at once.
-fn has_independent_steps(ctx: &Context<'_>, plan: &Plan) -> bool {
-    // If only some series of a group are marked for name removal, the last step decides.
-    let is_delayed = ctx.options.delayed_name_removal;
-    let is_independent = |op: &Op| match op {
-        // The parameter is validated by its extremes over all steps.
-        Op::Aggregate(a) => a.param.iter().all(|p| matches!(p.op, Op::Number(_) | Op::String(_))),
-        Op::LabelReplace(call) => !is_delayed || call.dst != METRIC_NAME,
-        Op::LabelJoin(call) => !is_delayed || call.dst != METRIC_NAME,
-        _ => true,
-    };
-    let has_or = plan.nodes.iter().any(|node| node.operator == BinaryOp::Or.as_str());
-    // A subquery must have several steps in every fragment, or it would become an instant query.
-    let has_dense_subqueries = plan.scopes.iter().all(|scope| match scope.kind {
-        ScopeKind::Subquery { range, .. } => range / 2 >= scope.grid.step,
-        ScopeKind::Query | ScopeKind::Once => true,
-    });
-    has_dense_subqueries
-        && !(is_delayed && has_or)
-        && plan.operators().into_iter().all(|node| is_independent(&node.op))
 }
 
 /// Returns whether all selectors are arguments of `rate`, `increase` or `delta`, with ranges that do

@@ -29,12 +29,9 @@ use crate::engine::{EngineOptions, Query};
 use crate::plan::NodeId;
 use crate::source::{ShardOutput, ShardTask, Sharder};
 
-/// Version of the encoding and of the plan's node numbering. Increase it when either changes.
-const PROTOCOL_VERSION: u32 = 3;
-
 /// Returns a string that is equal for two engines if one can evaluate shards for the other.
 fn fingerprint(options: &EngineOptions) -> String {
-    format!("{PROTOCOL_VERSION} {} {}", options.language_fingerprint(), options.query_cost)
+    format!("{} {}", options.language_fingerprint(), options.query_cost)
 }
 
 /// Encodes the start of a request. The query includes the coordinator's default options.

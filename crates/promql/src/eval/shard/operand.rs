@@ -17,8 +17,7 @@ pub(super) fn encode(
     join: &VectorBinary,
     rows: &[Row],
 ) -> Result<Vec<u8>, Error> {
-    let signatures: Vec<Labels> =
-        rows.iter().map(|row| signature(&row.labels, &join.matching)).collect();
+    let signatures: Vec<Labels> = rows.iter().map(|row| signature(&row.labels, join)).collect();
     let mut counts: LabelMap<usize> = LabelMap::default();
     for signature in &signatures {
         *counts.entry(signature.clone()).or_default() += 1;
@@ -44,8 +43,7 @@ pub(super) fn decode(
     many: &[Row],
     mut input: &[u8],
 ) -> Result<Batch, Error> {
-    let signatures: LabelSet =
-        many.iter().map(|row| signature(&row.labels, &join.matching)).collect();
+    let signatures: LabelSet = many.iter().map(|row| signature(&row.labels, join)).collect();
     let mut needed = Vec::new();
     while !input.is_empty() {
         ctx.check()?;

@@ -24,10 +24,10 @@ fn at(text: &str, minute: i64, resolution: Resolution) -> (f64, Vec<String>) {
     let query = Query::instant(text, minute * MINUTE);
     let output = run_query(&query, false, &[counter()], ResolutionChoice::Only(resolution))
         .expect("the query succeeds");
-    let QueryValue::Vector(samples) = output.value else { panic!("{text}: expected a vector") };
+    let QueryValue::Vector(samples) = &output.value else { panic!("{text}: expected a vector") };
     match samples.as_slice() {
         [one] => match one.value {
-            Value::Float(v) => (v, output.infos),
+            Value::Float(v) => (v, output.infos(text)),
             Value::Histogram(_) => panic!("{text}: expected a float"),
         },
         _ => panic!("{text}: {} samples", samples.len()),

@@ -30,7 +30,7 @@ fn check_series(text: &str, series: &[Series], is_approximate: bool) {
     let (raw, rolled_up) =
         (run(ResolutionChoice::Raw), run(ResolutionChoice::Only(Resolution::Hour)));
     assert_eq!(
-        rolled_up.infos.iter().any(|info| info.contains("approximated")),
+        rolled_up.infos(text).iter().any(|info| info.contains("approximated")),
         is_approximate,
         "{text}"
     );

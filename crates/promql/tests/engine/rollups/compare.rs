@@ -52,7 +52,8 @@ pub(crate) fn outputs(
         (Err(raw), Err(rolled_up)) if raw.message == rolled_up.message => return Ok(()),
         _ => return Err(format!("raw: {raw:?}\n  rollups: {rolled_up:?}")),
     };
-    for (raw, rolled_up) in [(&raw.warnings, &rolled_up.warnings), (&raw.infos, &rolled_up.infos)] {
+    for render in [QueryOutput::warnings, QueryOutput::infos] {
+        let [raw, rolled_up] = [raw, rolled_up].map(|output| render(output, &case.query.text));
         if raw != rolled_up {
             return Err(format!("raw annotations: {raw:?}\n  rollup annotations: {rolled_up:?}"));
         }

@@ -97,8 +97,9 @@ proptest! {
             let output = output.expect("the query is valid");
             // The debug format distinguishes all floats except NaNs.
             let values = format!("{:?}", numbers(&output.value));
+            let annotations = (output.warnings(&query.text), output.infos(&query.text));
             let samples = (output.stats.samples_per_step, output.stats.samples_read_per_step);
-            (values, output.warnings, output.infos, samples)
+            (values, annotations, samples)
         });
         prop_assert_eq!(fast, general, "{}", &query.text);
     }

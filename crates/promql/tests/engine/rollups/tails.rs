@@ -13,7 +13,7 @@ use super::source::ResolutionChoice;
 const ROLLUPS: [Resolution; 2] = [Resolution::FiveMinutes, Resolution::Hour];
 
 fn is_approximate(output: &QueryOutput) -> bool {
-    output.infos.iter().any(|info| info.contains("approximated"))
+    output.infos("").iter().any(|info| info.contains("approximated"))
 }
 
 /// Returns a query whose range is longer than its step by `tail_ms`.

@@ -220,7 +220,7 @@ fn split_query_counts_corrected_buckets_over_all_steps() {
     let all = ["b{le=\"1\"} 5x60", "b{le=\"2\"} 4x60", "b{le=\"+Inf\"} 6x60"].map(str::to_owned);
     let fleet = fleet(&all).with_shards(4).with_split_interval(10 * MINUTE);
     let run = check(&fleet, &range("histogram_quantile(0.5, sum by (le) (b))"));
-    assert!(run.result.unwrap().infos[0].contains("monotonicity"));
+    assert!(run.result.unwrap().infos("")[0].contains("monotonicity"));
     assert_eq!(run.read_by_coordinator, [""; 0]);
 }
 

@@ -52,7 +52,7 @@ fn is_close(a: f64, b: f64) -> bool {
 }
 
 /// Returns the first difference between two results, if any.
-pub(super) fn difference(
+pub(crate) fn difference(
     expected: &Result<QueryOutput, Error>,
     actual: &Result<QueryOutput, Error>,
     is_ordered: bool,
@@ -64,7 +64,9 @@ pub(super) fn difference(
     };
     let details = |output: &QueryOutput| {
         let stats = QueryStats { peak_samples: 0, ..output.stats.clone() };
-        (output.warnings.clone(), output.infos.clone(), stats)
+        // With a single line of any text, the columns are the byte offsets of the annotations.
+        let line = " ".repeat(1 << 16);
+        (output.warnings(&line), output.infos(&line), stats)
     };
     if details(expected) != details(actual) {
         return Some(format!("expected {:?}, got {:?}", details(expected), details(actual)));

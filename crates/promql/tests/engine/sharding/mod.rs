@@ -1,6 +1,6 @@
 //! Tests that a query returns the same result whether or not it is divided into shards.
 
 mod cases;
-mod compare;
+pub(crate) mod compare;
 mod fleet;
-mod random;
+pub(crate) mod random;

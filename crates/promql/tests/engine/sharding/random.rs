@@ -12,7 +12,7 @@ use crate::store::{engine, series};
 
 const MINUTE: i64 = 60_000;
 
-const SELECTORS: &[&str] = &[
+pub(crate) const SELECTORS: &[&str] = &[
     "m",
     "m",
     "m offset 90s",
@@ -29,7 +29,7 @@ const SELECTORS: &[&str] = &[
 ];
 
 /// Operators that can occur below a sharded aggregation. `X` is their input.
-const OPERATORS: &[&str] = &[
+pub(crate) const OPERATORS: &[&str] = &[
     "abs(X)",
     "-(X)",
     "(X) * 2 + time()",
@@ -64,7 +64,7 @@ const AGGREGATIONS: &[&str] = &[
     "count G (X) / max G (X)",
 ];
 
-const GROUPINGS: &[&str] = &["", "by (a)", "by (b, c)", "by (__name__)", "without (b)"];
+pub(crate) const GROUPINGS: &[&str] = &["", "by (a)", "by (b, c)", "by (__name__)", "without (b)"];
 
 const FLOATS: &[&str] =
     &["0", "1", "1", "2", "2.5", "4", "7", "12", "_", "_", "stale", "3", "5", "NaN", "Inf"];
@@ -113,7 +113,7 @@ fn metric(labels: Vec<String>, values: &'static [&str]) -> impl Strategy<Value =
 }
 
 /// Generates series descriptions.
-fn data() -> impl Strategy<Value = Vec<String>> {
+pub(crate) fn data() -> impl Strategy<Value = Vec<String>> {
     let labels = |name: &str, other: &str, values: std::ops::Range<usize>| -> Vec<String> {
         values.map(|i| format!("{name}{{a=\"{}\", {other}=\"{}\"}}", i % 3, i / 3)).collect()
     };

@@ -1,0 +1,133 @@
+//! Groups the local cluster and the remote clusters into members, and builds the sources of a
+//! request from them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use varve_model::TimeRange;
+use varve_promql::source::{Guests, SeriesSource, SourceLabel};
+
+use crate::divided::SampleDelegate;
+use crate::pushdown::RemoteDelegate;
+use crate::remote_source::{RemoteSeries, RemoteSource};
+use crate::rule_results::{FederatedLists, FederatedSource};
+use crate::time_bounds::{BoundedDelegate, BoundedLists, BoundedSource, Timeline};
+use crate::{Config, DividedSource, Evaluator, ListSource, ListUnion, Request, Store};
+
+/// The clusters with one value of the federation label.
+pub(crate) struct MemberLayout {
+    /// The label, which has an empty name if `federation.label` is not set.
+    label: SourceLabel,
+    /// The index of each store in `federation.clusters`, or `None` for the local cluster, which
+    /// comes first.
+    stores: Vec<Option<usize>>,
+    timeline: Arc<Timeline>,
+}
+
+impl MemberLayout {
+    /// Returns the members of a configuration, ordered by label value.
+    pub(crate) fn all(config: &Config) -> Vec<Self> {
+        let mut by_value: BTreeMap<&str, (Vec<_>, Vec<_>)> = BTreeMap::new();
+        by_value.insert(&config.label_value, (vec![None], vec![config.bounds()]));
+        for (at, cluster) in config.clusters.iter().enumerate() {
+            by_value
+                .entry(&cluster.label_value)
+                .or_default()
+                .extend([(Some(at), cluster.bounds())]);
+        }
+        let member = |(value, (stores, bounds)): (&str, (_, Vec<_>))| Self {
+            label: SourceLabel::new(&config.label, value),
+            stores,
+            timeline: Arc::new(Timeline::new(&bounds)),
+        };
+        by_value.into_iter().map(member).collect()
+    }
+
+    fn is_local(&self) -> bool {
+        self.stores.contains(&None)
+    }
+
+    /// Returns the timeline of the local cluster alone, which also bounds its rule results.
+    pub(crate) fn local_timeline(members: &[Self]) -> Timeline {
+        let local = members.iter().find(|one| one.is_local());
+        local.expect("the local cluster belongs to a member").timeline.of_first_store()
+    }
+
+    /// Returns the member as one store. `own` provides the series of the local cluster.
+    fn store(&self, request: &Arc<Request>, own: &Store, evaluator: &Evaluator) -> Store {
+        let from_samples = |series: &Arc<dyn SeriesSource>| SampleDelegate {
+            evaluator: evaluator.clone(),
+            series: Arc::clone(series),
+        };
+        let store = |cluster: &Option<usize>| {
+            let Some(cluster) = *cluster else { return own.clone() };
+            let (source, budget) =
+                (RemoteSource::new(Arc::clone(request), cluster), Arc::clone(&evaluator.budget));
+            let series: Arc<dyn SeriesSource> = Arc::new(RemoteSeries { source, budget });
+            let (request, samples) = (Arc::clone(request), from_samples(&series));
+            Store { series, delegate: Arc::new(RemoteDelegate { request, cluster, samples }) }
+        };
+        if let Some(only) = self.timeline.only_store([TimeRange::ALL].into_iter()) {
+            return store(&self.stores[only]);
+        }
+        let (series, stores) =
+            self.stores.iter().map(store).map(|one| (one.series, one.delegate)).unzip();
+        let series: Arc<dyn SeriesSource> = Arc::new(BoundedSource::new(&self.timeline, series));
+        let (timeline, combined) = (Arc::clone(&self.timeline), Arc::new(from_samples(&series)));
+        let delegate = BoundedDelegate { timeline, stores, combined, evaluator: evaluator.clone() };
+        Store { series, delegate: Arc::new(delegate) }
+    }
+
+    /// Returns the lists of the member. `own` provides the lists of the local cluster.
+    fn lists(&self, request: &Arc<Request>, own: &Arc<dyn ListSource>) -> Arc<dyn ListSource> {
+        let store = |cluster: &Option<usize>| -> Arc<dyn ListSource> {
+            match cluster {
+                Some(cluster) => Arc::new(RemoteSource::new(Arc::clone(request), *cluster)),
+                None => Arc::clone(own),
+            }
+        };
+        Arc::new(BoundedLists::new(&self.timeline, self.stores.iter().map(store).enumerate()))
+    }
+}
+
+impl Request {
+    /// Returns the series of all clusters. `own` provides the local cluster's series.
+    pub fn source(self: &Arc<Self>, own: &Store, evaluator: &Evaluator) -> DividedSource {
+        let members = &self.federation.members;
+        let Some(selectors) = &self.federation.local_selectors else {
+            return members[0].store(self, own, evaluator).into();
+        };
+        let union = |own: &Store| {
+            let member =
+                |one: &MemberLayout| (one.label.clone(), one.store(self, own, evaluator).into());
+            DividedSource::union(members.iter().map(member))
+        };
+        let mut all = union(own);
+        let (results, others) = selectors.divide(&own.series);
+        let results: Arc<dyn SeriesSource> =
+            Arc::new(BoundedSource::new(&self.federation.local_timeline, vec![results]));
+        let others = union(&Store { series: others, ..own.clone() }).series;
+        for (member, _) in all.members.iter_mut().zip(members).filter(|(_, one)| one.is_local()) {
+            let label = self.federation.config.label.clone();
+            member.guests = Some(Guests { label, series: Arc::clone(&results) });
+        }
+        all.series = Arc::new(FederatedSource::new(selectors, all.series, results, others));
+        all
+    }
+
+    /// Returns the series and label lists of all clusters. `own` provides the local cluster's lists.
+    pub fn lists(self: &Arc<Self>, own: Arc<dyn ListSource>) -> Arc<dyn ListSource> {
+        let members = &self.federation.members;
+        let Some(selectors) = &self.federation.local_selectors else {
+            return members[0].lists(self, &own);
+        };
+        let union = |own| {
+            ListUnion::new(
+                members.iter().map(|one| (one.label.clone(), one.lists(self, &own))).collect(),
+            )
+        };
+        let own: Arc<dyn ListSource> =
+            Arc::new(BoundedLists::new(&self.federation.local_timeline, [(0, own)]));
+        Arc::new(FederatedLists::new(selectors, &own, union))
+    }
+}

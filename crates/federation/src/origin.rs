@@ -1,0 +1,34 @@
+//! The tenant and the client headers that accompany every call to a remote cluster.
+
+use reqwest::header::{HeaderMap, HeaderValue};
+use varve_model::TenantId;
+
+/// The origin of a request, as remote clusters see it.
+#[derive(Clone, Debug)]
+pub struct Origin {
+    pub(crate) tenant: TenantId,
+    headers: HeaderMap,
+}
+
+impl Origin {
+    /// Creates the origin of a request for `tenant` that forwards `headers`. Values that are empty
+    /// or not valid in a header are skipped.
+    pub fn new<'a>(
+        tenant: TenantId,
+        headers: impl IntoIterator<Item = (&'static str, &'a str)>,
+    ) -> Self {
+        let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
+        let headers = headers.filter_map(|(name, value)| {
+            Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
+        });
+        Self { tenant, headers: headers.collect() }
+    }
+
+    /// Returns the forwarded headers together with the `configured` headers of a cluster. A client
+    /// cannot replace a configured header, which the cluster may trust.
+    pub(crate) fn headers(&self, configured: &HeaderMap) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        headers.extend(configured.clone());
+        headers
+    }
+}

@@ -1,0 +1,107 @@
+//! A part of a divided query: a subexpression that one member evaluates over its stored series.
+//!
+//! A part is an ordinary [`Query`](crate::engine::Query) with the text of the whole query, so its
+//! annotations have the right positions. It can be cached, split by day and sharded like any other
+//! query (decision 80).
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use varve_model::{Error, ErrorKind, Labels, MatchOp, Matcher};
+
+use crate::ast::{AggregateOp, Expr, ExprKind, Span};
+use crate::plan::Enclosing;
+use crate::source::{SeriesSource, SourceLabel, Union, WithoutLabels};
+use crate::value::QueryValue;
+
+/// The label of an operand's series whose metric name is dropped at the end of the whole query.
+pub(crate) const DROP_NAME_LABEL: &str = "__drop_name__";
+
+/// The subexpression that a query evaluates instead of its whole text.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Part {
+    /// Position of the subexpression in the query. The subexpression is an instant vector.
+    pub span: Span,
+    /// The aggregation operator to use instead of the subexpression's own, if any. For example,
+    /// `avg` is divided into a `sum` and a `count`.
+    pub aggregation: Option<AggregateOp>,
+    /// The labels that every stored series gets before matchers and operators see it.
+    pub labels: Vec<SourceLabel>,
+    /// Whether other members evaluate the same subexpression. A join must then fail for duplicates
+    /// on its "one" side even at steps where its other side is empty, because that side may have
+    /// series in another member.
+    pub is_shared: bool,
+    /// Whether to return only the estimated costs of the selectors, without reading samples.
+    pub estimates_only: bool,
+    /// Whether the result is the input of further operators. Its series are then not merged, and
+    /// have [`DROP_NAME_LABEL`] instead of losing their metric name.
+    pub(crate) is_operand: bool,
+    /// For each of `labels`, whether the result has that label. If this field is set, the labels are
+    /// added only to the result, so that the stored label sets stay integers.
+    pub(crate) result_labels: Option<Vec<bool>>,
+    /// A label that no selected series may have; see [`Guests`](crate::source::Guests).
+    pub(crate) rejected_label: Option<String>,
+    pub(crate) enclosing: Enclosing,
+}
+
+impl Part {
+    /// Extracts the subexpression from the syntax tree of the whole query.
+    ///
+    /// # Errors
+    /// Fails if there is no expression at the part's position.
+    pub fn extract(&self, query: &Expr) -> Result<Expr, Error> {
+        let Span { start, end } = self.span;
+        let missing = || {
+            let text = format!("the query has no subexpression at bytes {start} to {end}");
+            Error::new(ErrorKind::NotFound, text)
+        };
+        let mut expr = query.at(self.span).ok_or_else(missing)?.clone();
+        if let (ExprKind::Aggregate(a), Some(op)) = (&mut expr.kind, self.aggregation) {
+            a.op = op;
+        }
+        Ok(expr)
+    }
+
+    /// Applies the matchers on the part's labels, and returns the remaining matchers. If a label
+    /// fails its matchers, the result matches no series.
+    pub(crate) fn remaining_matchers(&self, matchers: &[Matcher]) -> Arc<[Matcher]> {
+        let is_applied = |m: &&Matcher| self.labels.iter().any(|label| label.name() == m.name());
+        let failed = self.labels.iter().find(|label| !label.can_match(matchers));
+        let contradiction = failed.into_iter().flat_map(|label| {
+            [MatchOp::Equal, MatchOp::NotEqual].map(|op| Matcher::new(op, label.name(), ""))
+        });
+        matchers.iter().filter(|m| !is_applied(m)).cloned().chain(contradiction.flatten()).collect()
+    }
+
+    /// Returns the series that the part is evaluated over.
+    pub(crate) fn source(&self, stored: Arc<dyn SeriesSource>) -> Arc<dyn SeriesSource> {
+        let without = |source, names: Arc<[String]>| -> Arc<dyn SeriesSource> {
+            if names.is_empty() { source } else { Arc::new(WithoutLabels { source, names }) }
+        };
+        if self.result_labels.is_some() {
+            // A stored value of a label would have to be renamed.
+            return without(stored, self.labels.iter().map(|l| l.name().to_owned()).collect());
+        }
+        let source = without(stored, self.rejected_label.iter().cloned().collect());
+        let add = |source, label: &SourceLabel| -> Arc<dyn SeriesSource> {
+            Arc::new(Union::new(vec![(label.clone(), source)]))
+        };
+        self.labels.iter().fold(source, add)
+    }
+
+    /// Adds the labels that were not added to the stored series, and restores the order of a matrix.
+    pub(crate) fn add_result_labels(&self, value: &mut QueryValue) {
+        let labels = self.labels.iter().zip(self.result_labels.iter().flatten());
+        let labels: Vec<_> = labels.filter_map(|(label, has)| has.then_some(label)).collect();
+        let add = |set: &mut Labels| labels.iter().for_each(|label| *set = label.add(set));
+        match value {
+            _ if labels.is_empty() => {}
+            QueryValue::Vector(samples) => samples.iter_mut().for_each(|one| add(&mut one.labels)),
+            QueryValue::Matrix(series) => {
+                series.iter_mut().for_each(|one| add(&mut one.labels));
+                series.sort_by(|a, b| a.labels.cmp(&b.labels));
+            }
+            QueryValue::Scalar { .. } | QueryValue::String { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Evaluation of the parts of another cluster's query.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use varve_federation::{ExecuteReport, ExecuteResponse};
+use varve_model::{Error, TenantId};
+use varve_promql::engine::Query;
+use varve_promql::source::MemoryBudget;
+use varve_query::Coverage;
+use varve_service::{ClusterOptions, QueryResponse};
+
+use crate::run::{Evaluation, with_timeout};
+use crate::sources::with_coverage;
+use crate::{Service, spans};
+
+impl Service {
+    /// Evaluates parts over one tenant with the timeout `limit`, and returns the response body. The
+    /// parts share one place in the queue and one catalog version. There must be at least one.
+    pub(crate) async fn run_parts(
+        &self,
+        tenant: TenantId,
+        parts: Vec<Query>,
+        limit: Duration,
+    ) -> Result<QueryResponse<Vec<u8>>, Error> {
+        let (started, span) = (Instant::now(), spans::query(&tenant, &parts[0]));
+        let sources = self.sources(&tenant, &ClusterOptions::default());
+        let work = async {
+            let _permit = self.acquire_permit(&tenant).await?;
+            let evaluation = Evaluation::until(started + limit);
+            let local = sources.local(self, &evaluation);
+            let run = async move {
+                let budget: Arc<dyn MemoryBudget> = local.session.budget();
+                let mut response = ExecuteResponse::new(&budget)?;
+                for part in &parts {
+                    response.push(part, local.run(part).await)?;
+                }
+                response.finish(&report(&local.session.coverage()))
+            };
+            self.on_own_thread(&tenant, &evaluation, run).await
+        };
+        let (body, reserved) = span.instrument_result(with_timeout("query", limit, work)).await?;
+        Ok(QueryResponse {
+            reservation: Some(Arc::new(reserved)),
+            ..with_coverage(sources.session(), body)
+        })
+    }
+}
+
+fn report(coverage: &Coverage) -> ExecuteReport {
+    let Coverage { blocks, resolutions, cached_steps, shards, .. } = *coverage;
+    let (is_complete, warnings) = (coverage.is_complete(), coverage.warnings().collect());
+    ExecuteReport { is_complete, warnings, blocks, resolutions, cached_steps, shards }
+}
