@@ -143,12 +143,16 @@ fn check(actual: &Response, expected: &Response, is_partial: bool) -> Result<Out
         let is_valid = actual.status >= 500 && names_cluster(&body["error"]);
         return is_valid.then_some(Outcome::Failed).ok_or(invalid);
     }
-    if coverage["complete"] != true || !body["warnings"].is_null() {
+    if coverage["complete"] != true {
         let is_omitted = is_partial && coverage["missing_clusters"] == json!([CLUSTER]);
         let is_valid = coverage["complete"] == false
             && (is_omitted || coverage["incomplete_clusters"] == true)
             && names_cluster(&body["warnings"][0]);
         return is_valid.then_some(Outcome::Incomplete).ok_or(invalid);
+    }
+    // A cluster without its bucket returns a warning together with the complete result.
+    if !body["warnings"].as_array().into_iter().flatten().all(names_cluster) {
+        return Err(invalid);
     }
     for series in body["data"]["result"].as_array_mut().into_iter().flatten() {
         series["metric"].as_object_mut().and_then(|labels| labels.remove("region"));
