@@ -53,6 +53,7 @@ type settings struct {
 	allFeatures           bool
 	histogramsAsClassic   bool
 	plainChunks, headOnly bool
+	dayChunks             bool
 }
 
 func main() {
@@ -65,6 +66,7 @@ func main() {
 	flag.BoolVar(&s.allFeatures, "all-features", false, "enable experimental PromQL features, delayed name removal and start timestamps in rate")
 	flag.BoolVar(&s.plainChunks, "plain-chunks", false, "use chunk encodings that Prometheus 2 can read, which drop start timestamps")
 	flag.BoolVar(&s.headOnly, "head-only", false, "never compact the head, so that series keep their creation order")
+	flag.BoolVar(&s.dayChunks, "day-chunks", false, "cut chunks at day boundaries, like the storage of the PromQL test scripts")
 	flag.Parse()
 	if err := run(s); err != nil {
 		fmt.Fprintln(os.Stderr, "oracle:", err)
@@ -155,6 +157,10 @@ func openStorage(s settings, logger *slog.Logger, registry *prometheus.Registry)
 		options.EnableSTStorage = true
 		options.FloatChunkEncoding = chunkenc.EncXOR2
 		options.EnableHistogramSTEncoding = true
+	}
+	if s.dayChunks {
+		options.MinBlockDuration = (24 * time.Hour).Milliseconds()
+		options.MaxBlockDuration = options.MinBlockDuration
 	}
 	options.EnableMetadataWALRecords = true
 	return tsdb.Open(s.dir, logger, registry, options, nil)

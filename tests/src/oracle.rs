@@ -27,6 +27,9 @@ pub struct OracleOptions {
     /// Whether to keep all samples in the head. Compaction removes idle series from the head, which
     /// changes the order of series in queries if they receive samples again.
     pub head_only: bool,
+    /// Whether to cut chunks at day boundaries instead of every two hours, as Prometheus does for its
+    /// PromQL test scripts. The first histogram of a chunk loses its counter reset hint.
+    pub day_chunks: bool,
 }
 
 impl Oracle {
@@ -54,6 +57,9 @@ impl Oracle {
         }
         if options.head_only {
             command.arg("-head-only");
+        }
+        if options.day_chunks {
+            command.arg("-day-chunks");
         }
         let process = Process::start("oracle", dir, &mut command);
         let url = wait_for("the oracle prints its address", Duration::from_secs(30), || {

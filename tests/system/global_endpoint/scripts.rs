@@ -135,7 +135,12 @@ fn with_source_label(member: &Member, series: Series) -> Series {
 /// Starts an oracle that reads `series` in the given order.
 fn start_oracle(program: &Program, dir: &Path, series: &[Series]) -> (Oracle, Server) {
     std::fs::create_dir(dir).expect("create a directory");
-    let options = OracleOptions { all_features: true, head_only: true, ..OracleOptions::default() };
+    let options = OracleOptions {
+        all_features: true,
+        head_only: true,
+        day_chunks: true,
+        ..OracleOptions::default()
+    };
     let oracle = Oracle::run(program, dir, &options);
     let server = Server { url: oracle.url().to_owned(), write_path: "/append".to_owned() };
     server.write(&[request(&single_samples(series))]).expect("write all series to the oracle");
