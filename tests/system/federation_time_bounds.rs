@@ -70,6 +70,19 @@ fn old_system_serves_the_time_before_a_switch() {
     ] {
         [-60..3, -60..119, -50..-10].into_iter().for_each(|minutes| compare(query, minutes));
     }
+    // The steps are divided into three ranges: before, across and after the switch.
+    for (parameter, field, costs) in
+        [("explain", "explain", "estimated"), ("analyze", "analysis", "measured")]
+    {
+        let (query, start, end) = (r#"jobs_total{pod="both"}"#, time(-60), time(60));
+        let range = [("start", &*start), ("end", &*end), ("step", "90")];
+        let params = [&range[..], &[("query", query), (parameter, "true")]].concat();
+        let plan = http::get(&new.url("/api/v1/query_range"), &params).json()["data"][field].take();
+        assert!(plan.get("evaluatedBy").is_none(), "{plan}");
+        // An estimate is an upper bound, which counts the series in both stores.
+        let series = plan[costs]["series"].as_u64().unwrap_or_else(|| panic!("{plan}"));
+        assert!(series == 1 || (series == 2 && costs == "estimated"), "{plan}");
+    }
     let pods = |Range { start, end }: Range<i64>| {
         let range = [("start", &*time(start)), ("end", &*time(end))];
         http::get(&new.url("/api/v1/label/pod/values"), &range).json()["data"].take()

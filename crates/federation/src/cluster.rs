@@ -11,8 +11,7 @@ use crate::health::up_gauge;
 use crate::members::MemberLayout;
 use crate::rule_results::LocalSelectors;
 use crate::standard::EngineState;
-use crate::time_bounds::Timeline;
-use crate::{ClusterConfig, Config, ConfigError, Origin, Request, SourceLabel, Strategy};
+use crate::{ClusterConfig, Config, ConfigError, Origin, Request, Strategy};
 
 /// The local cluster and the remote clusters that it queries.
 pub struct Federation {
@@ -20,7 +19,6 @@ pub struct Federation {
     pub(crate) clusters: Vec<Cluster>,
     /// The members, of which there is one if `federation.label` is not set.
     pub(crate) members: Vec<MemberLayout>,
-    pub(crate) local_timeline: Arc<Timeline>,
     /// The selectors for local rule results, if `federation.label` is set.
     pub(crate) local_selectors: Option<LocalSelectors>,
     calls: IntCounterVec,
@@ -69,21 +67,7 @@ impl Federation {
         let local_selectors =
             local_selectors.transpose().map_err(|e| ConfigError(e.to_string()))?;
         let members = MemberLayout::all(&config);
-        let local_timeline = Arc::new(MemberLayout::local_timeline(&members));
-        Ok(Some(Arc::new(Self {
-            config,
-            clusters,
-            members,
-            local_timeline,
-            local_selectors,
-            calls,
-        })))
-    }
-
-    /// Returns the label that queries add to the local series, if `federation.label` is set.
-    pub fn own_label(&self) -> Option<SourceLabel> {
-        let Config { label, label_value, .. } = &self.config;
-        (!label.is_empty()).then(|| SourceLabel::new(label, label_value))
+        Ok(Some(Arc::new(Self { config, clusters, members, local_selectors, calls })))
     }
 
     /// Starts a request.

@@ -27,6 +27,7 @@ mod fetch;
 mod ha_dedup;
 mod health;
 mod http;
+mod lazy_source;
 mod lists;
 mod members;
 mod merge;

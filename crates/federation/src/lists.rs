@@ -211,17 +211,32 @@ impl ListSource for ListUnion {
     }
 
     fn metadata(&self, metric: Option<String>) -> FamilyMetadata {
-        let all: Vec<_> =
-            self.0.iter().map(|(_, source)| source.metadata(metric.clone())).collect();
-        async move {
-            let mut families: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-            for (family, metadata) in try_join_all(all).await?.into_iter().flatten() {
-                families.entry(family).or_default().extend(metadata);
-            }
-            Ok(families)
-        }
-        .boxed()
+        merge_metadata(self.0.iter().map(|(_, source)| source.metadata(metric.clone())).collect())
     }
+}
+
+/// Merges lists into one sorted list without duplicates.
+pub(crate) async fn merge_lists<T: Ord>(lists: Vec<ListFuture<T>>) -> Result<ListResult<T>, Error> {
+    let mut all = ListResult::default();
+    for ListResult { items, charges } in try_join_all(lists).await? {
+        all.items.extend(items);
+        all.charges.extend(charges);
+    }
+    all.items.sort_unstable();
+    all.items.dedup();
+    Ok(all)
+}
+
+/// Merges the metadata of several sources by metric family.
+pub(crate) fn merge_metadata(lists: Vec<FamilyMetadata>) -> FamilyMetadata {
+    async move {
+        let mut families: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
+        for (family, metadata) in try_join_all(lists).await?.into_iter().flatten() {
+            families.entry(family).or_default().extend(metadata);
+        }
+        Ok(families)
+    }
+    .boxed()
 }
 
 /// Returns whether a series returned by a source also passes the deferred matchers.

@@ -5,14 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use varve_model::TimeRange;
-use varve_promql::source::{Guests, SeriesSource, SourceLabel};
+use varve_promql::engine::Query;
+use varve_promql::source::{
+    Delegate, Guests, Member, PartOutputs, SeriesSource, SourceLabel, Union,
+};
 
 use crate::divided::SampleDelegate;
+use crate::lazy_source::LazySource;
 use crate::pushdown::RemoteDelegate;
 use crate::remote_source::{RemoteSeries, RemoteSource};
 use crate::rule_results::{FederatedLists, FederatedSource};
 use crate::time_bounds::{BoundedDelegate, BoundedLists, BoundedSource, Timeline};
-use crate::{Config, DividedSource, Evaluator, ListSource, ListUnion, Request, Store};
+use crate::{Config, DividedSource, Evaluator, Federation, ListSource, ListUnion, Request, Store};
 
 /// The clusters with one value of the federation label.
 pub(crate) struct MemberLayout {
@@ -45,12 +49,6 @@ impl MemberLayout {
 
     fn is_local(&self) -> bool {
         self.stores.contains(&None)
-    }
-
-    /// Returns the timeline of the local cluster alone, which also bounds its rule results.
-    pub(crate) fn local_timeline(members: &[Self]) -> Timeline {
-        let local = members.iter().find(|one| one.is_local());
-        local.expect("the local cluster belongs to a member").timeline.of_first_store()
     }
 
     /// Returns the member as one store. `own` provides the series of the local cluster.
@@ -90,6 +88,54 @@ impl MemberLayout {
     }
 }
 
+impl Federation {
+    /// Returns the label that queries add to the local series, if `federation.label` is set.
+    pub fn own_label(&self) -> Option<&SourceLabel> {
+        Some(&self.local_member().label).filter(|label| !label.name().is_empty())
+    }
+
+    /// Returns the timeline of the local cluster alone, which also bounds its rule results.
+    fn local_timeline(&self) -> Arc<Timeline> {
+        Arc::new(self.local_member().timeline.of_first_store())
+    }
+
+    fn local_member(&self) -> &MemberLayout {
+        let local = self.members.iter().find(|one| one.is_local());
+        local.expect("the local cluster belongs to a member")
+    }
+}
+
+/// The inputs from which a query builds the stores that it uses.
+struct StoreContext {
+    request: Arc<Request>,
+    own: Store,
+    evaluator: Evaluator,
+}
+
+impl StoreContext {
+    /// Returns the labeled series of all members. `own` provides the series of the local cluster.
+    fn union(&self, own: &Store) -> Arc<dyn SeriesSource> {
+        let series = |one: &MemberLayout| {
+            (one.label.clone(), one.store(&self.request, own, &self.evaluator).series)
+        };
+        Arc::new(Union::new(self.request.federation.members.iter().map(series).collect()))
+    }
+}
+
+/// The evaluator of one member, which builds the member's store only if a query selects the member.
+struct MemberDelegate {
+    context: Arc<StoreContext>,
+    member: usize,
+}
+
+impl Delegate for MemberDelegate {
+    fn evaluate(&self, parts: Vec<Query>) -> PartOutputs {
+        let StoreContext { request, own, evaluator } = &*self.context;
+        let layout = &request.federation.members[self.member];
+        layout.store(request, own, evaluator).delegate.evaluate(parts)
+    }
+}
+
 impl Request {
     /// Returns the series of all clusters. `own` provides the local cluster's series.
     pub fn source(self: &Arc<Self>, own: &Store, evaluator: &Evaluator) -> DividedSource {
@@ -97,22 +143,29 @@ impl Request {
         let Some(selectors) = &self.federation.local_selectors else {
             return members[0].store(self, own, evaluator).into();
         };
-        let union = |own: &Store| {
-            let member =
-                |one: &MemberLayout| (one.label.clone(), one.store(self, own, evaluator).into());
-            DividedSource::union(members.iter().map(member))
-        };
-        let mut all = union(own);
         let (results, others) = selectors.divide(&own.series);
         let results: Arc<dyn SeriesSource> =
-            Arc::new(BoundedSource::new(&self.federation.local_timeline, vec![results]));
-        let others = union(&Store { series: others, ..own.clone() }).series;
-        for (member, _) in all.members.iter_mut().zip(members).filter(|(_, one)| one.is_local()) {
-            let label = self.federation.config.label.clone();
-            member.guests = Some(Guests { label, series: Arc::clone(&results) });
-        }
-        all.series = Arc::new(FederatedSource::new(selectors, all.series, results, others));
-        all
+            Arc::new(BoundedSource::new(&self.federation.local_timeline(), vec![results]));
+        let context = Arc::new(StoreContext {
+            request: Arc::clone(self),
+            own: own.clone(),
+            evaluator: evaluator.clone(),
+        });
+        let member = |(member, layout): (usize, &MemberLayout)| Member {
+            labels: vec![layout.label.clone()],
+            delegate: Arc::new(MemberDelegate { context: Arc::clone(&context), member }),
+            guests: layout.is_local().then(|| Guests {
+                label: layout.label.name().to_owned(),
+                series: Arc::clone(&results),
+            }),
+        };
+        let members = members.iter().enumerate().map(member).collect();
+        let selectors = selectors.clone();
+        let series = LazySource::new(move || -> Arc<dyn SeriesSource> {
+            let others = context.union(&Store { series: others, ..context.own.clone() });
+            Arc::new(FederatedSource::new(selectors, context.union(&context.own), results, others))
+        });
+        DividedSource { series: Arc::new(series), members }
     }
 
     /// Returns the series and label lists of all clusters. `own` provides the local cluster's lists.
@@ -127,7 +180,7 @@ impl Request {
             )
         };
         let own: Arc<dyn ListSource> =
-            Arc::new(BoundedLists::new(&self.federation.local_timeline, [(0, own)]));
+            Arc::new(BoundedLists::new(&self.federation.local_timeline(), [(0, own)]));
         Arc::new(FederatedLists::new(selectors, &own, union))
     }
 }

@@ -22,7 +22,7 @@ use crate::ast::Expr;
 use crate::eval::{Environment, Workers, shard};
 use crate::explain::PlanNode;
 use crate::parse;
-use crate::part::Part;
+use crate::part::{self, Part, SyntaxTree};
 use crate::plan::{Grid, Plan};
 use crate::source::{
     MemoryBudget, OVER_BUDGET, Reservation, Selection, SeriesSource, ShardOutput, Sharder,
@@ -409,11 +409,12 @@ impl Engine {
     ///
     /// # Errors
     /// Fails if the text is invalid or does not contain the part.
-    pub fn parse(&self, query: &Query) -> Result<Expr, Error> {
-        let expr = parse::parse_expr(&query.text, &self.options.parse)?;
+    pub fn parse(&self, query: &Query) -> Result<Arc<Expr>, Error> {
+        let whole = || parse::parse_expr(&query.text, &self.options.parse);
         match &query.part {
-            Some(part) => part.extract(&expr),
-            None => Ok(expr),
+            Some(Part { syntax: SyntaxTree(Some(expr)), .. }) => Ok(Arc::clone(expr)),
+            Some(part) => part::extract(&whole()?, part.span, part.aggregation),
+            None => Ok(Arc::new(whole()?)),
         }
     }
 
@@ -464,7 +465,7 @@ impl Engine {
 
     /// Plans a query, or returns `None` if it is invalid.
     fn plan(&self, query: &Query) -> Option<Plan> {
-        crate::plan::plan(&self.options_of(query), query, &self.parse(query).ok()?).ok()
+        crate::plan::plan(&self.options_of(query), query, &*self.parse(query).ok()?).ok()
     }
 
     /// Returns the engine options with the query's overrides applied.
@@ -486,7 +487,7 @@ impl Engine {
         query: &Query,
         source: Arc<dyn SeriesSource>,
     ) -> Result<ReadEstimate, Error> {
-        crate::eval::estimate(&self.options, query, &self.parse(query)?, &source).await
+        crate::eval::estimate(&self.options, query, &*self.parse(query)?, &source).await
     }
 
     /// Plans a query and estimates the cost of each plan node, without reading any samples.
@@ -499,6 +500,6 @@ impl Engine {
         query: &Query,
         source: Arc<dyn SeriesSource>,
     ) -> Result<PlanNode, Error> {
-        crate::eval::explain(&self.options, query, &self.parse(query)?, &source).await
+        crate::eval::explain(&self.options, query, &*self.parse(query)?, &source).await
     }
 }

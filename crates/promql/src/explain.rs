@@ -57,3 +57,18 @@ pub struct Cost {
     /// the waiting time.
     pub seconds: f64,
 }
+
+impl Cost {
+    /// Adds the cost of the same node for later steps, which mostly have the same series.
+    pub(crate) fn append(&mut self, later: &Self) {
+        *self = Self {
+            series: self.series.max(later.series),
+            samples: self.samples + later.samples,
+            bytes: self.bytes + later.bytes,
+            requests: self.requests + later.requests,
+            memory: self.memory.max(later.memory),
+            resolutions: self.resolutions.union(later.resolutions),
+            seconds: self.seconds + later.seconds,
+        };
+    }
+}

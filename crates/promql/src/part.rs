@@ -4,6 +4,7 @@
 //! annotations have the right positions. It can be cached, split by day and sharded like any other
 //! query (decision 80).
 
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use crate::value::QueryValue;
 pub(crate) const DROP_NAME_LABEL: &str = "__drop_name__";
 
 /// The subexpression that a query evaluates instead of its whole text.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Part {
     /// Position of the subexpression in the query. The subexpression is an instant vector.
     pub span: Span,
@@ -42,26 +43,44 @@ pub struct Part {
     /// A label that no selected series may have; see [`Guests`](crate::source::Guests).
     pub(crate) rejected_label: Option<String>,
     pub(crate) enclosing: Enclosing,
+    #[serde(skip)]
+    pub(crate) syntax: SyntaxTree,
+}
+
+/// The parsed subexpression of a part that has not left its process. The member does not need to
+/// parse the query again.
+#[derive(Clone, Default)]
+pub(crate) struct SyntaxTree(pub(crate) Option<Arc<Expr>>);
+
+/// Omits the tree, because the results cache identifies a query by its debug output.
+impl fmt::Debug for SyntaxTree {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+/// Returns the subexpression of `query` at `span`, with `aggregation` as its operator if one is given.
+///
+/// # Errors
+/// Fails if there is no expression at `span`.
+pub(crate) fn extract(
+    query: &Expr,
+    span: Span,
+    aggregation: Option<AggregateOp>,
+) -> Result<Arc<Expr>, Error> {
+    let missing = || {
+        let text =
+            format!("the query has no subexpression at bytes {} to {}", span.start, span.end);
+        Error::new(ErrorKind::NotFound, text)
+    };
+    let mut expr = query.at(span).ok_or_else(missing)?.clone();
+    if let (ExprKind::Aggregate(a), Some(op)) = (&mut expr.kind, aggregation) {
+        a.op = op;
+    }
+    Ok(Arc::new(expr))
 }
 
 impl Part {
-    /// Extracts the subexpression from the syntax tree of the whole query.
-    ///
-    /// # Errors
-    /// Fails if there is no expression at the part's position.
-    pub fn extract(&self, query: &Expr) -> Result<Expr, Error> {
-        let Span { start, end } = self.span;
-        let missing = || {
-            let text = format!("the query has no subexpression at bytes {start} to {end}");
-            Error::new(ErrorKind::NotFound, text)
-        };
-        let mut expr = query.at(self.span).ok_or_else(missing)?.clone();
-        if let (ExprKind::Aggregate(a), Some(op)) = (&mut expr.kind, self.aggregation) {
-            a.op = op;
-        }
-        Ok(expr)
-    }
-
     /// Applies the matchers on the part's labels, and returns the remaining matchers. If a label
     /// fails its matchers, the result matches no series.
     pub(crate) fn remaining_matchers(&self, matchers: &[Matcher]) -> Arc<[Matcher]> {

@@ -232,7 +232,12 @@ impl QueryOutput {
         let growth = Monotonicity::growth(query.start_ms.saturating_sub(step_ms), last_ms, step_ms);
         self.annotations.grow_corrections(growth);
         self.annotations.join(annotations, last_ms, step_ms);
-        self.costs.extend(costs);
+        for (span, cost) in costs {
+            match self.costs.iter_mut().find(|(earlier, _)| *earlier == span) {
+                Some((_, earlier)) => earlier.append(&cost),
+                None => self.costs.push((span, cost)),
+            }
+        }
         let all = &mut self.stats;
         all.samples += stats.samples;
         all.samples_read += stats.samples_read;

@@ -135,7 +135,11 @@ pub fn start(
         activity: Arc::new(activity),
         caller: Arc::default(),
         request: None,
-        own_label: federation.as_ref().and_then(|federation| federation.own_label()).map(Arc::new),
+        own_label: federation
+            .as_ref()
+            .and_then(|federation| federation.own_label())
+            .cloned()
+            .map(Arc::new),
         others: federation,
         tenants: Arc::default(),
     }))

@@ -7,7 +7,9 @@ use varve_model::{Labels, Matcher, TimeRange};
 use varve_promql::source::MemoryBudget;
 
 use super::LocalSelectors;
-use crate::lists::{Exemplars, FamilyMetadata, ListFuture, ListQuery, ListSource, ListUnion};
+use crate::lists::{
+    Exemplars, FamilyMetadata, ListFuture, ListQuery, ListSource, ListUnion, merge_lists,
+};
 use crate::subset::Subset;
 
 /// The list source of a federated request.
@@ -54,13 +56,7 @@ impl FederatedLists {
                 return list(&plain, query, budget).await;
             }
             let results = list(&*results, query.clone(), Arc::clone(&budget));
-            let others = list(&others, query, budget);
-            let (results, mut all) = try_join(results, others).await?;
-            all.items.extend(results.items);
-            all.charges.extend(results.charges);
-            all.items.sort_unstable();
-            all.items.dedup();
-            Ok(all)
+            merge_lists(vec![results, list(&others, query, budget)]).await
         }
         .boxed()
     }

@@ -24,12 +24,12 @@ pub(crate) struct FederatedSource {
 
 impl FederatedSource {
     pub(crate) fn new(
-        selectors: &LocalSelectors,
+        selectors: LocalSelectors,
         plain: Arc<dyn SeriesSource>,
         results: Arc<dyn SeriesSource>,
         others: Arc<dyn SeriesSource>,
     ) -> Self {
-        Self { selectors: selectors.clone(), plain, results, others }
+        Self { selectors, plain, results, others }
     }
 
     /// Returns whether rule results can affect the series of `selection`.

@@ -1,15 +1,17 @@
 //! The series, labels, exemplars and metadata of a member, from the stores that serve the requested
 //! times.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{FutureExt, try_join_all};
-use varve_model::{Exemplar, Labels, Matcher, Metadata, TimeRange, TimeRanges};
+use varve_model::{Exemplar, Labels, Matcher, TimeRange, TimeRanges};
 use varve_promql::source::MemoryBudget;
 
 use super::Timeline;
-use crate::lists::{Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource};
+use crate::lists::{
+    Exemplars, FamilyMetadata, ListFuture, ListQuery, ListSource, merge_lists, merge_metadata,
+};
 
 /// The merged lists of several stores.
 pub(crate) struct BoundedLists(Vec<(TimeRanges, Arc<dyn ListSource>)>);
@@ -40,18 +42,7 @@ impl BoundedLists {
         list: impl Fn(&dyn ListSource, ListQuery) -> ListFuture<T>,
     ) -> ListFuture<T> {
         let read = |(store, range)| list(store, ListQuery { range: Some(range), ..query.clone() });
-        let lists: Vec<_> = self.reads(query.time()).into_iter().map(read).collect();
-        async move {
-            let mut all = ListResult::default();
-            for ListResult { items, charges } in try_join_all(lists).await? {
-                all.items.extend(items);
-                all.charges.extend(charges);
-            }
-            all.items.sort_unstable();
-            all.items.dedup();
-            Ok(all)
-        }
-        .boxed()
+        merge_lists(self.reads(query.time()).into_iter().map(read).collect()).boxed()
     }
 }
 
@@ -90,14 +81,6 @@ impl ListSource for BoundedLists {
     /// Skips the stores with a `max_time`, because metadata describes the current metrics.
     fn metadata(&self, metric: Option<String>) -> FamilyMetadata {
         let current = self.0.iter().filter(|(times, _)| times.contains(i64::MAX));
-        let lists: Vec<_> = current.map(|(_, store)| store.metadata(metric.clone())).collect();
-        async move {
-            let mut families: BTreeMap<String, BTreeSet<Metadata>> = BTreeMap::new();
-            for (family, metadata) in try_join_all(lists).await?.into_iter().flatten() {
-                families.entry(family).or_default().extend(metadata);
-            }
-            Ok(families)
-        }
-        .boxed()
+        merge_metadata(current.map(|(_, store)| store.metadata(metric.clone())).collect())
     }
 }

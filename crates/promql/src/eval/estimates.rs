@@ -50,7 +50,11 @@ impl Estimates {
             let labels = members[*member].labels.iter();
             labels.fold(Labels::empty(), |all, label| label.add(&all)).to_string()
         };
-        let describe = |part: PlannedPart<'_>| (part.ids, part.members.iter().map(name).collect());
+        let describe = |part: PlannedPart<'_>| {
+            // The only member of a source has no labels if its stores differ only in their periods.
+            let labeled = part.members.iter().filter(|member| !members[**member].labels.is_empty());
+            (part.ids, labeled.map(name).collect())
+        };
         Ok(Self { reads, parts: parts.into_iter().map(describe).collect() })
     }
 

@@ -5,7 +5,7 @@ use varve_model::{Error, ErrorKind};
 
 use crate::ast::{AggregateOp, Expr};
 use crate::engine::{EngineOptions, Query};
-use crate::part::Part;
+use crate::part::{self, Part, SyntaxTree};
 use crate::plan::{Plan, PlannedPart};
 use crate::source::Member;
 use crate::value::QueryOutput;
@@ -67,11 +67,13 @@ impl<'a> Requests<'a> {
                 true => &[Some(AggregateOp::Sum), Some(AggregateOp::Count)][..],
                 false => &[None],
             };
-            for &member in &part.members {
-                for &op in operators {
-                    let is_divisor = op == Some(AggregateOp::Count);
+            for &op in operators {
+                let is_divisor = op == Some(AggregateOp::Count);
+                let syntax = SyntaxTree(part::extract(self.expr, part.node.span, op).ok());
+                for &member in &part.members {
+                    let query = self.query_for(part, &self.members[member], op, syntax.clone());
                     by_member[member].0.push(Slot { part: index, is_divisor, member });
-                    by_member[member].1.push(self.query_for(part, &self.members[member], op));
+                    by_member[member].1.push(query);
                 }
             }
         }
@@ -95,6 +97,7 @@ impl<'a> Requests<'a> {
         planned: &PlannedPart<'_>,
         member: &Member,
         aggregation: Option<AggregateOp>,
+        syntax: SyntaxTree,
     ) -> Query {
         let (node, query) = (planned.node, self.query);
         let guests = member.guests.as_ref().filter(|_| self.rejects_guests);
@@ -108,6 +111,7 @@ impl<'a> Requests<'a> {
             result_labels: planned.result_labels.clone(),
             rejected_label: guests.map(|guests| guests.label.clone()),
             enclosing: self.plan.enclosing(query, self.expr, node),
+            syntax,
         };
         Query {
             start_ms: node.grid.start,
