@@ -101,7 +101,8 @@ fn is_special(v: f64) -> bool {
 }
 
 /// Returns `v × power` as an integer if dividing by `power` restores the exact bits.
-fn scaled(v: f64, power: f64) -> Option<i64> {
+#[inline]
+pub(super) fn scaled(v: f64, power: f64) -> Option<i64> {
     let product = v * power;
     if product.abs() >= MAX_SCALED && power != 1.0 {
         return None;
@@ -171,7 +172,8 @@ fn scale(values: &[f64], exponent: u8, allowed: usize) -> Option<(Form, Vec<Run>
 }
 
 /// Returns `v` as an integer if the conversion is exact.
-fn exact_integer(v: f64) -> Option<i64> {
+#[inline]
+pub(super) fn exact_integer(v: f64) -> Option<i64> {
     let i = v as i64;
     ((i as f64).to_bits() == v.to_bits()).then_some(i)
 }

@@ -13,10 +13,10 @@ use super::pack::BLOCK;
 use super::{ChunkError, MAX_CHUNK_SAMPLES, check_len, kind_error, runs};
 use varve_model::varint::put_varint;
 
-const INTEGERS: u8 = 0;
-const DECIMALS: u8 = 1;
+pub(super) const INTEGERS: u8 = 0;
+pub(super) const DECIMALS: u8 = 1;
 const SUMS: u8 = 2;
-const BITS: u8 = 3;
+pub(super) const BITS: u8 = 3;
 const EXCEPTIONS: u8 = 8;
 
 /// The bit patterns of common special values. When such a value is stored as an exception, its

@@ -17,9 +17,9 @@ use super::kernels::{Kernels, NarrowSlope};
 use super::pack::BLOCK;
 use varve_model::varint::{put_varint, put_zigzag};
 
-const CONSTANT: u8 = 0;
+pub(super) const CONSTANT: u8 = 0;
 const PLAIN: u8 = 1;
-const DELTA: u8 = 2;
+pub(super) const DELTA: u8 = 2;
 const DELTA2: u8 = 3;
 const LINEAR: u8 = 4;
 const KIND: u8 = 0b0_0111;

@@ -4,32 +4,39 @@
 mod corruption;
 mod floats;
 mod golden;
+mod quick;
 mod times;
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Checks that `values` are unchanged after encoding and decoding, and that decoding preserves the
+/// Checks that `values` are unchanged after decoding the output of both encoders, and that decoding preserves the
 /// existing contents of the output vector. Returns the encoded length.
 fn check_floats(values: &[f64]) -> usize {
-    let mut bytes = Vec::new();
+    let (mut bytes, mut quick) = (Vec::new(), Vec::new());
     encode_floats(values, &mut bytes);
-    let mut decoded = vec![7.5];
-    decode_floats(&bytes, &mut decoded).expect("decode the encoded column");
-    let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
-    assert_eq!(decoded[0], 7.5);
-    assert_eq!(bits(&decoded[1..]), bits(values));
+    QuickEncoder::default().floats(values, &mut quick);
+    for bytes in [&bytes, &quick] {
+        let mut decoded = vec![7.5];
+        decode_floats(bytes, &mut decoded).expect("decode the encoded column");
+        let bits = |v: &[f64]| v.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
+        assert_eq!(decoded[0], 7.5);
+        assert_eq!(bits(&decoded[1..]), bits(values));
+    }
     bytes.len()
 }
 
 fn check_times(times: &[i64]) -> usize {
-    let mut bytes = Vec::new();
+    let (mut bytes, mut quick) = (Vec::new(), Vec::new());
     encode_times(times, &mut bytes);
-    let mut decoded = vec![7];
-    decode_times(&bytes, &mut decoded).expect("decode the encoded column");
-    assert_eq!(decoded[0], 7);
-    assert_eq!(&decoded[1..], times);
+    QuickEncoder::default().times(times, &mut quick);
+    for bytes in [&bytes, &quick] {
+        let mut decoded = vec![7];
+        decode_times(bytes, &mut decoded).expect("decode the encoded column");
+        assert_eq!(decoded[0], 7);
+        assert_eq!(&decoded[1..], times);
+    }
     bytes.len()
 }
 
