@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use varve_block::chunk::FloatStream;
 use varve_model::{FloatSamples, Histogram, HistogramSamples, ResetHint, is_stale, window_end};
+use varve_wire::batch::Sample;
 
 /// A float or histogram sample value.
 #[derive(Clone, Debug)]
@@ -21,9 +22,17 @@ pub(crate) enum Value {
 pub(crate) struct Buffer {
     floats: FloatStream,
     /// The histogram samples. They are boxed because most series have none.
-    histograms: Option<Box<HistogramSamples>>,
+    histograms: Option<Box<Histograms>>,
     /// Index of the last log entry that added a sample.
     pub(crate) last_index: u64,
+}
+
+/// A column of histograms.
+#[derive(Clone, Debug, Default)]
+struct Histograms {
+    samples: HistogramSamples,
+    /// The memory usage of the values in bytes, which each append needs.
+    value_bytes: usize,
 }
 
 impl Value {
@@ -71,12 +80,14 @@ impl Buffer {
         histograms: HistogramSamples,
         last_index: u64,
     ) -> Self {
-        let histograms = (!histograms.is_empty()).then(|| Box::new(histograms));
+        let value_bytes = histograms.values.iter().map(|value| value.memory()).sum();
+        let histograms = (!histograms.is_empty())
+            .then(|| Box::new(Histograms { samples: histograms, value_bytes }));
         Self { floats: FloatStream::from_columns(floats), histograms, last_index }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.floats.len() + self.histograms.as_ref().map_or(0, |h| h.len())
+        self.floats.len() + self.histograms().map_or(0, HistogramSamples::len)
     }
 
     /// Returns the encoded float samples.
@@ -86,7 +97,7 @@ impl Buffer {
 
     /// Returns the histogram samples, if any.
     pub(crate) fn histograms(&self) -> Option<&HistogramSamples> {
-        self.histograms.as_deref()
+        self.histograms.as_ref().map(|histograms| &histograms.samples)
     }
 
     /// Returns the first and last histogram timestamps, or `None` if there are no histograms.
@@ -125,7 +136,9 @@ impl Buffer {
                 }
             }
             Value::Histogram(h) => {
-                let column = self.histograms.get_or_insert_default();
+                let histograms = self.histograms.get_or_insert_default();
+                histograms.value_bytes += h.memory();
+                let column = &mut histograms.samples;
                 let at = column.times.partition_point(|t| *t < time);
                 if at == column.times.len() {
                     column.push(time, h, start);
@@ -143,6 +156,13 @@ impl Buffer {
         }
     }
 
+    /// Adds a float that is newer than all samples of the buffer.
+    #[inline]
+    pub(crate) fn push_float(&mut self, sample: &Sample<f64>, index: u64) {
+        self.floats.push(sample.time, sample.value, sample.start);
+        self.last_index = index;
+    }
+
     /// Splits the samples into one buffer per two-hour window, oldest first.
     pub(crate) fn split_windows(self: &Arc<Self>) -> Vec<Arc<Self>> {
         let one_window = self.span().is_none_or(|(a, b)| window_end(a) == window_end(b));
@@ -157,7 +177,7 @@ impl Buffer {
         for (time, value, start) in self.floats.iter() {
             add(time, Value::Float(value), start);
         }
-        if let Some(h) = &self.histograms {
+        if let Some(h) = self.histograms() {
             for (i, time) in h.times.iter().enumerate() {
                 add(*time, Value::Histogram(Arc::clone(&h.values[i])), h.start(i));
             }
@@ -167,10 +187,12 @@ impl Buffer {
 
     /// Returns the buffer's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
-        let histograms = self.histograms.as_ref();
-        size_of::<Self>()
-            + self.floats.memory()
-            + histograms.map_or(0, |h| size_of::<HistogramSamples>() + h.memory())
+        let histograms = self.histograms.as_deref().map_or(0, |histograms| {
+            let HistogramSamples { times, values, starts } = &histograms.samples;
+            let columns = 8 * (times.capacity() + values.capacity() + starts.capacity());
+            size_of::<Histograms>() + columns + histograms.value_bytes
+        });
+        size_of::<Self>() + self.floats.memory() + histograms
     }
 }
 

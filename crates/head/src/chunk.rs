@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use varve_block::{BlockError, ChunkKind, EncodedChunk, merge};
+use varve_block::{BlockError, ChunkRef};
 use varve_model::{Exemplar, Labels, TimeRange, window_end};
 
 use crate::buffer::Buffer;
@@ -19,7 +19,7 @@ use crate::codec::{DecodeError, Reader, put_u64};
 use crate::exemplars::{self, ExemplarBuffer};
 use crate::file::SealFile;
 use crate::kind::Kind;
-
+use crate::recode::Recoder;
 use crate::{HeadError, Result};
 
 /// An immutable run of samples of one series. Only its storage location ever changes.
@@ -56,8 +56,16 @@ pub(crate) struct ChunkPayload {
     pub(crate) values: u32,
 }
 
+/// A borrowed [`ChunkPayload`].
+#[derive(Clone, Copy)]
+pub(crate) struct PayloadRef<'a> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) times: u32,
+    pub(crate) values: u32,
+}
+
 /// The location of a chunk in a sealed file. The range covers the chunk's whole frame, including
-/// its checksum. See [`ChunkPayload::framed`].
+/// its checksum. See [`PayloadRef::framed`].
 #[derive(Clone, Debug)]
 pub(crate) struct SealedLocation {
     pub(crate) file: Arc<SealFile>,
@@ -104,6 +112,11 @@ impl Chunk {
             .collect()
     }
 
+    /// Returns the chunk without its contents.
+    pub(crate) fn header(&self) -> Self {
+        Self { data: Data::Encoded(ChunkPayload::default()), ..*self }
+    }
+
     /// Returns the end of the chunk's window.
     pub(crate) fn window(&self) -> i64 {
         window_end(self.max)
@@ -124,62 +137,67 @@ impl Chunk {
 
     /// Returns the encoded contents, reading them from the file if the chunk is sealed.
     pub(crate) fn encode(&self) -> Result<ChunkPayload> {
-        let encoded = match &self.data {
-            Data::Encoded(payload) => return Ok(payload.clone()),
-            Data::Sealed(at) => return at.payload(at.file.read(at.offset, at.len as usize)?),
+        Ok(match &self.data {
+            Data::Encoded(payload) => payload.clone(),
+            Data::Sealed(at) => at.payload(at.file.read(at.offset, at.len as usize)?)?,
             Data::RawExemplars(buffer) => {
                 let mut out = Vec::new();
                 exemplars::encode(&buffer.items, &mut out);
-                let values = out.len() as u32;
-                return Ok(ChunkPayload { bytes: out.into(), times: 0, values });
+                ChunkPayload { times: 0, values: out.len() as u32, bytes: out.into() }
             }
-            Data::Raw(buffer) => match (self.kind, buffer.histograms()) {
-                (Kind::Histogram, Some(column)) => EncodedChunk::from_histograms(column),
-                _ => EncodedChunk::from_floats(&buffer.floats().columns()),
-            },
-        };
-        // Chunks are never empty, so the default is not used in practice.
-        Ok(encoded.as_ref().map_or_else(ChunkPayload::default, ChunkPayload::new))
-    }
-
-    /// Converts the chunk to the `EncodedChunk` type that queries read. Must not be called on an
-    /// exemplar chunk.
-    pub(crate) fn into_encoded(self) -> Result<EncodedChunk> {
-        if let (Data::Raw(buffer), Kind::Float) = (&self.data, self.kind)
-            && let Some(chunk) = buffer.floats().clone().into_chunk()
-        {
-            return Ok(chunk);
-        }
-        let ChunkPayload { mut bytes, times, values } = match self.data {
-            Data::Encoded(payload) => payload,
-            _ => self.encode()?,
-        };
-        let kind = match self.kind {
-            Kind::Histogram => ChunkKind::Histogram,
-            Kind::Float | Kind::Exemplar => ChunkKind::Float,
-        };
-        Ok(EncodedChunk {
-            kind,
-            min_time: self.min,
-            max_time: self.max,
-            count: self.count,
-            times: bytes.split_to(times as usize),
-            time_mask: Bytes::new(),
-            values: bytes.split_to(values as usize),
-            starts: bytes,
+            Data::Raw(buffer) => Recoder::default().encode_buffer(buffer, self.kind).to_payload(),
         })
     }
 
-    /// Decodes the samples, reading the file if the chunk is sealed. `series_labels` identifies the series in
-    /// errors.
+    /// Replaces the chunk's data with its encoded contents, and returns them.
+    pub(crate) fn load(&mut self) -> Result<PayloadRef<'_>> {
+        match self.data {
+            Data::Encoded(ref payload) => Ok(payload.view()),
+            _ => {
+                self.data = Data::Encoded(self.encode()?);
+                self.load()
+            }
+        }
+    }
+
+    /// Returns the samples in a form that can be decoded, after loading the chunk if necessary. Must
+    /// not be called on an exemplar chunk.
+    pub(crate) fn view(&mut self) -> Result<ChunkRef<'_>> {
+        if self.stream().is_some() {
+            return Ok(self.stream().expect("the chunk is a stream"));
+        }
+        let Self { kind, count, min: min_time, max: max_time, .. } = *self;
+        let PayloadRef { bytes, times, values } = self.load()?;
+        let (times, rest) = bytes.split_at(times as usize);
+        let (values, starts) = rest.split_at(values as usize);
+        let kind = kind.stored();
+        Ok(ChunkRef { kind, min_time, max_time, count, times, time_mask: &[], values, starts })
+    }
+
+    fn stream(&self) -> Option<ChunkRef<'_>> {
+        match (&self.data, self.kind) {
+            (Data::Raw(buffer), Kind::Float) => buffer.floats().view(),
+            _ => None,
+        }
+    }
+
+    /// Decodes the samples, reading the file if the chunk is sealed. `series_labels` identifies the
+    /// series in errors.
     pub(crate) fn decode(&self, series_labels: impl FnOnce() -> Labels) -> Result<Arc<Buffer>> {
         if let Data::Raw(buffer) = &self.data {
             return Ok(Arc::clone(buffer));
         }
-        let encoded = [self.clone().into_encoded()?];
-        let (floats, histograms) = merge::merge_chunks(&encoded, TimeRange::ALL)
-            .map_err(|source| HeadError::Samples { labels: series_labels(), source })?;
+        let (floats, histograms) =
+            Recoder::default().decode(&mut [self.clone()], TimeRange::ALL, series_labels)?;
         Ok(Arc::new(Buffer::from_columns(&floats, histograms, self.last_index)))
+    }
+
+    /// Returns the size of the chunk's frame in bytes if the chunk is sealed, and otherwise 0.
+    pub(crate) fn sealed_len(&self) -> usize {
+        match &self.data {
+            Data::Sealed(at) => at.len as usize,
+            _ => 0,
+        }
     }
 
     /// Decodes the exemplars, reading the file if the chunk is sealed. `series_labels` identifies the series
@@ -209,31 +227,35 @@ impl Chunk {
     }
 }
 
-impl ChunkPayload {
-    /// Concatenates the columns of an encoded chunk.
-    pub(crate) fn new(encoded: &EncodedChunk) -> Self {
-        let parts = [&encoded.times, &encoded.values, &encoded.starts];
-        let mut bytes = Vec::with_capacity(parts.iter().map(|p| p.len()).sum());
-        parts.iter().for_each(|p| bytes.extend_from_slice(p));
-        let (times, values) = (encoded.times.len() as u32, encoded.values.len() as u32);
-        Self { bytes: bytes.into(), times, values }
+impl PayloadRef<'_> {
+    /// Copies the contents.
+    pub(crate) fn to_payload(self) -> ChunkPayload {
+        let Self { bytes, times, values } = self;
+        ChunkPayload { bytes: Bytes::copy_from_slice(bytes), times, values }
     }
 
     /// Appends the payload to `out` as a frame, the form in which sealed files store it.
     ///
     /// A frame holds the length of the timestamps, the length of the values and the contents,
     /// preceded by a CRC-32C of all three.
-    pub(crate) fn framed(&self, out: &mut Vec<u8>) {
+    pub(crate) fn framed(self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
         put_u64(out, u64::from(self.times));
         put_u64(out, u64::from(self.values));
-        out.extend_from_slice(&self.bytes);
+        out.extend_from_slice(self.bytes);
         let crc = crc32c::crc32c(&out[start + 4..]);
         out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
     }
+}
 
-    /// Parses a frame written by [`ChunkPayload::framed`]. The error describes the corruption.
+impl ChunkPayload {
+    /// Borrows the contents.
+    pub(crate) fn view(&self) -> PayloadRef<'_> {
+        PayloadRef { bytes: &self.bytes, times: self.times, values: self.values }
+    }
+
+    /// Parses a frame written by [`PayloadRef::framed`]. The error describes the corruption.
     pub(crate) fn unframe(bytes: impl Into<Bytes>) -> std::result::Result<Self, String> {
         let mut bytes: Bytes = bytes.into();
         let (content, times, values) = Self::verify_frame(&bytes)?;
@@ -284,7 +306,7 @@ mod tests {
             let times = content.len() as u32 / 2;
             let payload = ChunkPayload { bytes: content.clone().into(), times, values: times };
             let mut framed = vec![7];
-            payload.framed(&mut framed);
+            payload.view().framed(&mut framed);
             let mut framed = framed.split_off(1);
             let back = ChunkPayload::unframe(framed.clone()).unwrap();
             prop_assert_eq!((&back.bytes[..], back.times, back.values), (&content[..], times, times));

@@ -6,22 +6,24 @@
 //! contents do not change until the cut is released (dropped from the head), which happens only
 //! after it is shipped.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use varve_block::{BlockError, merge};
 use varve_model::{Exemplar, FloatSamples, HistogramSamples, Labels, TenantId, TimeRange};
 
+use crate::bulk_read::{self, MAX_PRELOAD_BYTES};
 use crate::chunk::Chunk;
 use crate::dictionary::{Dictionary, Pairs};
 use crate::kind::Kind;
+use crate::recode::Recoder;
 use crate::series::Series;
 use crate::series_map::PAGES_PER_LOCK;
 use crate::state::State;
 use crate::task::Shared;
 use crate::{Cut, HeadError, Result, exemplars};
 
-/// Number of series fetched from the head's state at a time.
+/// Maximum number of series fetched from the head's state at a time.
 const SLICE: usize = 1024;
 
 /// One series of a cut, with samples merged, deduplicated and sorted by time.
@@ -38,16 +40,19 @@ pub struct CutSeries {
 }
 
 /// An iterator over one tenant's series in a cut, in the order in which blocks store them.
-/// Iteration performs blocking I/O, because it reads sealed files one series at a time.
+/// Iteration performs blocking I/O, because it reads sealed files.
 pub struct CutRead {
     shared: Arc<Shared>,
     cut: Cut,
     tenant: TenantId,
     /// References of the series not yet fetched, in block order.
     references: std::vec::IntoIter<u64>,
-    slice: std::vec::IntoIter<(Pairs, Vec<Chunk>)>,
+    /// The fetched series, each with its positions in `chunks`.
+    slice: std::vec::IntoIter<(Pairs, Range<usize>)>,
+    chunks: Vec<Chunk>,
     /// Resolves the pairs of `slice`. The labels of a whole slice could be very large.
     dictionary: Dictionary,
+    recoder: Recoder,
 }
 
 /// The window and log index range that identify a cut's chunks.
@@ -78,26 +83,43 @@ impl CutBounds {
 impl CutRead {
     pub(crate) fn new(shared: Arc<Shared>, cut: Cut, tenant: TenantId) -> Result<Self> {
         let references = cut.references(&shared.state, &tenant)?.into_iter();
-        let (slice, dictionary) = Default::default();
-        Ok(Self { shared, cut, tenant, references, slice, dictionary })
+        let (slice, chunks, dictionary, recoder) = Default::default();
+        Ok(Self { shared, cut, tenant, references, slice, chunks, dictionary, recoder })
     }
 
+    /// Fetches the next series from the head, and reads their sealed chunks.
     fn refill(&mut self) -> Result<()> {
-        let references: Vec<u64> = self.references.by_ref().take(SLICE).collect();
         let state = self.shared.state.read();
         let bounds = state.bounds(&self.cut).ok_or_else(|| self.cut.not_found())?;
-        let Some(tenant) = state.tenants.get(&self.tenant) else {
-            return Err(self.cut.not_found());
-        };
+        let tenant = state.tenants.get(&self.tenant).ok_or_else(|| self.cut.not_found())?;
         let of_cut = |c: &Chunk| bounds.contains(c.window(), c.last_index);
-        let series = references.into_iter().filter_map(|r| tenant.series.get(r));
-        let fetched = series.map(|s| {
-            let chunks = s.closed(&state.files).chain(s.buffers_before(bounds.before));
-            (Arc::clone(&s.pairs), chunks.filter(of_cut).collect())
-        });
-        self.dictionary = tenant.index.dictionary().clone();
-        self.slice = fetched.collect::<Vec<_>>().into_iter();
+        let (mut slice, mut bytes) = (Vec::new(), 0);
+        self.chunks.clear();
+        while slice.len() < SLICE && bytes < MAX_PRELOAD_BYTES {
+            let Some(reference) = self.references.next() else { break };
+            let Some(series) = tenant.series.get(reference) else { continue };
+            let first = self.chunks.len();
+            let chunks = series.closed(&state.files).chain(series.buffers_before(bounds.before));
+            self.chunks.extend(chunks.filter(of_cut));
+            bytes += self.chunks[first..].iter().map(Chunk::sealed_len).sum::<usize>();
+            slice.push((Arc::clone(&series.pairs), first..self.chunks.len()));
+        }
+        (self.slice, self.dictionary) = (slice.into_iter(), tenant.index.dictionary().clone());
+        drop(state);
+        bulk_read::preload(&mut self.chunks);
         Ok(())
+    }
+
+    fn decode(&mut self, pairs: &Pairs, chunks: Range<usize>) -> Result<CutSeries> {
+        let (labels, chunks) = (self.dictionary.labels(pairs), &mut self.chunks[chunks]);
+        let mut exemplars = Vec::new();
+        for chunk in chunks.iter().filter(|chunk| chunk.kind == Kind::Exemplar) {
+            exemplars.extend(chunk.decode_exemplars(|| labels.clone())?);
+        }
+        exemplars::sort(&mut exemplars);
+        let window = TimeRange::window(self.cut.window_end);
+        let (floats, histograms) = self.recoder.decode(chunks, window, || labels.clone())?;
+        Ok(CutSeries { labels, floats, histograms, exemplars })
     }
 }
 
@@ -115,24 +137,8 @@ impl Iterator for CutRead {
             }
         }
         let (pairs, chunks) = self.slice.next()?;
-        Some(merge_cut(self.dictionary.labels(&pairs), &chunks, self.cut.window_end))
+        Some(self.decode(&pairs, chunks))
     }
-}
-
-fn merge_cut(labels: Labels, chunks: &[Chunk], window_end: i64) -> Result<CutSeries> {
-    let mut encoded = Vec::new();
-    let mut exemplars = Vec::new();
-    for chunk in chunks {
-        match chunk.kind {
-            Kind::Exemplar => exemplars.extend(chunk.decode_exemplars(|| labels.clone())?),
-            Kind::Float | Kind::Histogram => encoded.push(chunk.clone().into_encoded()?),
-        }
-    }
-    let samples = |source: BlockError| HeadError::Samples { labels: labels.clone(), source };
-    let (floats, histograms) =
-        merge::merge_chunks(&encoded, TimeRange::window(window_end)).map_err(samples)?;
-    exemplars::sort(&mut exemplars);
-    Ok(CutSeries { labels, floats, histograms, exemplars })
 }
 
 impl Cut {

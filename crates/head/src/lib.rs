@@ -14,7 +14,9 @@
 mod active_counts;
 mod activity;
 mod append;
+mod apply;
 mod buffer;
+mod bulk_read;
 mod cardinality;
 mod chunk;
 mod codec;
@@ -50,8 +52,9 @@ mod partition_activity;
 mod partition_memory;
 mod pending_proposals;
 mod postings;
+mod prefetch;
 mod read;
-
+mod recode;
 mod replay;
 mod rule_reserve;
 mod seal;

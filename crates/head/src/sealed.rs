@@ -57,9 +57,9 @@ impl Row {
         u32::from(self.count)
     }
 
-    /// Returns the file slot and the offset of the chunk.
-    pub(crate) fn at(&self) -> (u16, u64) {
-        (self.file, u64::from(self.offset_high) << 32 | u64::from(self.offset_low))
+    /// Returns the position of the chunk in its file.
+    pub(crate) fn offset(&self) -> u64 {
+        u64::from(self.offset_high) << 32 | u64::from(self.offset_low)
     }
 
     /// Returns the encoded size in bytes.
@@ -172,7 +172,7 @@ impl Files {
             last_index: self.section(row)?.index,
             data: Data::Sealed(SealedLocation {
                 file: Arc::clone(self.file(row)?),
-                offset: row.at().1,
+                offset: row.offset(),
                 len: row.len,
             }),
         })

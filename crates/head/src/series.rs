@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use varve_model::{Exemplar, HashRange, window_end};
+use varve_wire::batch::Sample;
 
 use crate::Result;
 use crate::buffer::{Buffer, Value};
-use crate::chunk::{Chunk, Data};
+use crate::chunk::Chunk;
 use crate::dictionary::Pairs;
 use crate::exemplars::ExemplarBuffer;
 use crate::ha_dedup::Writer;
@@ -148,6 +149,32 @@ impl Series {
         Ok(())
     }
 
+    /// Adds a float that is newer than all existing samples and in the same window as the newest
+    /// one. Returns the change of the series' memory usage in bytes.
+    ///
+    /// Returns `None` and changes nothing if a buffer may have to be closed.
+    #[inline]
+    pub(crate) fn try_push_float(
+        &mut self,
+        sample: &Sample<f64>,
+        index: u64,
+        windows: &Windows,
+    ) -> Option<isize> {
+        let stays_open = |open: &Buffer| {
+            open.last_index >= windows.last_seal.max(windows.last_cut)
+                && open.len() + 1 < CHUNK_SAMPLES
+        };
+        let before = match &self.open {
+            _ if self.late.is_some() || self.exemplars.is_some() => return None,
+            None => 0,
+            Some(open) => stays_open(open).then(|| 16 + open.memory())?,
+        };
+        let open = Arc::make_mut(self.open.get_or_insert_default());
+        open.push_float(sample, index);
+        self.newest = sample.time;
+        Some((16 + open.memory()).cast_signed() - before.cast_signed())
+    }
+
     /// Adds an out-of-order sample. The caller must have checked that it is not a duplicate.
     pub(crate) fn push_late(
         &mut self,
@@ -202,7 +229,7 @@ impl Series {
     /// Adds the samples of `buffer` as encoded chunks.
     fn encode(&mut self, buffer: &Arc<Buffer>) -> Result<()> {
         for mut chunk in Chunk::close(buffer) {
-            chunk.data = Data::Encoded(chunk.encode()?);
+            chunk.load()?;
             self.add(chunk);
         }
         Ok(())
@@ -258,11 +285,10 @@ impl Series {
     }
 
     /// Replaces the data that the seal at log index `index` has written with its file locations,
-    /// `rows`. The rows also replace the sealed chunks at the sorted positions `merged`.
+    /// `rows`. The rows also replace the sealed chunks at the positions `merged`.
     pub(crate) fn apply_placement(&mut self, index: u64, merged: &[u32], rows: &[Row]) {
         let retained = (0u32..).zip(self.sealed.iter());
-        let retained =
-            retained.filter(|(i, _)| merged.binary_search(i).is_err()).map(|(_, row)| row);
+        let retained = retained.filter(|(i, _)| !merged.contains(i)).map(|(_, row)| row);
         let sealed: SmallVec<[Row; 8]> = retained.chain(rows).copied().collect();
         self.sealed = sealed.as_slice().into();
         self.drop_chunks(|chunk| chunk.last_index < index);

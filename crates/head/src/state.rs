@@ -12,16 +12,18 @@ use varve_runtime::failpoint;
 use varve_wal::{Entry, EntryKind};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
+use crate::apply::{PreloadedChunks, RefusedSamples};
 use crate::chunk::Chunk;
 use crate::decoded_batches::DecodedBatch;
 use crate::digest::Digest;
 use crate::entry::{BatchesEntry, ConfigEntry, CutEntry, SealEntry, ShippedEntry};
 use crate::footprint::HeadMemory;
 use crate::ha_dedup::ServerId;
+use crate::prefetch::{self, GROUP_SERIES, SeriesGroup};
 use crate::seal::Placement;
 use crate::sealed::Files;
 use crate::sweep::Unswept;
-use crate::tenant::{PreloadedChunks, RefusedSamples, Tenant};
+use crate::tenant::Tenant;
 use crate::windows::{CutState, NOT_IN_CATALOG, ShippedState, Windows};
 use crate::{AppendOutcome, Cut, HeadError, Refusal, RefusalReason, Result};
 
@@ -212,7 +214,7 @@ impl State {
     fn apply_batch(
         &mut self,
         index: u64,
-        DecodedBatch { batch, server, removals }: DecodedBatch,
+        DecodedBatch { mut batch, server, removals }: DecodedBatch,
         loaded: &PreloadedChunks,
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
@@ -230,33 +232,42 @@ impl State {
         for (metric, metadata) in batch.metadata {
             tenant.add_metadata(&metric, metadata);
         }
-        for (position, mut series) in (0u32..).zip(batch.series) {
-            let id = std::mem::replace(&mut series.id, SeriesId::Known(0));
-            let reference = match id {
-                SeriesId::Known(reference) => reference,
+        for position in 0..batch.series.len() {
+            if position.is_multiple_of(GROUP_SERIES) {
+                let known = batch.series[position..].iter().take(GROUP_SERIES);
+                let group = known.filter_map(|series| match series.id {
+                    SeriesId::Known(reference) => tenant.series.get(reference),
+                    SeriesId::New(_) => None,
+                });
+                let group: SeriesGroup<'_> = group.collect();
+                prefetch::headers(&group);
+                prefetch::buffer_ends(&group);
+            }
+            let series = &mut batch.series[position];
+            let reference = match &series.id {
+                SeriesId::Known(reference) => *reference,
                 SeriesId::New(labels) => {
-                    let reference = match tenant.find(&labels) {
-                        Some(reference) => reference,
-                        None => {
-                            let reference = self.next_reference;
-                            self.next_reference = self.next_reference.saturating_add(1);
-                            tenant.add(reference, &labels);
-                            reference
-                        }
-                    };
+                    let reference = tenant.find(labels).unwrap_or_else(|| {
+                        let reference = self.next_reference;
+                        self.next_reference = self.next_reference.saturating_add(1);
+                        tenant.add(reference, labels);
+                        reference
+                    });
                     outcome.references.push(reference);
                     reference
                 }
             };
             let (windows, sealed) = (&mut self.windows, (&self.files, loaded));
-            let series_outcome =
-                tenant.apply(reference, series, (index, server), windows, sealed)?;
-            outcome.samples += series_outcome.samples;
-            outcome.histograms += series_outcome.histograms;
-            outcome.exemplars += series_outcome.exemplars;
-            let refusals =
-                series_outcome.refused.iter().map(|r| refusal(position, r, tenant.out_of_order));
-            outcome.refusals.extend(refusals);
+            if tenant.try_apply_scrape(reference, series, (index, server), windows) {
+                outcome.samples += 1;
+                continue;
+            }
+            let applied = tenant.apply(reference, series, (index, server), windows, sealed)?;
+            outcome.samples += applied.samples;
+            outcome.histograms += applied.histograms;
+            outcome.exemplars += applied.exemplars;
+            let refusal = |refused| refusal(position as u32, refused, tenant.out_of_order);
+            outcome.refusals.extend(applied.refused.iter().map(refusal));
         }
         tenant.unsealed = (tenant.unsealed + tenant.memory).saturating_sub(memory_before);
         self.memory.replace(before, tenant.head_memory());
@@ -325,7 +336,14 @@ impl State {
     /// locations, which `placement` records.
     pub(crate) fn apply_placement(&mut self, index: u64, id: &TenantId, placement: &Placement) {
         let Some(tenant) = self.tenants.get_mut(id) else { return };
-        for placed in placement.iter() {
+        for (position, placed) in placement.iter().enumerate() {
+            if position.is_multiple_of(GROUP_SERIES) {
+                let references = placement.references(position).take(GROUP_SERIES);
+                let group: SeriesGroup<'_> =
+                    references.filter_map(|r| tenant.series.get(r)).collect();
+                prefetch::headers(&group);
+                prefetch::samples(&group);
+            }
             let Some(series) = tenant.series.get_mut(placed.reference) else { continue };
             series.labels_sealed = true;
             tenant.sealed_until = tenant.sealed_until.max(series.newest);

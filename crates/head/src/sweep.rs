@@ -164,9 +164,11 @@ impl Tenant {
             *removals += 1;
             return None;
         }
-        let in_chunks = series.sample_spans(files).map(|(_, max)| max).max().unwrap_or(i64::MIN);
         let (newest, writer) = (series.newest, series.writer);
+        // The open buffer ends with the newest sample, so the usual case reads no other memory.
+        let has_newest = series.open.is_some()
+            || series.sample_spans(files).map(|(_, max)| max).max().unwrap_or(i64::MIN) == newest;
         let is_active = self.series.is_active(reference);
-        Some(SweptSeries { newest, has_newest: in_chunks == newest, writer, is_active })
+        Some(SweptSeries { newest, has_newest, writer, is_active })
     }
 }

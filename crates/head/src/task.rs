@@ -9,13 +9,13 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use tokio::sync::{mpsc, watch};
 use varve_wal::{Entry, EntryKind, LogError, LogEvent};
 
+use crate::apply::{PreloadedChunks, chunk_location};
 use crate::decoded_batches::DecodedBatches;
 use crate::footprint::HeadLeases;
 use crate::partition::Inner;
 use crate::pending_proposals::PendingProposals;
 use crate::sealing::SealFailure;
 use crate::state::{ApplyResult, Command, State};
-use crate::tenant::{self, PreloadedChunks};
 use crate::{AppendOutcome, HeadError, Metrics, Result};
 
 /// State shared between the apply task and the partition's callers.
@@ -135,7 +135,7 @@ pub(crate) fn apply_command(
     let mut loaded = PreloadedChunks::new();
     if let Command::Batches(batches) = &command {
         for (chunk, labels) in batches.iter().flat_map(|decoded| state.sealed_for(&decoded.batch)) {
-            if let Some(location) = tenant::chunk_location(&chunk) {
+            if let Some(location) = chunk_location(&chunk) {
                 loaded.insert(location, chunk.decode(|| labels)?);
             }
         }

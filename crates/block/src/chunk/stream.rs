@@ -19,15 +19,16 @@
 
 use std::hint::select_unpredictable;
 
-use bytes::Bytes;
 use varve_model::FloatSamples;
 
-use crate::{ChunkKind, EncodedChunk};
+use crate::{ChunkKind, ChunkRef};
 
 /// The maximum magnitude of integers that are delta-encoded.
 const MAX_DELTA_INTEGER: i64 = 1 << 52;
 /// The minimum number of bytes by which a full buffer grows.
 const GROW_BYTES: usize = 32;
+/// The maximum size of a sample: the control byte and three fields of eight bytes.
+const MAX_SAMPLE_BYTES: usize = 25;
 /// The control byte of a first sample whose value follows in eight bytes.
 const WHOLE_VALUE: u8 = 8 << 3;
 
@@ -77,48 +78,39 @@ impl FloatStream {
     }
 
     /// Appends a sample, which must be later than all previous ones.
+    #[inline]
     pub fn push(&mut self, time: i64, value: f64, start: i64) {
         if self.count == 0 {
             (self.first, self.state.time) = (time, time);
         }
-        let mut out = [0u8; 25];
-        let mut len = 1;
-        let mut put = |bytes: &[u8]| {
-            out[len..len + bytes.len()].copy_from_slice(bytes);
-            len += bytes.len();
-        };
         let step = time.wrapping_sub(self.state.time);
         let change = step.wrapping_sub(self.state.step);
-        let mut control = match change {
-            0 => 0,
-            -128..=127 => {
-                put(&change.to_le_bytes()[..1]);
-                1
-            }
-            -32_768..=32_767 => {
-                put(&change.to_le_bytes()[..2]);
-                2
-            }
-            _ => {
-                put(&step.to_le_bytes());
-                3
-            }
+        // Jitter makes the size of the step change unpredictable, so it is computed without a branch.
+        let is_long = i16::try_from(change).is_err();
+        let time_code = u8::from(change != 0) + u8::from(i8::try_from(change).is_err());
+        let (value_code, payload, value_len) = value_code(self.state.value, value.to_bits());
+        let is_new_start = start != self.state.start;
+        let control =
+            (time_code + u8::from(is_long)) | u8::from(is_new_start) << 2 | value_code << 3;
+        self.has_starts |= is_new_start;
+
+        // Each field is stored as eight bytes, and the next field overwrites its unused bytes.
+        let (mut sample, mut len) = ([control; MAX_SAMPLE_BYTES], 1);
+        let mut put = |field: u64, field_len: usize| {
+            sample[len..len + 8].copy_from_slice(&field.to_le_bytes());
+            len += field_len;
         };
-        if start != self.state.start {
-            put(&start.to_le_bytes());
-            control |= 1 << 2;
-            self.has_starts = true;
+        match is_long {
+            true => put(step as u64, 8),
+            false => put(change as u64, time_code.into()),
         }
-        let bits = value.to_bits();
-        let (code, bytes, n) = value_code(self.state.value, bits);
-        put(&bytes[..n]);
-        out[0] = control | code << 3;
-        let (bytes, grow) = (&out[..len], GROW_BYTES.max(self.bytes.len() / 4));
-        if self.bytes.capacity() - self.bytes.len() < bytes.len() {
-            self.bytes.reserve_exact(grow);
+        put(start as u64, 8 * usize::from(is_new_start));
+        put(payload, value_len);
+        if self.bytes.capacity() - self.bytes.len() < len {
+            self.bytes.reserve_exact(GROW_BYTES.max(self.bytes.len() / 4));
         }
-        self.bytes.extend_from_slice(bytes);
-        self.state = State { time, step, value: bits, start };
+        self.bytes.extend_from_slice(&sample[..len]);
+        self.state = State { time, step, value: value.to_bits(), start };
         self.count += 1;
     }
 
@@ -148,39 +140,23 @@ impl FloatStream {
         &self.bytes
     }
 
-    /// Converts the stream to an `EncodedChunk`, or returns `None` if the stream is empty.
-    ///
-    /// The chunk keeps the stream encoding, so it must not be stored.
-    /// The exception is a stream with start timestamps, which is re-encoded as columns.
-    pub fn into_chunk(self) -> Option<EncodedChunk> {
-        if self.has_starts {
-            return EncodedChunk::from_floats(&self.columns());
-        }
-        let (min_time, max_time) = self.span()?;
-        Some(EncodedChunk {
-            kind: ChunkKind::Stream,
-            min_time,
-            max_time,
-            count: self.count,
-            times: Bytes::new(),
-            time_mask: Bytes::new(),
-            values: self.bytes.into_boxed_slice().into(),
-            starts: Bytes::new(),
-        })
+    /// Returns the stream as a [`ChunkKind::Stream`] chunk, which must not be stored. Returns `None`
+    /// if the stream is empty or has start timestamps, which such a chunk cannot hold.
+    #[inline]
+    pub fn view(&self) -> Option<ChunkRef<'_>> {
+        let (min_time, max_time) = self.span().filter(|_| !self.has_starts)?;
+        let (kind, count, values) = (ChunkKind::Stream, self.count, &self.bytes[..]);
+        let (times, time_mask, starts) = (&[][..], &[][..], &[][..]);
+        Some(ChunkRef { kind, min_time, max_time, count, times, time_mask, values, starts })
     }
 
-    /// Decodes the samples into columns.
-    pub fn columns(&self) -> FloatSamples {
-        let n = self.len();
-        let mut out = FloatSamples {
-            times: Vec::with_capacity(n),
-            values: Vec::with_capacity(n),
-            starts: Vec::new(),
-        };
-        for (time, value, start) in self.iter() {
-            out.push(time, value, start);
+    /// Replaces the contents of `out` with the samples.
+    pub fn decode_into(&self, out: &mut FloatSamples) {
+        out.clear();
+        match self.view() {
+            Some(chunk) => chunk.decode_stream(out),
+            None => self.iter().for_each(|(time, value, start)| out.push(time, value, start)),
         }
-        out
     }
 
     /// Returns the value of the sample at exactly `time`, if there is one.
@@ -204,9 +180,10 @@ impl FloatStream {
 
 /// Encodes a value relative to the previous value. Returns the value's code for the control byte,
 /// the payload and the payload length.
-fn value_code(before: u64, bits: u64) -> (u8, [u8; 8], usize) {
+#[inline]
+fn value_code(before: u64, bits: u64) -> (u8, u64, usize) {
     if before == bits {
-        return (0, [0; 8], 0);
+        return (0, 0, 0);
     }
     let xor = before ^ bits;
     let xor_len = 8 - xor.leading_zeros() as usize / 8;
@@ -216,14 +193,15 @@ fn value_code(before: u64, bits: u64) -> (u8, [u8; 8], usize) {
         let used = 65 - difference.unsigned_abs().leading_zeros() as usize;
         let len = used.div_ceil(8).min(8);
         if len <= 6 && len < xor_len {
-            return (8 + len as u8, difference.to_le_bytes(), len);
+            return (8 + len as u8, difference as u64, len);
         }
     }
-    (xor_len as u8, xor.to_le_bytes(), xor_len)
+    (xor_len as u8, xor, xor_len)
 }
 
 /// Returns the integer that these float bits represent exactly, if it is small enough for delta
 /// encoding.
+#[inline]
 fn exact_integer(bits: u64) -> Option<i64> {
     let value = f64::from_bits(bits);
     let int = value as i64;
@@ -311,7 +289,9 @@ mod tests {
         let bits = |(t, v, s): (i64, f64, i64)| (t, v.to_bits(), s);
         let back: Vec<_> = stream.iter().map(bits).collect();
         assert_eq!(back, samples.iter().copied().map(bits).collect::<Vec<_>>());
-        assert_eq!(FloatStream::from_columns(&stream.columns()).bytes, stream.bytes);
+        let mut columns = FloatSamples::default();
+        stream.decode_into(&mut columns);
+        assert_eq!(FloatStream::from_columns(&columns).bytes, stream.bytes);
         for (time, value, _) in samples {
             assert_eq!(stream.get(*time).map(f64::to_bits), Some(value.to_bits()));
             assert_eq!(stream.get(*time + 1).is_some(), samples.iter().any(|s| s.0 == time + 1));

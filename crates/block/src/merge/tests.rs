@@ -102,7 +102,7 @@ proptest! {
             let part = FloatSamples { times, values, starts: Vec::new() };
             chunks.extend(match from % 2 {
                 0 => EncodedChunk::from_floats(&part),
-                _ => FloatStream::from_columns(&part).into_chunk(),
+                _ => FloatStream::from_columns(&part).view().map(ChunkRef::to_chunk),
             });
             from = to;
         }
@@ -133,7 +133,9 @@ proptest! {
             .filter_map(|(times, value, first)| {
                 let mut stream = FloatStream::default();
                 times.iter().for_each(|t| stream.push(*t, *value + *t as f64, *first));
-                stream.into_chunk()
+                let mut columns = FloatSamples::default();
+                stream.decode_into(&mut columns);
+                stream.view().map(ChunkRef::to_chunk).or_else(|| EncodedChunk::from_floats(&columns))
             })
             .collect();
         let stored: Vec<EncodedChunk> =

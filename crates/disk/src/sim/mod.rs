@@ -146,6 +146,11 @@ impl SimDisk {
         self.shared.state.lock().syncs
     }
 
+    /// Returns the number of read calls so far.
+    pub fn reads(&self) -> u64 {
+        self.shared.state.lock().reads
+    }
+
     /// Returns the number of changes so far: writes, directory changes and syncs.
     pub fn changes(&self) -> u64 {
         self.shared.state.lock().changes
@@ -325,7 +330,8 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        let state = self.lock()?;
+        let mut state = self.lock()?;
+        state.reads += 1;
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let rest = state.live(self.inode).get(offset..).unwrap_or_default();
         let n = rest.len().min(buf.len());

@@ -94,7 +94,7 @@ impl StoredChunk<'_> {
     fn add_to(self, out: &mut Vec<Point>) {
         let encoded = match self {
             Self::Head(Chunk { data: Data::Raw(buffer), .. }) => return add_buffer(&buffer, out),
-            Self::Head(chunk) => chunk.into_encoded().ok(),
+            Self::Head(mut chunk) => chunk.view().ok().map(|chunk| chunk.to_chunk()),
             Self::Shipped(chunk) => Some(chunk.clone()),
         };
         if let Ok((floats, histograms)) = merge_chunks(&encoded, TimeRange::ALL) {

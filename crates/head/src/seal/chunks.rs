@@ -14,7 +14,7 @@ use varve_model::format;
 use varve_model::{TenantId, window_end};
 
 use super::magic::Magic;
-use crate::chunk::{Chunk, ChunkPayload, Data};
+use crate::chunk::{Chunk, ChunkPayload, Data, PayloadRef};
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::take_tenant;
 use crate::file::SealFile;
@@ -82,6 +82,19 @@ struct TenantIndex {
     series: u64,
     last: u64,
     bytes: Vec<u8>,
+    /// The number of chunks of the current series, and their encoded rows.
+    chunks: u64,
+    rows: Vec<u8>,
+}
+
+impl TenantIndex {
+    /// Appends the rows of the current series, if there is one.
+    fn end_series(&mut self) {
+        if self.series > 0 {
+            put_u64(&mut self.bytes, std::mem::take(&mut self.chunks));
+            self.bytes.append(&mut self.rows);
+        }
+    }
 }
 
 impl<'a> Writer<'a> {
@@ -111,14 +124,15 @@ impl<'a> Writer<'a> {
     /// Starts a new tenant.
     pub(crate) fn tenant(&mut self, tenant: &TenantId) {
         let tenant = tenant.clone();
-        self.tenants.push(TenantIndex { tenant, series: 0, last: 0, bytes: Vec::new() });
+        let (series, last, bytes, chunks, rows) = Default::default();
+        self.tenants.push(TenantIndex { tenant, series, last, bytes, chunks, rows });
     }
 
-    /// Starts a new series that has `chunks` chunks.
-    pub(crate) fn series(&mut self, reference: u64, chunks: usize) {
+    /// Starts a new series.
+    pub(crate) fn series(&mut self, reference: u64) {
         if let Some(index) = self.tenants.last_mut() {
+            index.end_series();
             put_i64(&mut index.bytes, reference.wrapping_sub(index.last) as i64);
-            put_u64(&mut index.bytes, chunks as u64);
             index.last = reference;
             index.series += 1;
         }
@@ -128,19 +142,18 @@ impl<'a> Writer<'a> {
     pub(crate) fn chunk(
         &mut self,
         chunk: &Chunk,
-        payload: &ChunkPayload,
+        payload: PayloadRef<'_>,
         merged: bool,
     ) -> Result<Row> {
         let before = self.pending.len();
         let offset = self.written + before as u64;
         payload.framed(&mut self.pending);
-        let framed = &self.pending[before..];
-        self.crc = crc32c::crc32c_append(self.crc, framed);
         let too_large = || HeadError::corrupt(self.path, offset, "chunk is too large to seal");
-        let len = u32::try_from(framed.len()).map_err(|_| too_large())?;
+        let len = u32::try_from(self.pending.len() - before).map_err(|_| too_large())?;
         let section = self.sections.of(chunk).ok_or_else(too_large)?;
         let row = Row::new(chunk, (self.slot, section), (offset, len)).ok_or_else(too_large)?;
-        if let Some(TenantIndex { bytes, .. }) = self.tenants.last_mut() {
+        if let Some(TenantIndex { rows: bytes, chunks, .. }) = self.tenants.last_mut() {
+            *chunks += 1;
             bytes.push(chunk.kind as u8 | if merged { MERGED } else { 0 });
             put_u64(bytes, u64::from(chunk.count));
             put_i64(bytes, chunk.min);
@@ -149,15 +162,17 @@ impl<'a> Writer<'a> {
             put_u64(bytes, u64::from(len));
         }
         if self.pending.len() >= WRITE_BYTES {
-            self.flush()?;
+            self.flush_chunks()?;
         }
         Ok(row)
     }
 
     /// Writes the index and footer. The file's contents are durable on return.
     pub(crate) fn finish(mut self, id: u64) -> Result<Arc<SealFile>> {
-        let index_at = self.written + self.pending.len() as u64;
+        self.flush_chunks()?;
+        let index_at = self.written;
         let (mut index_len, mut index_crc) = (0u64, 0u32);
+        self.tenants.iter_mut().for_each(TenantIndex::end_series);
         let mut head = Vec::new();
         put_u64(&mut head, self.tenants.len() as u64);
         for TenantIndex { tenant, series, bytes, .. } in std::mem::take(&mut self.tenants) {
@@ -195,6 +210,13 @@ impl<'a> Writer<'a> {
             sections,
             damage: OnceLock::new(),
         }))
+    }
+
+    /// Writes the pending chunks, and adds them to the checksum of all chunks.
+    fn flush_chunks(&mut self) -> Result<()> {
+        let magic_len = if self.written == 0 { Magic::LEN } else { 0 };
+        self.crc = crc32c::crc32c_append(self.crc, &self.pending[magic_len..]);
+        self.flush()
     }
 
     fn flush(&mut self) -> Result<()> {

@@ -17,6 +17,7 @@ mod names;
 mod placement;
 mod scrub;
 mod series_file;
+mod slice;
 mod write;
 
 pub(crate) use job::Job;

@@ -23,7 +23,7 @@ struct SeriesHeader {
 #[derive(Debug)]
 pub(crate) struct SeriesPlacement<'a> {
     pub(crate) reference: u64,
-    /// Sorted positions of the previously sealed chunks that were merged into new chunks.
+    /// Positions of the previously sealed chunks that were merged into new chunks.
     pub(crate) merged: &'a [u32],
     /// Rows of the newly written chunks.
     pub(crate) rows: &'a [Row],
@@ -31,10 +31,16 @@ pub(crate) struct SeriesPlacement<'a> {
 
 impl Placement {
     /// Starts the record of a series. Add the rows of its new chunks with [`Self::row`].
-    pub(crate) fn series(&mut self, reference: u64, merged: &[u32]) {
-        self.merged.extend_from_slice(merged);
-        let merged = merged.len() as u32;
-        self.series.push(SeriesHeader { reference, merged, rows: 0 });
+    pub(crate) fn series(&mut self, reference: u64) {
+        self.series.push(SeriesHeader { reference, merged: 0, rows: 0 });
+    }
+
+    /// Records that a new chunk replaces the sealed chunks at `positions` in the current series.
+    pub(crate) fn replaces(&mut self, positions: impl ExactSizeIterator<Item = u32>) {
+        if let Some(header) = self.series.last_mut() {
+            header.merged += positions.len() as u32;
+            self.merged.extend(positions);
+        }
     }
 
     pub(crate) fn row(&mut self, row: Row) {
@@ -42,6 +48,11 @@ impl Placement {
             header.rows += 1;
             self.rows.push(row);
         }
+    }
+
+    /// Returns the references of the series from position `first` on.
+    pub(crate) fn references(&self, first: usize) -> impl Iterator<Item = u64> {
+        self.series[first..].iter().map(|header| header.reference)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = SeriesPlacement<'_>> {

@@ -10,20 +10,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
-use varve_block::{BlockError, EncodedChunk, merge};
 use varve_disk::Disk;
-use varve_model::{Labels, METRIC_NAME, TenantId, TimeRange};
+use varve_model::TenantId;
 use varve_runtime::failpoint;
 
-use crate::chunk::{Chunk, ChunkPayload, Data};
 use crate::file::SealFile;
-use crate::kind::Kind;
+use crate::recode::Recoder;
 use crate::seal::chunks::Writer;
-use crate::seal::job::{Group, Job, SeriesJob, Slice};
+use crate::seal::job::Job;
 use crate::seal::manifest::{self, Manifest, TenantManifest};
 use crate::seal::names;
 use crate::seal::placement::Placement;
 use crate::seal::series_file::SeriesWriter;
+use crate::seal::slice::Slice;
 use crate::state::State;
 use crate::{HeadError, Result};
 
@@ -31,8 +30,6 @@ use crate::{HeadError, Result};
 /// are rewritten when they list more than twice the number of live series plus this value. When
 /// disk space is low, 0 is used instead.
 const SPARE_SERIES: u64 = 1024;
-/// Number of 64-series pages fetched from the state at a time.
-const SLICE_PAGES: usize = 32;
 
 /// Writes a partition's seals and tracks its files between them.
 pub(crate) struct Sealer {
@@ -270,30 +267,36 @@ impl Sealer {
     ) -> Result<WrittenSlices> {
         let mut out = WrittenSlices::default();
         let mut writer: Option<Writer<'_>> = None;
-        let mut names = SeriesWriter::new(&*self.disk, series);
+        let (mut names, mut recoder) = (SeriesWriter::new(&*self.disk, series), Recoder::default());
         for (id, tenant) in &job.tenants {
             let mut begun = false;
             names.tenant(id);
-            for pages in tenant.pages.chunks(SLICE_PAGES) {
-                let mut slice = job.slice(&state.read(), id, pages);
-                out.retained.extend(&slice.files);
-                put_series(&mut names, &slice, all)?;
-                sort_by_metric(&mut slice);
-                if slice.series.is_empty() {
-                    continue;
+            let mut next = Some(0);
+            while let Some(first) = next {
+                let mut slice = Slice::capture(job, &state.read(), id, (first, all));
+                next = slice.next;
+                for (reference, pairs) in &slice.labels {
+                    names.push(*reference, pairs, &slice.dictionary)?;
                 }
-                let writer = match &mut writer {
-                    Some(writer) => writer,
-                    None => writer.insert(self.create(job, chunks)?),
-                };
-                if !std::mem::replace(&mut begun, true) {
-                    writer.tenant(id);
+                if !slice.is_empty() {
+                    let writer = match &mut writer {
+                        Some(writer) => writer,
+                        None => writer.insert(self.create(job, chunks)?),
+                    };
+                    if !std::mem::replace(&mut begun, true) {
+                        writer.tenant(id);
+                    }
+                    let labels = |reference| {
+                        state
+                            .read()
+                            .tenants
+                            .get(id)
+                            .map(|t| t.labels(reference))
+                            .unwrap_or_default()
+                    };
+                    out.placements.push((id.clone(), slice.write(writer, &mut recoder, labels)?));
                 }
-                let mut placement = Placement::default();
-                for series in &slice.series {
-                    put_chunks(writer, series, &slice, &mut placement, &mut out.retained)?;
-                }
-                out.placements.push((id.clone(), placement));
+                out.retained.extend(slice.retained_files);
             }
             names.tenant(id);
             for (reference, hash) in &tenant.released {
@@ -321,80 +324,4 @@ impl Sealer {
         })?;
         Writer::create(&*self.disk, path, slot, job.windows.clone())
     }
-}
-
-/// Sorts series by metric name, so that the chunks of one metric are adjacent in the file. In
-/// reference order, series are grouped by scrape target, but a query typically reads one metric
-/// from many targets.
-fn sort_by_metric(Slice { series, dictionary, .. }: &mut Slice) {
-    series.sort_by_cached_key(|one| dictionary.value(&one.pairs, METRIC_NAME));
-}
-
-fn put_series(names: &mut SeriesWriter<'_>, slice: &Slice, all: bool) -> Result<()> {
-    if all {
-        return slice
-            .all
-            .iter()
-            .try_for_each(|(reference, pairs)| names.push(*reference, pairs, &slice.dictionary));
-    }
-    let mut new = slice.series.iter().filter(|s| s.new);
-    new.try_for_each(|s| names.push(s.reference, &s.pairs, &slice.dictionary))
-}
-
-fn put_chunks(
-    writer: &mut Writer<'_>,
-    series: &SeriesJob,
-    slice: &Slice,
-    placement: &mut Placement,
-    retained: &mut BTreeSet<u64>,
-) -> Result<()> {
-    let mut chunks: Vec<(Chunk, ChunkPayload, bool)> = Vec::new();
-    let mut replaced = Vec::new();
-    for Group { old, new, merge, .. } in &series.groups {
-        if *merge {
-            let all = || old.iter().map(|(_, chunk)| chunk).chain(new);
-            match merge_chunks(all(), || slice.dictionary.labels(&series.pairs)) {
-                Ok((chunk, payload)) => {
-                    replaced.extend(old.iter().map(|(at, _)| *at));
-                    chunks.push((chunk, payload, true));
-                    continue;
-                }
-                Err(error) => {
-                    tracing::error!(%error, "failed to merge sealed chunks; keeping them unmerged");
-                    retained.extend(old.iter().filter_map(|(_, c)| c.file()));
-                }
-            }
-        }
-        for chunk in new {
-            chunks.push((chunk.clone(), chunk.encode()?, false));
-        }
-    }
-    writer.series(series.reference, chunks.len());
-    replaced.sort_unstable();
-    placement.series(series.reference, &replaced);
-    for (chunk, payload, merged) in &chunks {
-        placement.row(writer.chunk(chunk, payload, *merged)?);
-    }
-    Ok(())
-}
-
-/// Merges chunks of the same kind into one.
-fn merge_chunks<'a>(
-    chunks: impl Iterator<Item = &'a Chunk> + Clone,
-    series_labels: impl Fn() -> Labels,
-) -> Result<(Chunk, ChunkPayload)> {
-    let fail = |source| HeadError::Samples { labels: series_labels(), source };
-    let last_index = chunks.clone().map(|c| c.last_index).max().unwrap_or(0);
-    let encoded: Vec<EncodedChunk> =
-        chunks.cloned().map(Chunk::into_encoded).collect::<Result<_>>()?;
-    let (floats, histograms) = merge::merge_chunks(&encoded, TimeRange::ALL).map_err(fail)?;
-    let (kind, one) = match EncodedChunk::from_floats(&floats) {
-        Some(one) => (Kind::Float, Some(one)),
-        None => (Kind::Histogram, EncodedChunk::from_histograms(&histograms)),
-    };
-    let one = one.ok_or_else(|| fail(BlockError::corrupt("chunk", "no samples to merge")))?;
-    let payload = ChunkPayload::new(&one);
-    let data = Data::Encoded(payload.clone());
-    let (count, min, max) = (one.count, one.min_time, one.max_time);
-    Ok((Chunk { kind, count, min, max, last_index, data }, payload))
 }

@@ -1,9 +1,7 @@
 //! Copies a slice of series while the head is locked. This step neither reads files nor encodes samples.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use varve_block::{ChunkKind, IdCursor, SourceId};
 use varve_model::{Lists, TimeRange, window_end};
 
@@ -11,6 +9,7 @@ use crate::buffer::Buffer;
 use crate::chunk::{Chunk, Data};
 use crate::dictionary::{Dictionary, PairId};
 use crate::kind::Kind;
+use crate::prefetch::{self, GROUP_SERIES, SeriesGroup};
 use crate::sealed::{Files, Row};
 use crate::series::Series;
 use crate::tenant::Tenant;
@@ -20,8 +19,6 @@ use crate::windows::CutVisibility;
 pub(super) const MAX_SLICE_SERIES: usize = if cfg!(test) { 2 } else { 2048 };
 /// Size of the chunks at which a slice ends early, in bytes.
 const MAX_SLICE_BYTES: usize = 512 << 10;
-/// Number of series whose cache misses overlap.
-pub(super) const PREFETCH_SERIES: usize = 32;
 
 /// The data that a slice includes.
 pub(super) struct SliceRequest<'a> {
@@ -106,10 +103,16 @@ impl Slice {
             bytes: 0,
         };
         let mut known = IdCursor::new(request.known);
-        for group in references[..count].chunks(PREFETCH_SERIES) {
+        for group in references[..count].chunks(GROUP_SERIES) {
             *references = &references[group.len()..];
-            let group: SmallVec<[_; PREFETCH_SERIES]> = tenant.series.get_all(group).collect();
-            prefetch(&group, request);
+            let group: SeriesGroup<'_> = tenant.series.get_all(group).collect();
+            prefetch::headers(&group);
+            if request.known.is_empty() {
+                prefetch::labels(&group);
+            }
+            if !request.newest_only {
+                prefetch::samples(&group);
+            }
             for series in group {
                 let before = slice.chunks.items().len();
                 slice.add_chunks(series, files, request);
@@ -147,8 +150,7 @@ impl Slice {
                 && kind != Kind::Exemplar
                 && request.includes((min, max), section.index)
             {
-                let index =
-                    self.push(stored_kind(kind), (min, max), row.count(), row.len() as usize);
+                let index = self.push(kind.stored(), (min, max), row.count(), row.len() as usize);
                 self.sealed.push((*row, index));
             }
         }
@@ -194,7 +196,7 @@ impl Slice {
 
     fn share(&mut self, chunk: Chunk) {
         let index =
-            self.push(stored_kind(chunk.kind), (chunk.min, chunk.max), chunk.count, chunk.memory());
+            self.push(chunk.kind.stored(), (chunk.min, chunk.max), chunk.count, chunk.memory());
         self.shared.push((chunk, index));
     }
 
@@ -210,34 +212,5 @@ impl Slice {
             sizes: [0, bytes as u32, 0],
         });
         self.chunks.items().len() - 1
-    }
-}
-
-fn stored_kind(kind: Kind) -> ChunkKind {
-    if kind == Kind::Histogram { ChunkKind::Histogram } else { ChunkKind::Float }
-}
-
-/// Loads the memory of several series into the CPU cache, one level of pointers at a time. The loads
-/// of a level are independent, so the CPU waits for all of them at once.
-fn prefetch(group: &[&Series], request: &SliceRequest<'_>) {
-    for series in group {
-        black_box((
-            series.reference,
-            series.sealed.len(),
-            series.pairs.len(),
-            series.open.is_some(),
-        ));
-    }
-    for series in group {
-        black_box(
-            series.open.as_ref().map(|open| (open.last_index, open.floats().as_bytes().len())),
-        );
-        if request.known.is_empty() {
-            black_box((series.pairs.first().copied(), series.pairs.last().copied()));
-        }
-    }
-    for series in group.iter().filter(|_| !request.newest_only) {
-        black_box((series.sealed.first().map(Row::len), series.sealed.last().map(Row::len)));
-        black_box(series.open.as_ref().and_then(|open| open.floats().as_bytes().first().copied()));
     }
 }

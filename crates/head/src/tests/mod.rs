@@ -19,6 +19,7 @@ mod model;
 mod moved_series;
 mod orphan_files;
 mod random;
+mod read_calls;
 mod replicas;
 mod scenarios;
 mod shared_log;
