@@ -167,17 +167,13 @@ fn feeds(flags: &Flags) -> io::Result<(Vec<Box<dyn Feed>>, i64)> {
         rollout: flags.rollout,
         replica: flags.ha_pair.then_some("a"),
     };
-    let mut plan = LoadPlan {
+    let plan = LoadPlan {
         spec,
         scrapes: flags.scrapes,
         request_samples: flags.samples_per_request.max(POD_SERIES),
         connections: flags.connections.clamp(1, 256),
         native: flags.native,
     };
-    let mut feeds = cluster::feeds(&plan);
-    if flags.ha_pair {
-        (plan.spec.replica, plan.spec.start_ms) = (Some("b"), start_ms + interval_ms / 3);
-        feeds.extend(cluster::feeds(&plan));
-    }
+    let feeds = if flags.ha_pair { cluster::ha_pair_feeds(&plan) } else { cluster::feeds(&plan) };
     Ok((feeds, start_ms))
 }

@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use varve_model::WINDOW_MS;
 
+use crate::load::feed::REMOTE_WRITE_HEADERS;
 use crate::load::http::Connection;
 use crate::load::series_set::SeriesSet;
 
 /// Timeout for a response, and for all attempts of a write.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-const WRITE_HEADERS: &str = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
-    X-Prometheus-Remote-Write-Version: 0.1.0\r\n";
 
 /// A client of one server.
 #[derive(Debug)]
@@ -61,7 +60,8 @@ impl Client {
     /// Fails if the request fails, is refused with another status, or times out.
     pub fn write(&mut self, request: &[u8]) -> io::Result<f64> {
         let body = snap::raw::Encoder::new().compress_vec(request).map_err(io::Error::other)?;
-        let (headers, started) = (format!("{WRITE_HEADERS}{}", self.headers), Instant::now());
+        let (headers, started) =
+            (format!("{REMOTE_WRITE_HEADERS}{}", self.headers), Instant::now());
         loop {
             let response = self.connection.send("POST", "/api/v1/write", &headers, &body)?;
             match response.status {

@@ -32,17 +32,31 @@ pub struct LoadPlan {
     pub native: f64,
 }
 
+impl LoadPlan {
+    /// Groups the pod numbers by request, and returns the groups of one connection.
+    pub(super) fn batches<'a>(&self, numbers: &'a [u32], connection: usize) -> Vec<&'a [u32]> {
+        let pods = (self.request_samples / POD_SERIES).max(1);
+        numbers.chunks(pods).skip(connection).step_by(self.connections).collect()
+    }
+}
+
+/// Builds the feeds of `plan`, followed by the feeds of the other server of its HA pair. That server
+/// is replica `b`, and scrapes a third of an interval later.
+pub fn ha_pair_feeds(plan: &LoadPlan) -> Vec<Box<dyn Feed>> {
+    let mut other = plan.clone();
+    other.spec.replica = Some("b");
+    other.spec.start_ms += plan.spec.interval_ms / 3;
+    [plan, &other].into_iter().flat_map(feeds).collect()
+}
+
 /// Builds one feed per connection.
 pub fn feeds(plan: &LoadPlan) -> Vec<Box<dyn Feed>> {
-    let pods = (plan.request_samples / POD_SERIES).max(1) as u32;
     let numbers: Vec<u32> = (0..plan.spec.pods).collect();
-    let chunks: Vec<&[u32]> = numbers.chunks(pods as usize).collect();
     // Build the feeds in parallel, because compressing the request templates for a million series
     // takes several seconds.
     std::thread::scope(|scope| {
-        let spawn_builder = |first: usize| {
-            let assigned: Vec<&[u32]> =
-                chunks.iter().copied().skip(first).step_by(plan.connections).collect();
+        let spawn_builder = |connection: usize| {
+            let assigned = plan.batches(&numbers, connection);
             scope.spawn(move || ClusterFeed::new(plan, &assigned))
         };
         let handles: Vec<_> = (0..plan.connections).map(spawn_builder).collect();

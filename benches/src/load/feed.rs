@@ -2,9 +2,13 @@
 
 use std::io;
 
-/// A remote write request that is ready to send.
+/// The headers of a remote write 1.0 request, each ending with CRLF.
+pub const REMOTE_WRITE_HEADERS: &str = "Content-Encoding: snappy\r\n\
+    Content-Type: application/x-protobuf\r\nX-Prometheus-Remote-Write-Version: 0.1.0\r\n";
+
+/// A write request that is ready to send.
 pub struct Request<'a> {
-    /// The snappy-compressed body.
+    /// The body, encoded as [`Feed::headers`] specifies.
     pub body: &'a [u8],
     /// Number of samples in the request.
     pub samples: u64,
@@ -22,4 +26,9 @@ pub trait Feed: Send {
     /// # Errors
     /// Fails if the request cannot be compressed.
     fn next(&mut self) -> io::Result<Option<Request<'_>>>;
+
+    /// Returns the headers that identify the protocol, each ending with CRLF.
+    fn headers(&self) -> &'static str {
+        REMOTE_WRITE_HEADERS
+    }
 }

@@ -10,8 +10,10 @@
 //! ```
 //!
 //! To write months of data for the same pods directly to files, see [`blocks`]. For simple
-//! series with exact timestamps, see [`series_set`].
+//! series with exact timestamps, see [`series_set`]. For OTLP and unshared timestamps, see
+//! [`pushed`]. To send the requests of feeds in stages, see [`backlog`].
 
+pub mod backlog;
 pub mod blocks;
 pub mod cluster;
 pub mod families;
@@ -19,7 +21,9 @@ pub mod feed;
 pub mod http;
 pub mod kube;
 pub mod native_histogram;
+pub mod otlp;
 pub mod protobuf;
+pub mod pushed;
 pub mod random;
 pub mod recorded;
 pub mod send;

@@ -10,9 +10,6 @@ use std::time::{Duration, Instant};
 use super::feed::{Feed, Request};
 use super::http::{Connection, split};
 
-/// The request headers of remote write 1.0.
-const HEADERS: &str = "Content-Encoding: snappy\r\nContent-Type: application/x-protobuf\r\n\
-    X-Prometheus-Remote-Write-Version: 0.1.0\r\nUser-Agent: varve-load\r\n";
 /// The minimum and maximum backoff between retries.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(5));
 /// Maximum number of scrapes by which one connection may be ahead of another. The limit keeps the
@@ -113,6 +110,8 @@ impl Sender<'_> {
         index: usize,
         progress: &Progress,
     ) -> io::Result<()> {
+        let headers =
+            format!("{}User-Agent: varve-load\r\n{}", feed.headers(), self.options.headers);
         let mut scrape = 0;
         while let Some(request) = feed.next()? {
             if request.scrape < self.options.first_scrape {
@@ -127,17 +126,16 @@ impl Sender<'_> {
                 let due = Duration::from_secs_f64(after / speed);
                 std::thread::sleep(due.saturating_sub(self.started.elapsed()));
             }
-            self.send_request(&request)?;
+            self.send_request(&request, &headers)?;
         }
         Ok(())
     }
 
-    fn send_request(&mut self, request: &Request<'_>) -> io::Result<()> {
+    fn send_request(&mut self, request: &Request<'_>, headers: &str) -> io::Result<()> {
         let started = Instant::now();
-        let headers = format!("{HEADERS}{}", self.options.headers);
         let mut backoff = BACKOFF.0;
         loop {
-            let response = self.connection.send("POST", self.path, &headers, request.body);
+            let response = self.connection.send("POST", self.path, headers, request.body);
             let error = match response {
                 Ok(a) if a.status / 100 == 2 => {
                     self.outcome.acknowledged += request.samples;
