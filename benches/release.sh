@@ -11,7 +11,7 @@
 set -euo pipefail
 
 all=(
-  write write-series write-connections ha-pair replicas freshness
+  write write-series write-connections ha-pair replicas lifecycle freshness
   bytes memory memory-million
   recent recent-shipped recent-million queries history rules alerts clusters bucket labels
   wide wide-unshared wide-histograms

@@ -10,8 +10,8 @@ use varve_benches::cost::bench::Bench;
 use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
     alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
-    history, idle, labels, large_bucket, memory, outage, queries, recent, refresh, replicas,
-    restart, rules, tenants, wide, write,
+    history, idle, labels, large_bucket, lifecycle, memory, outage, queries, recent, refresh,
+    replicas, restart, rules, tenants, wide, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -28,6 +28,8 @@ struct Flags {
 enum Benchmark {
     /// Measure CPU time per written sample and write throughput.
     Write(write::Params),
+    /// Measure the cost of samples from their write requests to their rollups.
+    Lifecycle(lifecycle::Params),
     /// Measure memory per active series.
     Memory(memory::Params),
     /// Measure stored bytes per sample.
@@ -99,6 +101,9 @@ fn main() -> io::Result<()> {
     let builds = &all.only(Kind::is_varve);
     match flags.benchmark {
         Benchmark::Write(params) => write::run(all, &params),
+        Benchmark::Lifecycle(params) => {
+            lifecycle::run(&all.only(|kind| kind != Kind::Prometheus), &params)
+        }
         Benchmark::Memory(params) => memory::run(all, &params),
         Benchmark::Bytes(params) => bytes::run(all, &params),
         Benchmark::Restart(params) => restart::run(all, params),

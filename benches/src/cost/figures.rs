@@ -1,5 +1,6 @@
 //! Compares named measurements between servers, and checks Varve's targets.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::bench::{Bench, log_progress, median};
@@ -31,7 +32,8 @@ impl Figures {
         self.0.push(Figure { name, value, target: Some(target) });
     }
 
-    fn value(&self, name: &str) -> f64 {
+    /// Returns the measurement `name`, or NaN if there is none.
+    pub fn value(&self, name: &str) -> f64 {
         self.0.iter().find(|figure| figure.name == name).map_or(f64::NAN, |figure| figure.value)
     }
 
@@ -60,17 +62,32 @@ impl Figures {
 pub fn compare(
     bench: &Bench,
     report: Report,
-    mut measure: impl FnMut(Kind) -> io::Result<Figures>,
+    measure: impl FnMut(Kind) -> io::Result<Figures>,
 ) -> io::Result<()> {
-    let mut rounds = std::collections::BTreeMap::<Kind, Vec<Figures>>::new();
+    write(bench, report, &columns(&measure_rounds(bench, measure)?))
+}
+
+/// Measures each server once per round, in rotating order, and returns the medians.
+///
+/// # Errors
+/// Fails if a measurement fails.
+pub fn measure_rounds(
+    bench: &Bench,
+    mut measure: impl FnMut(Kind) -> io::Result<Figures>,
+) -> io::Result<BTreeMap<Kind, Figures>> {
+    let mut rounds = BTreeMap::<Kind, Vec<Figures>>::new();
     for round in 0..bench.rounds.get() {
         for kind in bench.rotated_servers(round) {
             log_progress(&format!("round {}: measuring {}", round + 1, kind.name()));
             rounds.entry(kind).or_default().push(measure(kind)?);
         }
     }
-    let columns = rounds.iter().map(|(kind, rounds)| (kind.name(), Figures::medians(rounds)));
-    write(bench, report, &columns.collect::<Vec<_>>())
+    Ok(rounds.iter().map(|(kind, rounds)| (*kind, Figures::medians(rounds))).collect())
+}
+
+/// Returns one named column per server.
+pub fn columns(servers: &BTreeMap<Kind, Figures>) -> Vec<(&'static str, Figures)> {
+    servers.iter().map(|(kind, figures)| (kind.name(), figures.clone())).collect()
 }
 
 /// Writes a report whose table compares the first column with the others.

@@ -8,7 +8,7 @@
 //! | Run processes | [`mod@bench`], [`setup`], [`server`], [`nodes`], [`process`] |
 //! | Provide data | [`block_copies`], [`bucket_server`], [`scrape_target`] |
 //! | Send requests | [`client`], [`dashboards`], [`timing`], [`query_result`] |
-//! | Write reports | [`figures`], [`report`], [`plot`], [`machine`] |
+//! | Write reports | [`figures`], [`targets`], [`report`], [`plot`], [`machine`] |
 
 pub mod alerts;
 pub mod bench;
@@ -29,6 +29,7 @@ pub mod history;
 pub mod idle;
 pub mod labels;
 pub mod large_bucket;
+pub mod lifecycle;
 pub mod machine;
 pub mod memory;
 pub mod nodes;
@@ -46,6 +47,7 @@ pub mod rules;
 pub mod scrape_target;
 pub mod server;
 pub mod setup;
+pub mod targets;
 pub mod tenants;
 pub mod timing;
 pub mod wide;

@@ -65,20 +65,7 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
         let end = (load.number("first_ms") as i64 + scrapes as i64 * 15_000) / 1000;
         let path = format!("/api/v1/query?query=count(up)&time={end}");
         let targets = series.div_ceil(POD_SERIES as u32);
-        let recovered = loop {
-            let recovered = parse_count(&server.get(&path)?.body);
-            // VictoriaMetrics does not recover unflushed samples.
-            if recovered == Some(targets) || (kind == Kind::Victoria && recovered.is_some()) {
-                break recovered.unwrap_or(0);
-            }
-            if started.elapsed() > RECOVERY_TIMEOUT {
-                let name = kind.name();
-                return Err(io::Error::other(format!(
-                    "{name} recovered only {recovered:?} of {targets} targets"
-                )));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        };
+        let recovered = wait_for_count(&server, &path, targets)?;
         let queryable = started.elapsed();
         let mut row = vec![
             kind.name().to_owned(),
@@ -105,6 +92,28 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let bars = plot::bars("Time after a restart (s)", &names, &groups);
     report.plots = vec![("cost-restart.svg".to_owned(), bars)];
     report.write(&bench.results)
+}
+
+/// Repeats the instant query at `path` until it counts all `targets`, and returns its last result.
+/// VictoriaMetrics does not recover unflushed samples, so its first result is accepted.
+///
+/// # Errors
+/// Fails if a request fails or the result is still incomplete after ten minutes.
+pub fn wait_for_count(server: &Server, path: &str, targets: u32) -> io::Result<u32> {
+    let (started, kind) = (Instant::now(), server.setup.kind);
+    loop {
+        let recovered = parse_count(&server.get(path)?.body);
+        if let Some(count) = recovered.filter(|count| *count == targets || kind == Kind::Victoria) {
+            return Ok(count);
+        }
+        if started.elapsed() > RECOVERY_TIMEOUT {
+            let name = kind.name();
+            return Err(io::Error::other(format!(
+                "{name} recovered only {recovered:?} of {targets} targets"
+            )));
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Parses the single value of an instant query response. Returns 0 for an empty vector.

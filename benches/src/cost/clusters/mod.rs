@@ -18,10 +18,10 @@ use clap::value_parser;
 use varve_model::WINDOW_MS;
 
 use super::bench::{Bench, log_progress};
-use super::figures::{self, Figures, number};
+use super::figures::{self, Figures};
 use super::query_result::QueryResult;
-use super::report::table;
 use super::setup::Kind;
+use super::targets::{self, Check, Target};
 use crate::clock::now_ms;
 use dataset::SERIES_PER_POD;
 use panels::Panel;
@@ -87,14 +87,6 @@ impl Measurements {
     }
 }
 
-/// The highest acceptable result of a measurement.
-#[derive(Clone, Copy)]
-enum Target {
-    Value(f64),
-    /// A ratio to the baseline. It is not checked without a baseline.
-    Ratio(f64),
-}
-
 /// The name of a measurement, the function that returns its value, and its target.
 type Row = (&'static str, fn(&Measurements) -> f64, Target);
 
@@ -119,32 +111,15 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
 
     let mut report = bench.report("clusters", "Cost of dashboards over several clusters");
     report.notes = notes(params);
-    report.header = ["Measurement", "Varve", "Baseline", "Varve ÷ Baseline", "Target", "Met"]
-        .map(str::to_owned)
-        .into();
-    let mut missed = Vec::new();
-    for (name, value, target) in ROWS {
-        let of = |kind: Kind| all.iter().find(|m| m.name == kind.name()).map_or(f64::NAN, value);
-        let (ours, baseline) = (of(Kind::Varve), of(Kind::Baseline));
-        let (target, is_met) = match target {
-            Target::Value(max) => (format!("≤ {max}"), Some(ours <= max)),
-            Target::Ratio(max) => {
-                (format!("≤ {max} ×"), bench.baseline.as_ref().map(|_| ours / baseline <= max))
-            }
-        };
-        missed.extend((is_met == Some(false)).then_some(name));
-        let verdict = is_met.map_or("–", |is_met| if is_met { "yes" } else { "**no**" });
-        let [ours, baseline, ratio] = [ours, baseline, ours / baseline].map(number);
-        report.rows.push(vec![name.to_owned(), ours, baseline, ratio, target, verdict.to_owned()]);
-    }
+    let checks = ROWS.map(|(name, value, target)| {
+        let of = |kind: Kind| all.iter().find(|m| m.name == kind.name()).map(value);
+        let peer = Kind::Baseline;
+        Check { name, ours: of(Kind::Varve), peer: peer.name(), theirs: of(peer), target }
+    });
     let details: Vec<_> = all.into_iter().map(|m| (m.name, m.details)).collect();
     report.sections = vec![format!("## Details\n\n{}", figures::markdown(&details)), queries()];
-    log_progress(&format!("{}\n{}", report.sections[0], table(&report.header, &report.rows)));
-    report.write(&bench.results)?;
-    match missed.is_empty() {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("missed targets: {}", missed.join("; ")))),
-    }
+    log_progress(&report.sections[0]);
+    targets::write(bench, report, &checks)
 }
 
 fn notes(params: Params) -> Vec<String> {
