@@ -12,6 +12,8 @@ use zstd::bulk::{Compressor, Decompressor};
 const LEVEL: i32 = 1;
 /// The compression ratio assumed for the initial output buffer.
 const LIKELY_RATIO: usize = 8;
+/// Declared length in bytes up to which the output buffer is allocated at once.
+const MAX_TRUSTED_LEN: usize = 64 << 10;
 
 thread_local! {
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
@@ -37,13 +39,13 @@ pub(super) fn decompress(frame: &[u8], len: usize) -> Option<Vec<u8>> {
             *decompressor = Decompressor::new().ok();
         }
         let decompressor = decompressor.as_mut()?;
-        let mut capacity = len.min(frame.len().saturating_mul(LIKELY_RATIO));
+        let mut capacity = len.min(frame.len().saturating_mul(LIKELY_RATIO).max(MAX_TRUSTED_LEN));
         loop {
             let mut out = Vec::with_capacity(capacity);
             match decompressor.decompress_to_buffer(frame, &mut out) {
                 Ok(got) => return (got == len).then_some(out),
                 // The buffer may have been too small.
-                Err(_) if capacity < len => capacity = len.min(capacity.saturating_mul(2).max(1)),
+                Err(_) if capacity < len => capacity = len.min(capacity.saturating_mul(2)),
                 Err(_) => return None,
             }
         }

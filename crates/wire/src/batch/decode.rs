@@ -72,7 +72,7 @@ fn body(bytes: &[u8]) -> Result<WriteBatch, BatchError> {
     }
     let mut out = Vec::with_capacity(series as usize);
     for _ in 0..series {
-        out.push(columns.series()?);
+        columns.series(&mut out)?;
     }
     let metadata = columns.families(families)?;
     columns.finish()?;
@@ -133,7 +133,8 @@ impl<'a> Columns<'a> {
         }
     }
 
-    fn series(&mut self) -> Result<BatchSeries, BatchError> {
+    /// Appends the next series to `out`. The series is filled in place, because it is large.
+    fn series(&mut self, out: &mut Vec<BatchSeries>) -> Result<(), BatchError> {
         let entry = self.shapes.varint().map_err(|e| malformed("shapes", &self.shapes, e))?;
         let has = |bit: u64| entry & bit != 0;
         let id = if has(shape::NEW) {
@@ -145,21 +146,29 @@ impl<'a> Columns<'a> {
             self.last_reference = self.last_reference.wrapping_add(delta as u64);
             SeriesId::Known(self.last_reference)
         };
-        let floats = self.floats(entry >> shape::FLOAT_SHIFT, has(shape::FLOAT_STARTS))?;
-        let histograms = if has(shape::HISTOGRAMS) {
-            self.histograms(has(shape::HISTOGRAM_STARTS))?
-        } else {
-            Samples::default()
-        };
-        let exemplars = if has(shape::EXEMPLARS) { self.exemplars()? } else { Vec::new() };
-        Ok(BatchSeries { id, floats, histograms, exemplars })
+        let position = out.len();
+        out.push(BatchSeries::new(id));
+        let series = &mut out[position];
+        self.floats(entry >> shape::FLOAT_SHIFT, &mut series.floats)?;
+        if has(shape::FLOAT_STARTS) {
+            self.starts(&mut series.floats)?;
+        }
+        if has(shape::HISTOGRAMS) {
+            series.histograms = self.histograms(has(shape::HISTOGRAM_STARTS))?;
+        }
+        if has(shape::EXEMPLARS) {
+            series.exemplars = self.exemplars()?;
+        }
+        Ok(())
     }
 
-    fn floats(&mut self, n: u64, starts: bool) -> Result<Samples<f64>, BatchError> {
+    fn floats(&mut self, n: u64, out: &mut Samples<f64>) -> Result<(), BatchError> {
         if n > self.kinds.remaining() as u64 {
             return Err(invalid("kinds", &self.kinds, "fewer entries than samples"));
         }
-        let mut out = Samples::with_capacity(n as usize);
+        if n > 1 {
+            *out = Samples::with_capacity(n as usize);
+        }
         for _ in 0..n {
             let time = self.time()?;
             let kind = self.kinds.u8().map_err(|e| malformed("kinds", &self.kinds, e))?;
@@ -168,10 +177,7 @@ impl<'a> Columns<'a> {
             let value = value.ok_or_else(|| invalid("kinds", &self.kinds, "unknown kind"))?;
             out.push(time, value, 0);
         }
-        if starts {
-            self.starts(&mut out)?;
-        }
-        Ok(out)
+        Ok(())
     }
 
     fn histograms(&mut self, starts: bool) -> Result<Samples<Arc<Histogram>>, BatchError> {
@@ -192,6 +198,7 @@ impl<'a> Columns<'a> {
         Ok(out)
     }
 
+    #[inline]
     fn time(&mut self) -> Result<i64, BatchError> {
         let delta = self.times.zigzag().map_err(|e| malformed("times", &self.times, e))?;
         self.last_time = self.last_time.wrapping_add(delta);
@@ -275,6 +282,7 @@ impl<'a> Columns<'a> {
     }
 }
 
+#[cold]
 fn malformed(column: &'static str, r: &Reader<'_>, e: VarintError) -> BatchError {
     let reason = match e {
         VarintError::Truncated => "truncated value",
@@ -283,6 +291,7 @@ fn malformed(column: &'static str, r: &Reader<'_>, e: VarintError) -> BatchError
     invalid(column, r, reason)
 }
 
+#[cold]
 fn invalid(column: &'static str, r: &Reader<'_>, reason: &'static str) -> BatchError {
     BatchError::Malformed { column, at: r.position(), reason }
 }

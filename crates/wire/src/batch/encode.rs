@@ -1,17 +1,27 @@
-//! Batch encoding. A single pass over the series fills the columns. The body is then compressed as
+//! Batch encoding. Each series is added to the columns as it arrives. The body is then compressed as
 //! one Zstandard frame if that makes it smaller.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use varve_model::format::Data;
-use varve_model::{Exemplar, Metadata};
+use varve_model::varint::{put_varint, put_zigzag};
+use varve_model::{Exemplar, Histogram, Metadata, TenantId};
 
-use super::{BatchSeries, COLUMNS, FORM_PLAIN, FORM_ZSTD, SeriesId, WriteBatch, shape};
+use super::{COLUMNS, FORM_PLAIN, FORM_ZSTD, Sample, SeriesId, shape};
 use super::{compression, histogram, values};
 use crate::reader::{put_bytes, put_f64};
-use varve_model::varint::{put_varint, put_zigzag};
 
 /// The minimum body length in bytes at which compression is worth its cost.
 const MIN_LEN_TO_COMPRESS: usize = 64;
+
+/// An encoder that builds a batch from one series at a time, without a [`super::WriteBatch`].
+pub struct BatchEncoder {
+    tenant: TenantId,
+    series: u64,
+    families: u64,
+    columns: Columns,
+}
 
 /// The columns being built, plus the delta encoding state.
 #[derive(Default)]
@@ -31,59 +41,109 @@ struct Columns {
     last_start: i64,
 }
 
-pub(super) fn encode(batch: &WriteBatch) -> Bytes {
-    let mut columns = Columns::default();
-    for series in &batch.series {
-        columns.series(series);
+impl BatchEncoder {
+    /// Creates an empty batch for `tenant`.
+    pub fn new(tenant: TenantId) -> Self {
+        Self { tenant, series: 0, families: 0, columns: Columns::default() }
     }
-    for (name, metadata) in &batch.metadata {
-        columns.metadata(name, metadata);
+
+    /// Adds a series. The arguments are the fields of a [`super::BatchSeries`].
+    pub fn push(
+        &mut self,
+        id: &SeriesId,
+        floats: &[Sample<f64>],
+        histograms: &[Sample<Arc<Histogram>>],
+        exemplars: &[Exemplar],
+    ) {
+        self.series += 1;
+        let columns = &mut self.columns;
+        let mut entry = columns.id(id) | columns.floats(floats);
+        if !histograms.is_empty() {
+            entry |= columns.histograms(histograms);
+        }
+        if !exemplars.is_empty() {
+            entry |= columns.exemplars(exemplars);
+        }
+        put_varint(&mut columns.shapes, entry);
     }
-    envelope(&columns.body(batch))
+
+    /// Adds the metadata of the metric family `name`.
+    pub fn push_metadata(&mut self, name: &str, metadata: &Metadata) {
+        self.families += 1;
+        let column = &mut self.columns.metadata;
+        put_bytes(column, name.as_bytes());
+        column.push(metadata.kind as u8);
+        put_bytes(column, metadata.help.as_bytes());
+        put_bytes(column, metadata.unit.as_bytes());
+    }
+
+    /// Returns the encoded batch. The limits of [`super::WriteBatch::encode`] apply.
+    pub fn encode(&self) -> Bytes {
+        let columns = self.columns.in_order();
+        let mut body = Vec::with_capacity(64 + columns.iter().map(|c| c.len() + 5).sum::<usize>());
+        put_bytes(&mut body, self.tenant.as_str().as_bytes());
+        put_varint(&mut body, self.series);
+        put_varint(&mut body, self.families);
+        for column in columns {
+            put_bytes(&mut body, column);
+        }
+        envelope(&body)
+    }
 }
 
+/// The methods that add a part of a series return that part's bits of the entry in `shapes`.
 impl Columns {
-    fn series(&mut self, s: &BatchSeries) {
-        let (floats, histograms) = (s.floats.len(), s.histograms.len());
-        let (float_starts, histogram_starts) = (s.floats.has_starts(), s.histograms.has_starts());
-        let flag = |on: bool, bit: u64| if on { bit } else { 0 };
-        let bits = flag(matches!(s.id, SeriesId::New(_)), shape::NEW)
-            | flag(histograms > 0, shape::HISTOGRAMS)
-            | flag(!s.exemplars.is_empty(), shape::EXEMPLARS)
-            | flag(float_starts, shape::FLOAT_STARTS)
-            | flag(histogram_starts, shape::HISTOGRAM_STARTS);
-        put_varint(&mut self.shapes, (floats as u64) << shape::FLOAT_SHIFT | bits);
-        match &s.id {
+    fn id(&mut self, id: &SeriesId) -> u64 {
+        match id {
             SeriesId::Known(reference) => {
                 let delta = reference.wrapping_sub(self.last_reference) as i64;
                 put_zigzag(&mut self.references, delta);
                 self.last_reference = *reference;
+                0
             }
-            SeriesId::New(labels) => put_bytes(&mut self.labels, labels.as_bytes()),
+            SeriesId::New(labels) => {
+                put_bytes(&mut self.labels, labels.as_bytes());
+                shape::NEW
+            }
         }
-        for sample in s.floats.iter() {
+    }
+
+    fn floats(&mut self, samples: &[Sample<f64>]) -> u64 {
+        for sample in samples {
             self.time(sample.time);
             self.values.push(sample.value);
         }
-        if float_starts {
-            s.floats.iter().for_each(|sample| self.start(sample.start));
+        (samples.len() as u64) << shape::FLOAT_SHIFT | self.starts(samples, shape::FLOAT_STARTS)
+    }
+
+    fn histograms(&mut self, samples: &[Sample<Arc<Histogram>>]) -> u64 {
+        put_varint(&mut self.counts, samples.len() as u64);
+        for sample in samples {
+            self.time(sample.time);
+            histogram::put(&mut self.histograms, &sample.value);
         }
-        if histograms > 0 {
-            put_varint(&mut self.counts, histograms as u64);
-            for sample in s.histograms.iter() {
-                self.time(sample.time);
-                histogram::put(&mut self.histograms, &sample.value);
-            }
+        shape::HISTOGRAMS | self.starts(samples, shape::HISTOGRAM_STARTS)
+    }
+
+    fn starts<T>(&mut self, samples: &[Sample<T>], flag: u64) -> u64 {
+        if samples.iter().all(|sample| sample.start == 0) {
+            return 0;
         }
-        if histogram_starts {
-            s.histograms.iter().for_each(|sample| self.start(sample.start));
+        for sample in samples {
+            put_zigzag(&mut self.starts, sample.start.wrapping_sub(self.last_start));
+            self.last_start = sample.start;
         }
-        if !s.exemplars.is_empty() {
-            put_varint(&mut self.counts, s.exemplars.len() as u64);
-            for e in &s.exemplars {
-                self.exemplar(e);
-            }
+        flag
+    }
+
+    fn exemplars(&mut self, exemplars: &[Exemplar]) -> u64 {
+        put_varint(&mut self.counts, exemplars.len() as u64);
+        for exemplar in exemplars {
+            put_bytes(&mut self.exemplars, exemplar.labels.as_bytes());
+            put_f64(&mut self.exemplars, exemplar.value);
+            put_zigzag(&mut self.exemplars, exemplar.timestamp.wrapping_sub(self.last_time));
         }
+        shape::EXEMPLARS
     }
 
     fn time(&mut self, time: i64) {
@@ -91,50 +151,21 @@ impl Columns {
         self.last_time = time;
     }
 
-    fn start(&mut self, start: i64) {
-        put_zigzag(&mut self.starts, start.wrapping_sub(self.last_start));
-        self.last_start = start;
-    }
-
-    fn exemplar(&mut self, e: &Exemplar) {
-        put_bytes(&mut self.exemplars, e.labels.as_bytes());
-        put_f64(&mut self.exemplars, e.value);
-        put_zigzag(&mut self.exemplars, e.timestamp.wrapping_sub(self.last_time));
-    }
-
-    fn metadata(&mut self, name: &str, m: &Metadata) {
-        put_bytes(&mut self.metadata, name.as_bytes());
-        self.metadata.push(m.kind as u8);
-        put_bytes(&mut self.metadata, m.help.as_bytes());
-        put_bytes(&mut self.metadata, m.unit.as_bytes());
-    }
-
-    /// Builds the body: the tenant, the series and family counts, and each column with a length
-    /// prefix.
-    fn body(self, batch: &WriteBatch) -> Vec<u8> {
-        let values::Columns { kinds, mantissas, raw } = self.values;
-        let columns: [Vec<u8>; COLUMNS.len()] = [
-            self.shapes,
-            self.counts,
-            self.references,
-            self.labels,
-            self.times,
-            kinds,
-            mantissas,
-            raw,
-            self.starts,
-            self.histograms,
-            self.exemplars,
-            self.metadata,
-        ];
-        let mut out = Vec::with_capacity(64 + columns.iter().map(|c| c.len() + 5).sum::<usize>());
-        put_bytes(&mut out, batch.tenant.as_str().as_bytes());
-        put_varint(&mut out, batch.series.len() as u64);
-        put_varint(&mut out, batch.metadata.len() as u64);
-        for column in &columns {
-            put_bytes(&mut out, column);
-        }
-        out
+    fn in_order(&self) -> [&[u8]; COLUMNS.len()] {
+        [
+            &self.shapes,
+            &self.counts,
+            &self.references,
+            &self.labels,
+            &self.times,
+            &self.values.kinds,
+            &self.values.mantissas,
+            &self.values.raw,
+            &self.starts,
+            &self.histograms,
+            &self.exemplars,
+            &self.metadata,
+        ]
     }
 }
 

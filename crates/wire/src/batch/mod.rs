@@ -20,6 +20,7 @@ use bytes::Bytes;
 use varve_model::format::Data;
 use varve_model::{Exemplar, Histogram, Labels, Metadata, TenantId};
 
+pub use encode::BatchEncoder;
 pub use samples::{Sample, Samples};
 
 /// The maximum number of series in a batch. The decoder rejects larger batches.
@@ -118,7 +119,14 @@ impl WriteBatch {
     /// The caller must split a batch that exceeds [`MAX_SERIES`] or [`MAX_RAW_BYTES`]. Encoding
     /// such a batch succeeds, but the result cannot be decoded.
     pub fn encode(&self) -> Bytes {
-        encode::encode(self)
+        let mut encoder = BatchEncoder::new(self.tenant.clone());
+        for BatchSeries { id, floats, histograms, exemplars } in &self.series {
+            encoder.push(id, floats, histograms, exemplars);
+        }
+        for (name, metadata) in &self.metadata {
+            encoder.push_metadata(name, metadata);
+        }
+        encoder.encode()
     }
 
     /// Decodes the output of [`WriteBatch::encode`], preserving every bit of each value.
@@ -140,6 +148,7 @@ impl WriteBatch {
 
 impl BatchSeries {
     /// Creates a series without samples.
+    #[inline]
     pub fn new(id: SeriesId) -> Self {
         Self {
             id,
@@ -150,6 +159,7 @@ impl BatchSeries {
     }
 
     /// Returns whether the series has no samples and no exemplars.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.floats.is_empty() && self.histograms.is_empty() && self.exemplars.is_empty()
     }

@@ -29,18 +29,19 @@ impl<T> Samples<T> {
     }
 
     /// Appends a sample. A `start` of 0 means no start timestamp.
+    #[inline]
     pub fn push(&mut self, time: i64, value: T, start: i64) {
         self.0.push(Sample { time, start, value });
+    }
+
+    /// Removes all samples and keeps the capacity.
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
     }
 
     /// Keeps only the samples for which `keep` returns `true`.
     pub fn retain(&mut self, mut keep: impl FnMut(&Sample<T>) -> bool) {
         self.0.retain(|sample| keep(sample));
-    }
-
-    /// Returns whether any sample has a start timestamp.
-    pub fn has_starts(&self) -> bool {
-        self.0.iter().any(|s| s.start != 0)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Sample<T>> {

@@ -49,17 +49,25 @@ impl Columns {
 /// Returns `v` as a (decimal exponent, mantissa) pair, using the smallest exponent that is exact.
 /// Returns `None` if there is no such exponent.
 fn decimal(v: f64) -> Option<(u8, i64)> {
-    if v.is_nan() || v.abs() >= MAX_MANTISSA {
+    let integer = v as i64;
+    if (integer as f64).to_bits() == v.to_bits() && v.abs() < MAX_MANTISSA {
+        return Some((0, integer));
+    }
+    // If any exponent is exact, the largest one with a valid mantissa is exact too. The smallest
+    // one then follows from the trailing zeros, so a single division suffices.
+    let mut kind = POWERS.iter().rposition(|power| v.abs() * power < MAX_MANTISSA - 0.5)?;
+    let mut mantissa = (v * POWERS[kind] + 0.5f64.copysign(v)) as i64;
+    if (mantissa as f64 / POWERS[kind]).to_bits() != v.to_bits() {
         return None;
     }
-    POWERS.iter().zip(0u8..).find_map(|(power, kind)| {
-        let mantissa = (v * power).round();
-        let exact = (mantissa as i64 as f64 / power).to_bits() == v.to_bits();
-        (mantissa.abs() < MAX_MANTISSA && exact).then_some((kind, mantissa as i64))
-    })
+    while kind > 0 && mantissa % 10 == 0 {
+        (kind, mantissa) = (kind - 1, mantissa / 10);
+    }
+    Some((kind as u8, mantissa))
 }
 
 /// Reads one value of the given kind. Returns `None` if the kind is unknown.
+#[inline]
 pub(super) fn read(
     kind: u8,
     mantissas: &mut Reader<'_>,
@@ -72,5 +80,34 @@ pub(super) fn read(
             Some(power) => Ok(Some(mantissas.zigzag()? as f64 / power)),
             None => Ok(None),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Applies the definition of the format to one exponent after another.
+    fn smallest_exact_exponent(v: f64) -> Option<(u8, i64)> {
+        POWERS.iter().zip(0u8..).find_map(|(power, kind)| {
+            let mantissa = (v * power).round();
+            let is_exact = (mantissa as i64 as f64 / power).to_bits() == v.to_bits();
+            (mantissa.abs() < MAX_MANTISSA && is_exact).then_some((kind, mantissa as i64))
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn values_use_the_smallest_exact_exponent(bits: u64, below_limit in -3i64..20) {
+            let shortened = (0..64).map(|shift| bits as i64 >> shift);
+            let mantissas = shortened.chain([(1 << 48) - below_limit, below_limit - (1 << 48)]);
+            let decimals = mantissas.flat_map(|m| (0..9).map(move |e| m as f64 / 10f64.powi(e)));
+            let special = [f64::from_bits(bits), -0.0, f64::NAN, f64::INFINITY, f64::MIN_POSITIVE];
+            for v in decimals.chain(special).flat_map(|v| [v, v.next_up(), v.next_down()]) {
+                prop_assert_eq!(decimal(v), smallest_exact_exponent(v), "{}", v);
+            }
+        }
     }
 }
