@@ -62,33 +62,30 @@ impl PositionMap {
     /// Removes the skipped series from `batch` and returns the position mapping.
     pub(crate) fn remove(skipped: &SkippedSeries, batch: &mut WriteBatch) -> Self {
         let mut positions = Self::default();
-        let all = std::mem::take(&mut batch.series);
         // A batch has at most `MAX_SERIES` series, far below 2^32.
-        for (position, series) in (0u32..).zip(all) {
-            let reason = skipped.get(position as usize);
-            if matches!(series.id, SeriesId::New(_)) {
+        let mut next = 0u32;
+        batch.series.retain(|series| {
+            let (position, reason) = (next, skipped.get(next as usize));
+            next += 1;
+            if let SeriesId::New(labels) = &series.id {
                 positions.new.push(reason.map(|reason| match reason {
                     SkipReason::Refused(_) => 0,
                     SkipReason::Duplicate(reference) => *reference,
                 }));
-            }
-            match reason {
-                None => {
-                    positions.sent.push(position);
-                    batch.series.push(series);
-                }
-                Some(&SkipReason::Refused(reason)) => {
+                // The limits refuse only series whose labels the batch has.
+                if let Some(&SkipReason::Refused(reason)) = reason {
                     let count =
                         series.floats.len() + series.histograms.len() + series.exemplars.len();
-                    let count = u32::try_from(count).unwrap_or(u32::MAX);
-                    // The limits refuse only series whose labels the batch has.
-                    if let SeriesId::New(labels) = series.id {
-                        positions.refused.push(RefusedSeries { position, labels, reason, count });
-                    }
+                    let (labels, count) =
+                        (labels.clone(), u32::try_from(count).unwrap_or(u32::MAX));
+                    positions.refused.push(RefusedSeries { position, labels, reason, count });
                 }
-                Some(SkipReason::Duplicate(_)) => {}
             }
-        }
+            if reason.is_none() {
+                positions.sent.push(position);
+            }
+            reason.is_none()
+        });
         positions
     }
 

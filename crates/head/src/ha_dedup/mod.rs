@@ -8,6 +8,7 @@
 
 mod in_flight;
 mod last_batches;
+mod lookup;
 mod markers;
 mod series_end;
 mod shipped;
@@ -20,10 +21,11 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use varve_block::ha::{HaDedup, Point, Source};
 use varve_model::{Histogram, TenantId, WINDOW_MS, is_stale};
-use varve_wire::batch::{BatchSeries, Sample, SeriesId, WriteBatch};
+use varve_wire::batch::{BatchSeries, Sample, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::last_batches::LastBatches;
+use self::lookup::{GROUP_SERIES, find_group};
 use self::markers::DroppedMarkers;
 pub(crate) use self::series_end::SeriesEnd;
 use self::shipped::ShippedChunks;
@@ -35,11 +37,15 @@ use crate::sequencer::{Sequencer, Ticket};
 use crate::series::Series;
 use crate::skipped::{SkipReason, SkippedSeries};
 use crate::state::State;
-use crate::tenant::{MAX_TIME, Tenant, label_hash};
+use crate::tenant::{MAX_TIME, Tenant};
 use crate::{AppendOutcome, HeadError, Result};
 
 /// Number of summaries by which a tenant may always grow before they are pruned again.
 const PRUNE_SLACK: usize = 1_024;
+
+/// The summary of each series, by label hash. Unlike a reference, the hash is known before the
+/// series is created and after it is released.
+type Summaries = hashbrown::HashMap<u64, HaDedup>;
 
 /// The server of an HA pair that sent a batch.
 #[derive(Clone, Copy)]
@@ -65,9 +71,7 @@ pub(crate) struct HaDeduplicator {
 #[derive(Default)]
 struct HaTenant {
     numbers: ServerNumbers,
-    /// The summary of each series, by label hash. Unlike a reference, the hash is known before the
-    /// series is created and after it is released.
-    summaries: hashbrown::HashMap<u64, HaDedup>,
+    summaries: Summaries,
     /// Number of summaries that remained after the last pruning.
     pruned_len: usize,
     /// Number of batches that had failed when `summaries` was last reset. If another batch fails,
@@ -149,9 +153,14 @@ impl HaDeduplicator {
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
         let mut counts = [0; 3];
-        for (position, sent) in batch.series.iter_mut().enumerate() {
-            let found = find(tenant, &sent.id).filter(|_| skipped.get(position).is_none());
+        let mut group = [None; GROUP_SERIES];
+        for position in 0..batch.series.len() {
+            if position % GROUP_SERIES == 0 {
+                group = find_group(tenant, Some(&ha.summaries), &batch.series[position..]);
+            }
+            let found = group[position % GROUP_SERIES].filter(|_| skipped.get(position).is_none());
             let Some((hash, series)) = found else { continue };
+            let sent = &mut batch.series[position];
             let (files, in_flight) = (&state.files, &ha.in_flight);
             let mut stored =
                 StoredSeries { hash, series, files, in_flight, may_be_ahead: true, shipped };
@@ -205,17 +214,6 @@ impl HaDeduplicator {
     }
 }
 
-/// Returns the label hash of a batch's series, and the series if the head has it. Returns `None` if
-/// the reference was just removed, which the append then reports.
-fn find<'a>(tenant: Option<&'a Tenant>, id: &SeriesId) -> Option<(u64, Option<&'a Series>)> {
-    match id {
-        SeriesId::Known(reference) => tenant?.series.get(*reference).map(|s| (s.hash, Some(s))),
-        SeriesId::New(labels) => {
-            Some((label_hash(labels), tenant.and_then(|t| t.series.get(t.find(labels)?))))
-        }
-    }
-}
-
 fn sample_counts(series: &BatchSeries) -> [usize; 3] {
     [series.floats.len(), series.histograms.len(), series.exemplars.len()]
 }
@@ -236,10 +234,11 @@ fn points(series: &BatchSeries) -> impl Iterator<Item = Point> + '_ {
 /// Keeps the samples for which `keep` returns `true`. If the series has both floats and histograms,
 /// they are passed in time order, because a float stale marker can end a histogram series.
 fn retain_in_time_order(series: &mut BatchSeries, mut keep: impl FnMut(Point) -> bool) {
-    if series.floats.is_empty() || series.histograms.is_empty() {
-        series.floats.retain(|s| keep(float_point(s)));
-        series.histograms.retain(|s| keep(histogram_point(s)));
-        return;
+    if series.histograms.is_empty() {
+        return series.floats.retain(|s| keep(float_point(s)));
+    }
+    if series.floats.is_empty() {
+        return series.histograms.retain(|s| keep(histogram_point(s)));
     }
     let mut samples: Vec<(usize, Point)> = points(series).enumerate().collect();
     samples.sort_by_key(|(_, sample)| sample.time);

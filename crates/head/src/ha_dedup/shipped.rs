@@ -12,7 +12,8 @@ use varve_block::{EncodedChunk, EncodedSeries};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, find, points};
+use super::lookup::{GROUP_SERIES, find_group};
+use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, points};
 use crate::Result;
 use crate::buffer::Buffer;
 use crate::kind::Kind;
@@ -80,12 +81,19 @@ impl HaDeduplicator {
         let released_until = released_until(tenant);
         let until = released_until.max(sender.shipped.earlier_heads_until());
         let (mut wanted, mut first, mut last) = (HashMap::new(), i64::MAX, i64::MIN);
-        for (position, sent) in batch.series.iter().enumerate() {
-            if times(sent).all(|time| time > until) || skipped.get(position).is_some() {
+        let is_recent = |sent: &BatchSeries| times(sent).all(|time| time > until);
+        let summaries = ha.map(|ha| &ha.summaries);
+        let groups = (0..).step_by(GROUP_SERIES).zip(batch.series.chunks(GROUP_SERIES));
+        let groups = groups.filter(|(_, group)| !group.iter().all(is_recent));
+        let candidates = groups.flat_map(|(position, group)| {
+            (position..).zip(group).zip(find_group(tenant, summaries, group))
+        });
+        for ((position, sent), found) in candidates {
+            if is_recent(sent) || skipped.get(position).is_some() {
                 continue;
             }
-            let Some((hash, series)) = find(tenant, &sent.id) else { continue };
-            let summary = ha.and_then(|ha| ha.summaries.get(&hash));
+            let Some((hash, series)) = found else { continue };
+            let summary = summaries.and_then(|summaries| summaries.get(&hash));
             let lacks = |time: i64| series.is_none_or(|s| !has_neighbors(s, &state.files, time));
             let summary = summary.filter(|s| s.newest() != i64::MIN);
             // In a released window, the head may have only the samples that filled gaps.

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, poll};
 use varve_block::EncodedSeries;
 use varve_model::{ErrorKind, HashRange, TimeRange, WINDOW_MS, stale_nan};
-use varve_wire::batch::WriteBatch;
+use varve_wire::batch::{SeriesId, WriteBatch};
 
 use super::harness::{Fixture, T0, exemplar, floats, push, tenant, unlimited, value};
 use crate::{
@@ -98,6 +98,33 @@ async fn only_one_server_of_an_ha_pair_is_stored() {
         fixture.send(B, seconds).await.unwrap();
     }
     assert_eq!(fixture.seconds(), [0, 15, 30, 45, 65, 80]);
+}
+
+#[tokio::test]
+async fn each_series_of_a_large_batch_is_deduplicated_separately() {
+    let fixture = Fixture::new(1).await;
+    let scrape_all = |seconds: i64| {
+        let one = |n: usize| floats(&format!("m{n:03}"), &[(T0 + seconds * SECOND, 1.0)]).series;
+        WriteBatch { series: (0..100).flat_map(one).collect(), ..WriteBatch::new(tenant("t")) }
+    };
+    let references = fixture.send_batch(A, scrape_all(0)).await.unwrap().references;
+    for (server, seconds) in [(B, 5), (A, 15), (B, 20), (A, 30), (B, 35)] {
+        let mut batch = scrape_all(seconds);
+        for (series, reference) in batch.series.iter_mut().zip(&references).step_by(2) {
+            series.id = SeriesId::Known(*reference);
+        }
+        // The first server misses the last scrape of every third series.
+        let mut numbers = 0..;
+        batch.series.retain(|_| seconds != 30 || numbers.next().is_some_and(|n| n % 3 != 0));
+        let sent = batch.samples() as u64;
+        let outcome = fixture.send_batch(server, batch).await.unwrap();
+        assert_eq!(outcome.samples, sent);
+        if server == B {
+            assert!(outcome.references.iter().eq(references.iter().skip(1).step_by(2)));
+        }
+    }
+    let expected = (0..100).flat_map(|n| [0, 15, if n % 3 == 0 { 35 } else { 30 }]);
+    assert_eq!(fixture.seconds(), Vec::from_iter(expected));
 }
 
 #[tokio::test]
