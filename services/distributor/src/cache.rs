@@ -9,18 +9,20 @@
 //! Each entry records a hash of the tenant's limits, called the *generation*. An entry from a
 //! different generation counts as a miss.
 //!
-//! A hash lookup costs three CPU cache misses. However, senders repeat their series in the same
-//! order, and each shard stores its slots in insertion order. The [`Lookups`] of a request
-//! therefore try the slot after the previous hit first.
+//! A lookup costs three CPU cache misses. Series are therefore looked up in groups, whose misses
+//! overlap. A lock per series would prevent that, so all shards share one lock, which is taken once
+//! per group.
 
+use std::hint::black_box;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use hashbrown::HashTable;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::RwLock;
 use prometheus::{IntCounter, IntGauge};
+use varve_wire::remote_write::GROUP_SERIES;
 
-/// Number of shards. It keeps lock contention low, and each resize or sweep short.
+/// Number of shards. It keeps each resize or sweep short.
 const SHARDS: u32 = 256;
 /// Maximum memory per series: a slot, and a five-byte bucket in an index that is at least 7/16 full.
 const BYTES_PER_SERIES: u64 = size_of::<Slot>() as u64 + 12;
@@ -95,11 +97,12 @@ impl Key {
     }
 }
 
+#[repr(C)]
 struct Slot {
     key: Key,
     entry: Entry,
-    /// The time of the last use, or [`REMOVED`].
-    used_at: u32,
+    /// The time of the last use, or [`REMOVED`]. Lookups update it under the shared lock.
+    used_at: AtomicU32,
 }
 
 /// One shard. The slots are stored densely, so the spare capacity of the hash table costs little.
@@ -108,7 +111,6 @@ struct Shard {
     slots: Vec<Slot>,
     /// The position of each slot.
     index: HashTable<u32>,
-    next_sweep: u32,
 }
 
 /// The metrics that a reference cache updates.
@@ -120,7 +122,7 @@ pub(crate) struct CacheMetrics {
 
 /// The reference cache of a process.
 pub(crate) struct ReferenceCache {
-    shards: Vec<Mutex<Shard>>,
+    shards: RwLock<Vec<Shard>>,
     /// Maximum number of slots in one shard.
     max_slots: usize,
     created: Instant,
@@ -133,10 +135,8 @@ impl ReferenceCache {
     /// Creates an empty cache that grows up to `bytes`.
     pub(crate) fn new(bytes: u64, now: Instant, metrics: CacheMetrics) -> Self {
         let max_slots = (bytes / BYTES_PER_SERIES / u64::from(SHARDS)).min(u32::MAX.into());
-        // Stagger the sweeps, so that one request does not perform all of them.
-        let shard = |n| Shard { next_sweep: n % SWEEP_INTERVAL_SECONDS, ..Shard::default() };
         Self {
-            shards: (0..SHARDS).map(shard).map(Mutex::new).collect(),
+            shards: RwLock::new((0..SHARDS).map(|_| Shard::default()).collect()),
             max_slots: max_slots as usize,
             created: now,
             now: AtomicU32::new(1),
@@ -146,93 +146,108 @@ impl ReferenceCache {
 
     /// Returns the allocated memory in bytes.
     pub(crate) fn memory(&self) -> usize {
-        let bytes = |shard: &Mutex<Shard>| {
-            let shard = shard.lock();
+        let bytes = |shard: &Shard| {
             shard.slots.capacity() * size_of::<Slot>() + shard.index.allocation_size()
         };
-        self.shards.iter().map(bytes).sum()
+        self.shards.read().iter().map(bytes).sum()
     }
 
-    /// Advances the cache's clock, which determines when entries are idle.
+    /// Advances the cache's clock, and evicts the idle entries of the shards that are due.
     pub(crate) fn set_time(&self, now: Instant) {
         let seconds = now.saturating_duration_since(self.created).as_secs() + 1;
-        self.now.fetch_max(u32::try_from(seconds).unwrap_or(u32::MAX), Ordering::Relaxed);
-    }
-
-    /// Starts the lookups of one request, which return only entries of `generation`.
-    pub(crate) fn lookups(&self, generation: u32) -> Lookups<'_> {
-        Lookups { cache: self, generation, next: [u32::MAX; SHARDS as usize] }
-    }
-
-    /// Adds or replaces an entry. A new entry is rejected if the cache is full.
-    pub(crate) fn insert(&self, fingerprint: u128, entry: Entry) {
-        let key = Key::new(fingerprint);
-        let (mut shard, used_at) = self.lock(key);
-        let slot = Slot { key, entry, used_at };
-        if let Some(existing) = shard.find(key) {
-            *existing = slot;
-        } else if shard.slots.len() < self.max_slots {
-            shard.push(slot, self.max_slots);
-            self.metrics.entries.inc();
-        } else {
-            self.metrics.rejections.inc();
+        let now = u32::try_from(seconds).unwrap_or(u32::MAX);
+        let before = self.now.fetch_max(now, Ordering::Relaxed);
+        if now <= before {
+            return;
         }
-    }
-
-    /// Removes an entry. The next sweep frees its slot, unless the series is inserted again.
-    pub(crate) fn remove(&self, fingerprint: u128) {
-        let key = Key::new(fingerprint);
-        if let Some(slot) = self.lock(key).0.find(key) {
-            slot.used_at = REMOVED;
-        }
-    }
-
-    /// Locks a key's shard and sweeps it if a sweep is due. Also returns the time.
-    fn lock(&self, key: Key) -> (MutexGuard<'_, Shard>, u32) {
-        let mut shard = self.shards[key.shard()].lock();
-        let now = self.now.load(Ordering::Relaxed);
-        if now >= shard.next_sweep {
-            let evicted = shard.sweep(now, self.max_slots);
+        // Stagger the sweeps, so that one request does not perform all of them.
+        let round = |time: u32, shard: u32| time.saturating_add(shard) / SWEEP_INTERVAL_SECONDS;
+        for shard in (0..SHARDS).filter(|shard| round(now, *shard) > round(before, *shard)) {
+            let evicted = self.shards.write()[shard as usize].sweep(now, self.max_slots);
             self.metrics.entries.sub(i64::try_from(evicted).unwrap_or(i64::MAX));
         }
-        (shard, now)
+    }
+
+    /// Returns the entries of `generation` for the first [`GROUP_SERIES`] fingerprints, and marks
+    /// them as used.
+    pub(crate) fn get_group(
+        &self,
+        fingerprints: impl Iterator<Item = u128> + Clone,
+        generation: u32,
+    ) -> [Option<Entry>; GROUP_SERIES] {
+        let (keys, now) = (fingerprints.map(Key::new), self.now.load(Ordering::Relaxed));
+        let mut entries = [None; GROUP_SERIES];
+        let shards = self.shards.read();
+        prefetch(&shards, keys.clone());
+        for (key, entry) in keys.zip(&mut entries) {
+            let shard = &shards[key.shard()];
+            if let Some(slot) = shard.position(key).map(|position| &shard.slots[position])
+                && slot.used_at.load(Ordering::Relaxed) != REMOVED
+                && slot.entry.generation == generation
+            {
+                slot.used_at.store(now, Ordering::Relaxed);
+                *entry = Some(slot.entry);
+            }
+        }
+        entries
+    }
+
+    /// Adds or replaces entries, by fingerprint. A new entry is rejected if the cache is full.
+    pub(crate) fn insert(&self, entries: &[(u128, Entry)]) {
+        for group in entries.chunks(GROUP_SERIES) {
+            let (now, mut added, mut rejected) = (self.now.load(Ordering::Relaxed), 0, 0);
+            let mut shards = self.shards.write();
+            prefetch(&shards, group.iter().map(|(fingerprint, _)| Key::new(*fingerprint)));
+            for &(fingerprint, entry) in group {
+                let key = Key::new(fingerprint);
+                let (shard, slot) =
+                    (&mut shards[key.shard()], Slot { key, entry, used_at: now.into() });
+                if let Some(position) = shard.position(key) {
+                    shard.slots[position] = slot;
+                } else if shard.slots.len() < self.max_slots {
+                    shard.push(slot, self.max_slots);
+                    added += 1;
+                } else {
+                    rejected += 1;
+                }
+            }
+            self.metrics.entries.add(added);
+            self.metrics.rejections.inc_by(rejected);
+        }
+    }
+
+    /// Removes entries. The next sweep frees their slots, unless the series are inserted again.
+    pub(crate) fn remove(&self, fingerprints: &[u128]) {
+        for group in fingerprints.chunks(GROUP_SERIES) {
+            // A concurrent lookup would mark the entry as used again.
+            let shards = self.shards.write();
+            for key in group.iter().copied().map(Key::new) {
+                let shard = &shards[key.shard()];
+                if let Some(position) = shard.position(key) {
+                    shard.slots[position].used_at.store(REMOVED, Ordering::Relaxed);
+                }
+            }
+        }
     }
 }
 
-/// The cache lookups of one request.
-pub(crate) struct Lookups<'a> {
-    cache: &'a ReferenceCache,
-    generation: u32,
-    /// For each shard, the position after the slot that was found last.
-    next: [u32; SHARDS as usize],
-}
-
-impl Lookups<'_> {
-    /// Returns the entry of a series, and marks it as used.
-    pub(crate) fn get(&mut self, fingerprint: u128) -> Option<Entry> {
-        let key = Key::new(fingerprint);
-        let (mut shard, now) = self.cache.lock(key);
-        let next = &mut self.next[key.shard()];
-        let is_next = shard.slots.get(*next as usize).is_some_and(|slot| slot.key == key);
-        let position = if is_next { *next } else { shard.position(key)? };
-        *next = position + 1;
-        let slot = &mut shard.slots[position as usize];
-        if slot.used_at == REMOVED || slot.entry.generation != self.generation {
-            return None;
-        }
-        slot.used_at = now;
-        Some(slot.entry)
+/// Loads the index buckets of a group of keys into the CPU cache, and then their most likely slots.
+/// The loads of each loop are independent, so the CPU waits for all of them at once.
+fn prefetch(shards: &[Shard], keys: impl Iterator<Item = Key>) {
+    let mut slots = [None; GROUP_SERIES];
+    for (key, slot) in keys.zip(&mut slots) {
+        let shard = &shards[key.shard()];
+        *slot = shard.index.find(key.low, |_| true).and_then(|at| shard.slots.get(*at as usize));
+    }
+    for slot in slots.into_iter().flatten() {
+        // A slot can span two cache lines.
+        black_box((slot.key.low, slot.used_at.load(Ordering::Relaxed)));
     }
 }
 
 impl Shard {
-    fn position(&self, key: Key) -> Option<u32> {
-        self.index.find(key.low, |at| self.slots[*at as usize].key == key).copied()
-    }
-
-    fn find(&mut self, key: Key) -> Option<&mut Slot> {
-        let position = self.position(key)?;
-        self.slots.get_mut(position as usize)
+    fn position(&self, key: Key) -> Option<usize> {
+        self.index.find(key.low, |at| self.slots[*at as usize].key == key).map(|at| *at as usize)
     }
 
     fn push(&mut self, slot: Slot, max_slots: usize) {
@@ -251,12 +266,10 @@ impl Shard {
 
     /// Evicts the idle and removed entries, frees their memory, and returns their number.
     fn sweep(&mut self, now: u32, max_slots: usize) -> usize {
-        let overdue = (now - self.next_sweep) % SWEEP_INTERVAL_SECONDS;
-        self.next_sweep = (now - overdue).saturating_add(SWEEP_INTERVAL_SECONDS);
         let len = self.slots.len();
         let max_idle = if len < max_slots { MAX_IDLE_SECONDS } else { MAX_IDLE_SECONDS_WHEN_FULL };
         let idle_until = now.saturating_sub(max_idle).max(REMOVED + 1);
-        self.slots.retain(|slot| slot.used_at >= idle_until);
+        self.slots.retain(|slot| slot.used_at.load(Ordering::Relaxed) >= idle_until);
         let kept = self.slots.len();
         if kept < len {
             if self.slots.capacity() > kept + kept / 4 {
@@ -298,29 +311,46 @@ mod tests {
     /// Looks up `series` at `minute`, inserts the missing ones, and returns the number of hits.
     fn scrape(cache: &ReferenceCache, minute: u64, series: impl Iterator<Item = u64>) -> usize {
         cache.set_time(cache.created + Duration::from_secs(60 * minute));
-        let mut lookups = cache.lookups(1);
-        let is_hit = |n: &u64| {
-            let fingerprint = xxhash_rust::xxh3::xxh3_128(&n.to_le_bytes());
-            let found = lookups.get(fingerprint);
-            match found {
-                Some(found) => assert_eq!(found, entry(*n)),
-                None => cache.insert(fingerprint, entry(*n)),
+        let fingerprint = |n: &u64| xxhash_rust::xxh3::xxh3_128(&n.to_le_bytes());
+        let (mut hits, mut missing) = (0, Vec::new());
+        for group in Vec::from_iter(series).chunks(GROUP_SERIES) {
+            for (n, found) in group.iter().zip(cache.get_group(group.iter().map(fingerprint), 1)) {
+                match found {
+                    Some(found) => assert_eq!(found, entry(*n)),
+                    None => missing.push((fingerprint(n), entry(*n))),
+                }
+                hits += usize::from(found.is_some());
             }
-            found.is_some()
-        };
-        series.filter(is_hit).count()
+        }
+        cache.insert(&missing);
+        hits
     }
 
     #[test]
     fn removed_entry_and_entry_cached_under_different_limits_are_misses() {
         let cache = cache(1 << 20);
-        cache.insert(7, entry(1));
-        assert_eq!(cache.lookups(1).get(7), Some(entry(1)));
-        assert_eq!(cache.lookups(2).get(7), None);
-        cache.remove(7);
-        assert_eq!(cache.lookups(1).get(7), None);
-        cache.insert(7, entry(2));
-        assert_eq!(cache.lookups(1).get(7), Some(entry(2)));
+        let get = |generation| cache.get_group([7].into_iter(), generation)[0];
+        cache.insert(&[(7, entry(1))]);
+        assert_eq!(get(1), Some(entry(1)));
+        assert_eq!(get(2), None);
+        cache.remove(&[7]);
+        assert_eq!(get(1), None);
+        cache.insert(&[(7, entry(2))]);
+        assert_eq!(get(1), Some(entry(2)));
+    }
+
+    #[test]
+    fn sweeps_of_all_shards_are_spread_over_the_interval() {
+        let cache = cache(1 << 30);
+        scrape(&cache, 0, 0..6_000);
+        for second in 1..=MAX_IDLE_SECONDS + SWEEP_INTERVAL_SECONDS {
+            let before = cache.metrics.entries.get();
+            cache.set_time(cache.created + Duration::from_secs(second.into()));
+            let evicted = before - cache.metrics.entries.get();
+            let expected = if second > MAX_IDLE_SECONDS { 1..200 } else { 0..1 };
+            assert!(expected.contains(&evicted), "{evicted} entries in second {second}");
+        }
+        assert_eq!(cache.metrics.entries.get(), 0);
     }
 
     #[test]
@@ -347,7 +377,7 @@ mod tests {
     #[test]
     fn full_cache_keeps_its_active_series_and_replaces_idle_ones() {
         let cache = cache(1 << 20);
-        let capacity = cache.max_slots * cache.shards.len();
+        let capacity = cache.max_slots * SHARDS as usize;
         assert!(capacity > 19_000, "{capacity}");
         scrape(&cache, 0, 0..40_000);
         assert_eq!(cache.metrics.rejections.get(), 40_000 - capacity as u64);

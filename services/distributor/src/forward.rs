@@ -18,12 +18,12 @@ use tonic::Status;
 use varve_model::{ErrorKind, Labels, TenantId};
 use varve_relabel::relabel;
 use varve_runtime::Backoff;
-use varve_wire::batch::SeriesId;
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 use varve_wire::v1::{AppendRequest, AppendResponse, Refusal, SeriesGroupLimits};
 
-use crate::cache::{Entry, NO_METADATA, ReferenceCache};
-use crate::plan::{Origin, Pending, Route};
+use crate::cache::{Entry, ReferenceCache};
+use crate::pending::{Origin, Pending};
+use crate::plan::Route;
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, Senders};
 use crate::series_limits::ReachedLimits;
@@ -156,7 +156,7 @@ impl Forwarder<'_> {
         let (rule_reserve, _) = self.shards.share(partition, self.rule_reserve);
         let request = AppendRequest {
             partition,
-            batch: pending.batch.encode(),
+            batch: pending.encoder.encode(),
             decoded_bytes: pending.bytes as u64,
             max_series,
             range_bits,
@@ -167,12 +167,12 @@ impl Forwarder<'_> {
             is_rule_result: self.is_rule_result,
             rule_reserve,
             out_of_order_window_ms: self.out_of_order_window_ms,
-            tenant: pending.batch.tenant.to_string(),
+            tenant: self.tenant.to_string(),
             ha_server: server,
             ha_pair: ha_pair.unwrap_or(0),
             ..AppendRequest::default()
         };
-        self.metrics.batch(request.batch.len(), pending.batch.samples());
+        self.metrics.batch(request.batch.len(), pending.samples);
         request
     }
 
@@ -240,26 +240,26 @@ impl Forwarder<'_> {
             .map(|o| o.ordinal)
             .collect();
         let labels_by_ordinal = self.request.labels(self.fingerprints, &ordinals)?;
-        for i in unknown {
-            let i = *i as usize;
-            let pairs = pending.origins.get(i).and_then(|o| labels_by_ordinal.get(&o.ordinal));
-            let labels = pairs.and_then(|pairs| {
-                let mut pairs = pairs.clone();
+        let failed = |message| WriteError::Failed { partition, message, kind: ErrorKind::Internal };
+        let (mut restored, mut fingerprints) = (Vec::new(), Vec::new());
+        for position in unknown.iter().map(|position| *position as usize) {
+            let origin = pending.origins.get(position);
+            let labels = origin.and_then(|origin| {
+                let mut pairs = labels_by_ordinal.get(&origin.ordinal)?.clone();
                 Identity::extract(self.tenant, &mut pairs, &self.limits.ha_replica_labels);
                 relabel(&Labels::from_pairs(pairs).ok()?, &self.limits.write_relabel_configs)
             });
-            let (Some(labels), Some(series)) = (labels, pending.batch.series.get_mut(i)) else {
-                let message = format!(
-                    "the ingester requested the labels of series {i}, but they are not in the \
-                     write request"
-                );
-                let kind = ErrorKind::Internal;
-                return Err(WriteError::Failed { partition, message, kind });
+            let Some((origin, labels)) = origin.zip(labels) else {
+                return Err(failed(format!(
+                    "the ingester requested the labels of series {position}, but they are not in \
+                     the write request"
+                )));
             };
-            series.id = SeriesId::New(labels);
-            self.references.remove(pending.origins[i].fingerprint);
+            restored.push((position, labels));
+            fingerprints.push(origin.fingerprint);
         }
-        Ok(())
+        self.references.remove(&fingerprints);
+        pending.set_labels(restored).map_err(|e| failed(format!("failed to add labels: {e}")))
     }
 
     /// Adds a response to the outcome and caches the new references.
@@ -273,22 +273,13 @@ impl Forwarder<'_> {
         out.samples += r.samples;
         out.histograms += r.histograms;
         out.exemplars += r.exemplars;
-        let mut new = r.references.iter();
-        let partition = u16::try_from(route.partition).ok();
-        for (series, origin) in pending.batch.series.iter().zip(&pending.origins) {
-            let reference = match series.id {
-                SeriesId::New(_) => new.next().copied().unwrap_or(0),
-                // Update the entry of a known series if its metadata changed.
-                SeriesId::Known(reference) if origin.metadata != NO_METADATA => reference,
-                SeriesId::Known(_) => 0,
-            };
-            if reference != 0
-                && let (Some(partition), Some(sender)) = (partition, route.sender)
-            {
+        if let (Ok(partition), Some(sender)) = (u16::try_from(route.partition), route.sender) {
+            let entries = pending.references_to_cache(&r.references).map(|(origin, reference)| {
                 let (generation, Origin { metadata, rank, .. }) = (self.generation, *origin);
                 let entry = Entry { reference, metadata, rank, partition, sender, generation };
-                self.references.insert(origin.fingerprint, entry);
-            }
+                (origin.fingerprint, entry)
+            });
+            self.references.insert(&Vec::from_iter(entries));
         }
         self.reached_limits.record(self.tenant, &r.refusals);
         for refusal in &r.refusals {
@@ -311,8 +302,8 @@ impl Forwarder<'_> {
         out.refusals.add(reason, count, position, || refusal.detail.clone());
         if reason == Reason::ExemplarTooOld {
             out.refusals.mark_exemplars(reason, count);
-        } else if is_whole_series && let Some(series) = pending.batch.series.get(index) {
-            out.refusals.mark_exemplars(reason, count.min(series.exemplars.len() as u64));
+        } else if is_whole_series && let Some(origin) = pending.origins.get(index) {
+            out.refusals.mark_exemplars(reason, count.min(origin.exemplars.into()));
         }
     }
 }

@@ -20,6 +20,7 @@ mod inflight;
 mod limits;
 mod metrics;
 mod partitions;
+mod pending;
 mod plan;
 mod progress;
 mod rate;

@@ -15,10 +15,12 @@ pub struct Metrics {
     requests: IntCounterVec,
     seconds: Histogram,
     received: IntCounter,
-    written: IntCounterVec,
+    /// The written float samples, histograms and exemplars.
+    written: [IntCounter; 3],
     refused: IntCounterVec,
     pub(crate) limited: IntCounterVec,
-    references: IntCounterVec,
+    /// The misses and hits of the reference cache.
+    references: [IntCounter; 2],
     unknown: IntCounter,
     pub(crate) cache: CacheMetrics,
     dropped: IntCounter,
@@ -58,6 +60,17 @@ impl Metrics {
             "Number of series in the reference cache.",
         )?;
         registry.register(Box::new(cached.clone()))?;
+        let written = vec(
+            "varve_distributor_written_total",
+            "Samples and exemplars acknowledged as written, including those dropped by \
+                 relabeling. The kind is float, histogram or exemplar.",
+            &["kind"],
+        )?;
+        let references = vec(
+            "varve_distributor_reference_lookups_total",
+            "Lookups in the reference cache. The result is hit or miss.",
+            &["result"],
+        )?;
         let metrics = Self {
             requests: vec(
                 "varve_distributor_requests_total",
@@ -70,12 +83,8 @@ impl Metrics {
                 "varve_distributor_received_samples_total",
                 "Samples in decoded write requests, including refused samples.",
             )?,
-            written: vec(
-                "varve_distributor_written_total",
-                "Samples and exemplars acknowledged as written, including those dropped by \
-                 relabeling. The kind is float, histogram or exemplar.",
-                &["kind"],
-            )?,
+            written: ["float", "histogram", "exemplar"]
+                .map(|kind| written.with_label_values(&[kind])),
             refused: vec(
                 "varve_distributor_refused_total",
                 "Samples, exemplars and metadata entries that were permanently refused, by \
@@ -88,11 +97,7 @@ impl Metrics {
                  group. A counter is removed five minutes after its last refusal.",
                 &["tenant", "reason", "group"],
             )?,
-            references: vec(
-                "varve_distributor_reference_lookups_total",
-                "Lookups in the reference cache. The result is hit or miss.",
-                &["result"],
-            )?,
+            references: ["miss", "hit"].map(|result| references.with_label_values(&[result])),
             unknown: counter(
                 "varve_distributor_unknown_references_total",
                 "Cached references whose labels had to be resent, because an ingester no longer knew \
@@ -149,8 +154,8 @@ impl Metrics {
     }
 
     pub(crate) fn written(&self, samples: u64, histograms: u64, exemplars: u64) {
-        for (kind, n) in [("float", samples), ("histogram", histograms), ("exemplar", exemplars)] {
-            self.written.with_label_values(&[kind]).inc_by(n);
+        for (counter, n) in self.written.iter().zip([samples, histograms, exemplars]) {
+            counter.inc_by(n);
         }
     }
 
@@ -160,14 +165,14 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn lookups(&self, [misses, hits]: [u64; 2]) {
-        self.references.with_label_values(&["miss"]).inc_by(misses);
-        self.references.with_label_values(&["hit"]).inc_by(hits);
+    pub(crate) fn lookups(&self, lookups: [u64; 2]) {
+        for (counter, n) in self.references.iter().zip(lookups) {
+            counter.inc_by(n);
+        }
     }
 
     pub(crate) fn cache_counts(&self) -> CacheCounts {
-        let [misses, hits] =
-            ["miss", "hit"].map(|result| self.references.with_label_values(&[result]).get());
+        let [misses, hits] = self.references.each_ref().map(IntCounter::get);
         CacheCounts { hits, misses, rejections: self.cache.rejections.get() }
     }
 

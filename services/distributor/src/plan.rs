@@ -1,18 +1,20 @@
 //! Planning turns a write request into batches for partitions.
 //!
-//! Each series is validated and added to its partition's batch. If the series' reference is cached,
-//! the batch contains the reference instead of the labels. Series from different HA replicas go
-//! into separate batches.
+//! The request is processed in groups of series. A group is hashed, then looked up in the reference
+//! cache, and then each series is validated and added to its partition's batch. If the series'
+//! reference is cached, the batch contains the reference instead of the labels. Series from
+//! different HA replicas go into separate batches.
 
 use std::collections::{BTreeMap, HashSet};
 
 use varve_model::{Labels, Metadata, MetricType, TenantId};
 use varve_relabel::relabel;
-use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
+use varve_wire::batch::{Samples, SeriesId};
 use varve_wire::remote_write::{Budget, DecodeError, RawRequest, RawSeries, TenantFingerprints};
 
 use crate::Limits;
 use crate::cache::{Entry, MetadataTag, NO_METADATA, ReferenceCache, metadata_tag};
+use crate::pending::{METADATA_BYTES, Origin, Pending, SERIES_BYTES};
 use crate::progress;
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
@@ -22,10 +24,6 @@ use crate::validate::{self, TimeBounds};
 /// Approximate decoded size at which a batch is closed, so that gRPC messages and the memory of an
 /// append stay bounded regardless of the request size.
 const BATCH_BYTES: usize = 4 << 20;
-/// Memory of a series in a batch without its labels and samples, including spare capacity.
-const SERIES_BYTES: usize = (size_of::<BatchSeries>() + size_of::<Origin>()) * 3 / 2;
-/// Memory of the metadata of a metric family in a batch, without its text.
-const METADATA_BYTES: usize = 2 * size_of::<(String, Metadata)>();
 
 /// The context for planning one request.
 pub(crate) struct Planner<'a> {
@@ -58,6 +56,8 @@ pub(crate) struct Plan {
     pub(crate) sender_stats: RequestSenderStats,
     /// Numbers of float samples, histograms and exemplars that relabeling dropped.
     pub(crate) dropped: [u64; 3],
+    /// The cache entries for the current group's new series that relabeling dropped.
+    dropped_entries: Vec<(u128, Entry)>,
     /// The remote write 2.0 metadata that is already in this request's batches. Each item is a
     /// partition, a metric family name and a metadata fingerprint.
     sent_metadata: HashSet<(u32, String, u64)>,
@@ -74,25 +74,14 @@ pub(crate) struct Route {
     pub(crate) sender: Option<u16>,
 }
 
-/// A batch that is waiting to be sent, with the origin of each series.
-pub(crate) struct Pending {
-    pub(crate) batch: WriteBatch,
-    /// One entry per series of the batch.
-    pub(crate) origins: Vec<Origin>,
-    /// Approximate memory of the decoded batch.
-    pub(crate) bytes: usize,
-}
-
-/// The link from a series in a batch back to the series in the write request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
-    /// The index of the series in the request.
-    pub(crate) ordinal: u32,
-    pub(crate) fingerprint: u128,
-    /// The tag of the series' metadata, unless the metadata is absent or unchanged.
-    pub(crate) metadata: MetadataTag,
+/// The destination of a series that is forwarded.
+struct Destination {
+    id: SeriesId,
+    route: Route,
     /// The [`progress::rank`] of the series.
-    pub(crate) rank: u8,
+    rank: u8,
+    /// The tag of the metadata that was last sent with the series.
+    metadata: MetadataTag,
 }
 
 impl Planner<'_> {
@@ -103,94 +92,29 @@ impl Planner<'_> {
     /// the request.
     pub(crate) fn plan(&self, request: &RawRequest) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
-        let mut references = self.references.lookups(self.generation);
-        let families = request.walk(self.fingerprints, |ordinal, raw, budget| {
-            let samples = raw.samples() as u64;
-            plan.received += samples;
-            let cached = match raw.error {
-                None => references.get(raw.fingerprint),
-                Some(_) => None,
-            };
-            // A concurrent request may have registered the sender of an entry.
-            let cached =
-                cached.filter(|entry| usize::from(entry.sender) < self.known_senders.len());
-            let count = samples + raw.exemplars.len() as u64;
-            if count == 0 && raw.metadata.is_none() {
-                return Ok(());
-            }
-            let newest = newest_time(raw, self.times.newest);
-            // The ID is needed only for new series and for the series whose progress is sampled.
-            let mut progress_id = None;
-            let (id, route) = match cached {
-                Some(entry) => {
-                    plan.sender_stats.add(entry.sender, samples, newest);
-                    if entry.is_dropped() {
-                        plan.count_dropped(raw);
-                        return Ok(());
-                    }
-                    let sender = &self.known_senders[usize::from(entry.sender)];
-                    let server = sender.server;
-                    if sender.samples_rank(entry.rank) {
-                        progress_id = raw.labels(budget)?.ok().as_deref().map(progress::series_id);
-                    }
-                    let (partition, sender) = (u32::from(entry.partition), Some(entry.sender));
-                    (SeriesId::Known(entry.reference), Route { partition, server, sender })
+        let families = request.walk(self.fingerprints, |first, group, budget| {
+            let fingerprints = group.iter().map(|raw| raw.fingerprint);
+            let entries = self.references.get_group(fingerprints, self.generation);
+            for ((ordinal, raw), entry) in (first..).zip(group).zip(&entries) {
+                plan.received += raw.samples() as u64;
+                if raw.samples() == 0 && raw.exemplars.is_empty() && raw.metadata.is_none() {
+                    continue;
                 }
-                None => {
-                    let (mut server, mut sender) = (0, None);
-                    let labels = match raw.labels(budget)? {
-                        Ok(mut pairs) => {
-                            progress_id = Some(progress::series_id(&pairs));
-                            let replica_labels = &self.limits.ha_replica_labels;
-                            let mut identity =
-                                Identity::extract(self.tenant, &mut pairs, replica_labels);
-                            if self.is_internal {
-                                (identity.cluster, identity.prometheus) = Default::default();
-                            }
-                            let labels = validate::labels(&pairs, self.limits);
-                            let limit = self.limits.max_senders;
-                            server = identity.server();
-                            sender = match labels {
-                                Ok(_) => self.senders.register(&identity, limit, self.now_ms),
-                                Err(_) => self.senders.find(&identity),
-                            };
-                            labels
-                        }
-                        Err(fault) => Err((Reason::InvalidLabels, format!("series {fault}"))),
-                    };
-                    if let Some(sender) = sender {
-                        plan.sender_stats.add(sender, samples, newest);
-                    }
-                    let rules = &self.limits.write_relabel_configs;
-                    match labels.map(|labels| relabel(&labels, rules)) {
-                        Ok(Some(labels)) => {
-                            let partition = self.shards.of(&labels);
-                            (SeriesId::New(labels), Route { partition, server, sender })
-                        }
-                        Ok(None) => {
-                            if let Some(sender) = sender {
-                                let entry = Entry::dropped(sender, self.generation);
-                                self.references.insert(raw.fingerprint, entry);
-                            }
-                            plan.count_dropped(raw);
-                            return Ok(());
-                        }
-                        Err((reason, detail)) => {
-                            let time = first_time(raw);
-                            plan.refusals.add(reason, count, (Some(ordinal), time), || detail);
-                            plan.refusals.mark_exemplars(reason, count - samples);
-                            return Ok(());
-                        }
-                    }
+                // A concurrent request may have registered the sender of an entry.
+                let entry = entry.as_ref().filter(|entry| {
+                    raw.error.is_none() && usize::from(entry.sender) < self.known_senders.len()
+                });
+                let destination = match entry {
+                    Some(entry) => self.route_cached(&mut plan, raw, entry, budget)?,
+                    None => self.route_new(&mut plan, (ordinal, raw), budget)?,
+                };
+                if let Some(destination) = destination {
+                    plan.lookups[usize::from(entry.is_some())] += 1;
+                    self.series(&mut plan, (ordinal, raw), destination, budget)?;
                 }
-            };
-            plan.lookups[usize::from(cached.is_some())] += 1;
-            if let Some((sender, id)) = route.sender.zip(progress_id) {
-                let observed = progress::observe(id, raw, self.times.newest);
-                plan.sender_stats.progress.extend(observed.map(|observed| (sender, observed)));
             }
-            let rank = progress_id.map(progress::rank).or(cached.map(|entry| entry.rank));
-            self.series(&mut plan, (ordinal, rank.unwrap_or(0)), raw, (id, route), cached, budget)
+            self.references.insert(&std::mem::take(&mut plan.dropped_entries));
+            Ok(())
         })?;
         for (family, metadata) in families {
             let hash = Labels::from_pairs([("__name__", &family)]).map_or(0, |l| l.hash64());
@@ -201,53 +125,135 @@ impl Planner<'_> {
         Ok(plan)
     }
 
+    /// Returns the destination of a cached series, or `None` if relabeling drops the series.
+    #[inline]
+    fn route_cached(
+        &self,
+        plan: &mut Plan,
+        raw: &RawSeries<'_>,
+        entry: &Entry,
+        budget: &mut Budget,
+    ) -> Result<Option<Destination>, DecodeError> {
+        let newest = newest_time(raw, self.times.newest);
+        plan.sender_stats.add(entry.sender, raw.samples() as u64, newest);
+        if entry.is_dropped() {
+            plan.count_dropped(raw);
+            return Ok(None);
+        }
+        let Entry { reference, metadata, rank, partition, sender: number, .. } = *entry;
+        let sender = &self.known_senders[usize::from(number)];
+        if sender.samples_rank(rank)
+            && let Ok(pairs) = raw.labels(budget)?
+        {
+            self.record_progress(plan, number, progress::series_id(&pairs), raw);
+        }
+        let (partition, server) = (u32::from(partition), sender.server);
+        let route = Route { partition, server, sender: Some(number) };
+        Ok(Some(Destination { id: SeriesId::Known(reference), route, rank, metadata }))
+    }
+
+    /// Parses, validates and relabels a series that is not cached. Returns `None` if the series is
+    /// refused or dropped.
+    #[inline(never)]
+    fn route_new(
+        &self,
+        plan: &mut Plan,
+        (ordinal, raw): (u32, &RawSeries<'_>),
+        budget: &mut Budget,
+    ) -> Result<Option<Destination>, DecodeError> {
+        let mut pairs = match raw.labels(budget)? {
+            Ok(pairs) => pairs,
+            Err(fault) => {
+                plan.refuse((ordinal, raw), Reason::InvalidLabels, format!("series {fault}"));
+                return Ok(None);
+            }
+        };
+        let progress_id = progress::series_id(&pairs);
+        let mut identity =
+            Identity::extract(self.tenant, &mut pairs, &self.limits.ha_replica_labels);
+        if self.is_internal {
+            (identity.cluster, identity.prometheus) = Default::default();
+        }
+        let labels = validate::labels(&pairs, self.limits);
+        let sender = match labels {
+            Ok(_) => self.senders.register(&identity, self.limits.max_senders, self.now_ms),
+            Err(_) => self.senders.find(&identity),
+        };
+        if let Some(sender) = sender {
+            let newest = newest_time(raw, self.times.newest);
+            plan.sender_stats.add(sender, raw.samples() as u64, newest);
+        }
+        let labels = match labels {
+            Ok(labels) => relabel(&labels, &self.limits.write_relabel_configs),
+            Err((reason, detail)) => {
+                plan.refuse((ordinal, raw), reason, detail);
+                return Ok(None);
+            }
+        };
+        let Some(labels) = labels else {
+            let entry = sender.map(|sender| Entry::dropped(sender, self.generation));
+            plan.dropped_entries.extend(entry.map(|entry| (raw.fingerprint, entry)));
+            plan.count_dropped(raw);
+            return Ok(None);
+        };
+        if let Some(sender) = sender {
+            self.record_progress(plan, sender, progress_id, raw);
+        }
+        let route = Route { partition: self.shards.of(&labels), server: identity.server(), sender };
+        let (id, rank) = (SeriesId::New(labels), progress::rank(progress_id));
+        Ok(Some(Destination { id, route, rank, metadata: NO_METADATA }))
+    }
+
+    fn record_progress(&self, plan: &mut Plan, sender: u16, id: u64, raw: &RawSeries<'_>) {
+        let observed = progress::observe(id, raw, self.times.newest);
+        plan.sender_stats.progress.extend(observed.map(|observed| (sender, observed)));
+    }
+
+    /// Validates the samples, exemplars and metadata of a series, and adds them to a batch.
+    #[inline]
     fn series(
         &self,
         plan: &mut Plan,
-        (ordinal, rank): (u32, u8),
-        raw: &mut RawSeries<'_>,
-        (id, route): (SeriesId, Route),
-        cached: Option<Entry>,
+        (ordinal, raw): (u32, &mut RawSeries<'_>),
+        Destination { id, route, rank, metadata: sent_metadata }: Destination,
         budget: &mut Budget,
     ) -> Result<(), DecodeError> {
-        let cached_metadata = cached.map_or(NO_METADATA, |k| k.metadata);
         let mut metadata = NO_METADATA;
-        if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != cached_metadata) {
+        if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != sent_metadata) {
             metadata = metadata_tag(m.fingerprint);
+            let name = raw.metric_name();
             // The labels of a cached series are not reserved, but its name is copied here.
-            budget.reserve(raw.metric_name().len())?;
-            let family = family(&String::from_utf8_lossy(raw.metric_name()), m.kind).to_owned();
+            budget.reserve(name.len())?;
+            let family = family(&String::from_utf8_lossy(name), m.kind).to_owned();
             if plan.sent_metadata.insert((route.partition, family.clone(), m.fingerprint)) {
                 // Many families can refer to the same long symbol.
                 budget.charge(METADATA_BYTES + family.len() + m.help.len() + m.unit.len())?;
                 self.metadata(plan, route, &family, m.to_metadata());
             }
         }
-        let refusals = &mut plan.refusals;
-        let floats = std::mem::take(&mut raw.floats);
-        let floats = validate::floats(floats, &self.times, ordinal, refusals);
-        let histograms = &mut raw.histograms;
-        let histograms =
-            validate::histograms(histograms, &self.times, self.limits, ordinal, refusals);
-        let exemplars = validate::exemplars(&mut raw.exemplars, &self.times, ordinal, refusals);
-        let series = BatchSeries { id, floats, histograms, exemplars };
-        if series.is_empty() {
+        let (times, refusals) = (&self.times, &mut plan.refusals);
+        validate::floats(&mut raw.floats, times, ordinal, refusals);
+        let (mut histograms, mut exemplars) = (Samples::default(), Vec::new());
+        if !raw.histograms.is_empty() {
+            histograms =
+                validate::histograms(&mut raw.histograms, times, self.limits, ordinal, refusals);
+        }
+        if !raw.exemplars.is_empty() {
+            exemplars = validate::exemplars(&mut raw.exemplars, times, ordinal, refusals);
+        }
+        if raw.floats.is_empty() && histograms.is_empty() && exemplars.is_empty() {
             return Ok(());
         }
         budget.charge(SERIES_BYTES)?;
-        let origin = Origin { ordinal, fingerprint: raw.fingerprint, metadata, rank };
-        plan.pending(self.tenant, route).push(series, origin);
+        let (fingerprint, count) = (raw.fingerprint, exemplars.len() as u32);
+        let origin = Origin { ordinal, fingerprint, metadata, rank, exemplars: count };
+        plan.pending(self.tenant, route).push((id, origin), &raw.floats, &histograms, &exemplars);
         Ok(())
     }
 
     fn metadata(&self, plan: &mut Plan, route: Route, family: &str, metadata: Metadata) {
         match validate::metadata(family, metadata, self.limits) {
-            Ok(metadata) => {
-                let pending = plan.pending(self.tenant, route);
-                pending.bytes +=
-                    METADATA_BYTES + family.len() + metadata.help.len() + metadata.unit.len();
-                pending.batch.metadata.push((family.to_owned(), metadata));
-            }
+            Ok(metadata) => plan.pending(self.tenant, route).push_metadata(family, &metadata),
             Err(detail) => {
                 plan.refusals.add(Reason::InvalidMetadata, 1, (None, None), || detail);
             }
@@ -256,6 +262,14 @@ impl Planner<'_> {
 }
 
 impl Plan {
+    /// Refuses all samples and exemplars of a series.
+    fn refuse(&mut self, (ordinal, raw): (u32, &RawSeries<'_>), reason: Reason, detail: String) {
+        let exemplars = raw.exemplars.len() as u64;
+        let count = raw.samples() as u64 + exemplars;
+        self.refusals.add(reason, count, (Some(ordinal), first_time(raw)), || detail);
+        self.refusals.mark_exemplars(reason, exemplars);
+    }
+
     fn count_dropped(&mut self, raw: &RawSeries<'_>) {
         let [samples, histograms, exemplars] = &mut self.dropped;
         *samples += raw.floats.len() as u64;
@@ -267,35 +281,12 @@ impl Plan {
     fn pending(&mut self, tenant: &TenantId, route: Route) -> &mut Pending {
         let batches = self.batches.entry(route).or_default();
         if batches.last().is_none_or(|p| p.bytes >= BATCH_BYTES) {
-            let batch = WriteBatch::new(tenant.clone());
-            batches.push(Pending { batch, origins: Vec::new(), bytes: 0 });
+            // Most routes have one batch.
+            batches.reserve_exact(1);
+            batches.push(Pending::new(tenant.clone()));
         }
         let last = batches.len() - 1;
         &mut batches[last]
-    }
-}
-
-impl Pending {
-    /// Returns the labels of the series that are sent without a reference.
-    pub(crate) fn new_series(&self) -> impl Iterator<Item = &Labels> {
-        self.batch.series.iter().filter_map(|series| match &series.id {
-            SeriesId::New(labels) => Some(labels),
-            SeriesId::Known(_) => None,
-        })
-    }
-
-    fn push(&mut self, series: BatchSeries, origin: Origin) {
-        let labels = match &series.id {
-            SeriesId::New(labels) => labels.as_bytes().len(),
-            SeriesId::Known(_) => 0,
-        };
-        let exemplars: usize =
-            series.exemplars.iter().map(|e| e.labels.as_bytes().len() + size_of_val(e)).sum();
-        let histograms: usize = series.histograms.iter().map(|s| s.value.memory() + 24).sum();
-        let samples = size_of_val(&series.floats[..]) + histograms;
-        self.bytes += size_of::<BatchSeries>() + labels + samples + exemplars;
-        self.batch.series.push(series);
-        self.origins.push(origin);
     }
 }
 

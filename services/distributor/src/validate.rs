@@ -124,12 +124,13 @@ pub(crate) fn labels(pairs: &[(&str, &str)], limits: &Limits) -> Result<Labels, 
 }
 
 /// Drops float samples whose timestamps are out of bounds.
+#[inline]
 pub(crate) fn floats(
-    mut samples: Samples<f64>,
+    samples: &mut Samples<f64>,
     times: &TimeBounds,
     ordinal: u32,
     refusals: &mut Refusals,
-) -> Samples<f64> {
+) {
     if samples.iter().any(|s| times.refusal_reason(s.time).is_some()) {
         samples.retain(|s| {
             let refused = times.refusal_reason(s.time);
@@ -139,7 +140,6 @@ pub(crate) fn floats(
             refused.is_none()
         });
     }
-    samples
 }
 
 /// Drops histograms that are invalid, have too many buckets or have out-of-bounds timestamps.

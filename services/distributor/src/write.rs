@@ -148,27 +148,29 @@ impl Distributor {
         producer: Option<Producer>,
         deadline: Instant,
     ) -> Result<WriteResult, WriteError> {
-        let limits = self.limits.borrow().tenant(tenant).clone();
+        let overrides = Arc::clone(&self.limits.borrow());
+        let limits = overrides.tenant(tenant);
         let fingerprints = self.fingerprints.tenant(tenant);
         let count = self.partitions.count();
         let spread = self.partitions.spread(tenant);
-        let shards = Shards::new(tenant, count, &limits, spread);
+        let shards = Shards::new(tenant, count, limits, spread);
         let is_internal = producer.is_some();
         let senders = if is_internal { &self.internal_senders } else { &self.senders }.of(tenant);
         // Cached entries hold sender IDs, which are valid for one epoch.
         let generation = limits.generation(count, shards.len()).wrapping_add(senders.epoch);
+        let now_ms = self.clock.now_ms();
         let planner = Planner {
             tenant,
-            limits: &limits,
+            limits,
             generation,
             shards: &shards,
             references: &self.references,
             senders: &senders,
             known_senders: senders.all(),
             is_internal,
-            now_ms: self.clock.now_ms(),
+            now_ms,
             fingerprints: &fingerprints,
-            times: TimeBounds::new(self.clock.now_ms(), &limits),
+            times: TimeBounds::new(now_ms, limits),
         };
         let plan =
             decode_message(tenant.as_str(), request.size(), move || planner.plan(request)).await?;
@@ -191,7 +193,7 @@ impl Distributor {
             }
             Some(Producer::Pushgateway) | None => (&self.rates, 0),
         };
-        self.check_rate(rates, tenant, &limits, received).inspect_err(|error| {
+        self.check_rate(rates, tenant, limits, received).inspect_err(|error| {
             self.tenants.usage.record_write(tenant, 0, [("rate_limited", received)]);
             if producer.is_none() {
                 senders.record_rate_limited(
@@ -207,7 +209,7 @@ impl Distributor {
             references: &self.references,
             senders: &senders,
             tenant,
-            limits: &limits,
+            limits,
             metrics: &self.metrics,
             request,
             fingerprints: &fingerprints,

@@ -49,15 +49,18 @@ impl Writer for Cluster {
 
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
         let mut result = WriteResult::default();
-        let walked = request.walk(&Fingerprints::new([0; 16]).tenant(&tenant), |_, raw, budget| {
-            let labels = Labels::from_pairs(raw.labels(budget)?.unwrap()).unwrap();
-            if labels.metric_name() == "refused" {
-                result.refused.samples += 1;
-                return Ok(());
+        let fingerprints = Fingerprints::new([0; 16]).tenant(&tenant);
+        let walked = request.walk(&fingerprints, |_, group, budget| {
+            for raw in group {
+                let labels = Labels::from_pairs(raw.labels(budget)?.unwrap()).unwrap();
+                if labels.metric_name() == "refused" {
+                    result.refused.samples += 1;
+                    continue;
+                }
+                let mut samples = self.samples.lock();
+                let series = samples.entry((tenant.clone(), labels)).or_default();
+                series.extend(raw.floats.iter().map(|sample| (sample.time, sample.value)));
             }
-            let mut samples = self.samples.lock();
-            let series = samples.entry((tenant.clone(), labels)).or_default();
-            series.extend(raw.floats.iter().map(|sample| (sample.time, sample.value)));
             Ok(())
         });
         walked.unwrap();

@@ -60,23 +60,26 @@ fn format_series(request: &v2::Request) -> Vec<String> {
     let raw = RawRequest::new(Protocol::V2, message, 1 << 20);
     let fingerprints = Fingerprints::new([1; 16]).tenant(&TenantId::anonymous());
     let mut lines = Vec::new();
-    raw.walk(&fingerprints, |_, series, budget| {
-        let mut pairs = series.labels(budget)?.unwrap();
-        pairs.sort_unstable();
-        let name = series.metric_name();
-        let labels = pairs.iter().filter(|(name, _)| *name != "__name__");
-        let labels: Vec<String> = labels.map(|(name, value)| format!("{name}={value:?}")).collect();
-        let mut text = format!("{}{{{}}}", String::from_utf8_lossy(name), labels.join(","));
-        for sample in series.floats.iter() {
-            text += &format!(" {}", sample.value);
+    raw.walk(&fingerprints, |_, group, budget| {
+        for series in group {
+            let mut pairs = series.labels(budget)?.unwrap();
+            pairs.sort_unstable();
+            let name = series.metric_name();
+            let labels = pairs.iter().filter(|(name, _)| *name != "__name__");
+            let labels: Vec<String> =
+                labels.map(|(name, value)| format!("{name}={value:?}")).collect();
+            let mut text = format!("{}{{{}}}", String::from_utf8_lossy(name), labels.join(","));
+            for sample in series.floats.iter() {
+                text += &format!(" {}", sample.value);
+            }
+            for histogram in &series.histograms {
+                text += &format!(" {}", format_histogram(histogram.value.as_ref().unwrap()));
+            }
+            for exemplar in &series.exemplars {
+                text += &format!(" # {:?} {}", exemplar.labels.as_ref().unwrap(), exemplar.value);
+            }
+            lines.push(text);
         }
-        for histogram in &series.histograms {
-            text += &format!(" {}", format_histogram(histogram.value.as_ref().unwrap()));
-        }
-        for exemplar in &series.exemplars {
-            text += &format!(" # {:?} {}", exemplar.labels.as_ref().unwrap(), exemplar.value);
-        }
-        lines.push(text);
         Ok(())
     })
     .unwrap();

@@ -64,6 +64,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the next field, or `None` at the end of the message.
+    #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<Field<'a>>, DecodeError> {
         if self.reader.is_empty() {
             return Ok(None);
@@ -94,6 +95,7 @@ impl<'a> Fields<'a> {
         Ok(Some(Field { number, value, at, message: self.message }))
     }
 
+    #[cold]
     fn read_error(&self, e: VarintError) -> DecodeError {
         let reason = match e {
             VarintError::Truncated => "truncated field",
@@ -197,6 +199,7 @@ impl<'a> Field<'a> {
         }
     }
 
+    #[cold]
     fn wrong_type(&self) -> DecodeError {
         let reason = "field has the wrong wire type";
         DecodeError::Malformed { message: self.message, at: self.at, reason }

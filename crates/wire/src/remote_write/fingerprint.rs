@@ -1,8 +1,9 @@
 //! Series fingerprints, which identify a series without parsing its labels.
 //!
-//! A fingerprint is the 128-bit SipHash-1-3 of the tenant and the label bytes under a secret key.
-//! The key and the hash width prevent a sender from constructing a collision, which would let it
-//! write to another sender's series.
+//! A fingerprint is the 128-bit SipHash-1-3 of the label bytes. Its key is the SipHash of the tenant,
+//! the label overrides and the protocol under the process's secret key. The key and the hash width
+//! prevent a sender from constructing a collision, which would let it write to another sender's
+//! series.
 //!
 //! The fingerprint depends on the encoding. Each protocol version and label order gives a series a
 //! different fingerprint, and all of them resolve to the same series reference.
@@ -20,10 +21,22 @@ pub struct Fingerprints {
 
 /// A fingerprint generator for the series of one tenant.
 #[derive(Clone)]
-pub struct TenantFingerprints {
-    plain: SipHasher13,
-    tenant: SipHasher13,
+pub struct TenantFingerprints(SipHasher13);
+
+/// The kind of input that a key hashes. Each kind has its own key.
+#[derive(Clone, Copy)]
+pub(super) enum HashInput {
+    /// The label fields of a remote write 1.0 series.
+    LabelFields = 1,
+    /// The concatenated symbol hashes of a remote write 2.0 series.
+    SymbolHashes = 2,
+    /// A symbol of a remote write 2.0 request.
+    Symbol = 3,
 }
+
+/// A secret SipHash key.
+#[derive(Clone, Copy)]
+pub(super) struct HashKey(u64, u64);
 
 impl Fingerprints {
     /// Creates a generator. The key must not be known to senders.
@@ -33,50 +46,40 @@ impl Fingerprints {
 
     /// Returns the generator for one tenant.
     pub fn tenant(&self, tenant: &TenantId) -> TenantFingerprints {
-        let plain = SipHasher13::new_with_key(&self.key);
-        let mut hasher = plain;
-        hasher.write(&(tenant.as_str().len() as u64).to_le_bytes());
-        hasher.write(tenant.as_str().as_bytes());
-        TenantFingerprints { plain, tenant: hasher }
+        let mut fingerprints = TenantFingerprints(SipHasher13::new_with_key(&self.key));
+        fingerprints.add(tenant.as_str());
+        fingerprints
     }
 }
 
 impl TenantFingerprints {
+    fn add(&mut self, text: &str) {
+        self.0.write(&(text.len() as u64).to_le_bytes());
+        self.0.write(text.as_bytes());
+    }
+
     /// Returns a generator for series whose labels are overridden with `labels`.
     pub(super) fn with_overrides(&self, labels: &[(String, String)]) -> Self {
-        let Self { plain, mut tenant } = self.clone();
-        for text in labels.iter().flat_map(|(name, value)| [name, value]) {
-            tenant.write(&(text.len() as u64).to_le_bytes());
-            tenant.write(text.as_bytes());
+        let mut fingerprints = self.clone();
+        for (name, value) in labels {
+            fingerprints.add(name);
+            fingerprints.add(value);
         }
-        Self { plain, tenant }
+        fingerprints
     }
 
-    /// Returns the fingerprint of a remote write 1.0 series. Each element of `runs` holds the
-    /// encoded bytes of adjacent label fields.
-    pub(super) fn runs(&self, runs: &[&[u8]]) -> u128 {
-        let mut hasher = self.tenant;
-        hasher.write(&[1]);
-        for run in runs {
-            hasher.write(run);
-        }
-        hasher.finish128().as_u128()
+    /// Derives the key for one kind of input.
+    pub(super) fn key(&self, input: HashInput) -> HashKey {
+        let mut hasher = self.0;
+        hasher.write(&[input as u8]);
+        let hash = hasher.finish128();
+        HashKey(hash.h1, hash.h2)
     }
+}
 
-    /// Returns the hash of one symbol of a remote write 2.0 request.
-    pub(super) fn symbol(&self, symbol: &[u8]) -> [u8; 16] {
-        let mut hasher = self.plain;
-        hasher.write(symbol);
-        hasher.finish128().as_bytes()
-    }
-
-    /// Returns the fingerprint of a remote write 2.0 series from the hashes of its symbols.
-    pub(super) fn symbols<'a>(&self, hashes: impl Iterator<Item = &'a [u8; 16]>) -> u128 {
-        let mut hasher = self.tenant;
-        hasher.write(&[2]);
-        for hash in hashes {
-            hasher.write(hash);
-        }
-        hasher.finish128().as_u128()
+impl HashKey {
+    #[inline]
+    pub(super) fn hasher(self) -> SipHasher13 {
+        SipHasher13::new_with_keys(self.0, self.1)
     }
 }

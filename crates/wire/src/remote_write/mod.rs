@@ -1,7 +1,7 @@
 //! Zero-copy decoding of remote write 1.0 and 2.0 requests.
 //!
-//! First [`decompress`] the body, then iterate over a [`RawRequest`]. It yields one [`RawSeries`]
-//! at a time, filled by the [`v1`] or [`v2`] reader.
+//! First [`decompress`] the body, then iterate over a [`RawRequest`]. It yields groups of
+//! [`RawSeries`], filled by the [`v1`] or [`v2`] reader.
 //!
 //! Labels are only hashed ([`Fingerprints`]) unless the caller requests them, because most series
 //! can be looked up by fingerprint. Decoded data is charged to a [`Budget`], so a small body cannot
@@ -22,7 +22,7 @@ pub mod v2;
 pub use budget::Budget;
 pub(crate) use fields::Fields;
 pub use fingerprint::{Fingerprints, TenantFingerprints};
-pub use request::{Families, Pairs, Protocol, RawRequest};
+pub use request::{Families, GROUP_SERIES, Pairs, Protocol, RawRequest};
 pub use series::{RawExemplar, RawHistogram, RawMetadata, RawSeries, SeriesError};
 pub use snappy::{decompress, decompressed_len};
 

@@ -19,6 +19,9 @@ const MAX_DECODED_RATIO: usize = 4;
 const MIN_BUDGET_BASE: usize = 32 << 20;
 /// The maximum number of bytes that decoding charges in advance.
 const MAX_CHARGE_STEP: usize = 256 << 10;
+/// The maximum number of series that [`RawRequest::walk`] yields at once. The cache misses of a
+/// group's lookups can overlap, and the group still fits in the fastest CPU cache.
+pub const GROUP_SERIES: usize = 32;
 
 /// The remote write protocol version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,8 +86,9 @@ impl RawRequest {
         self.protocol
     }
 
-    /// Calls `visit` with each series and its position in the request. Returns the request-level
-    /// metadata, which exists only in remote write 1.0.
+    /// Decodes and hashes up to [`GROUP_SERIES`] series at a time. Calls `visit` with each group and
+    /// the position of its first series in the request. Returns the request-level metadata, which
+    /// exists only in remote write 1.0.
     ///
     /// # Errors
     /// Fails if the message is malformed, the decoding budget is exceeded, a charge fails or
@@ -92,7 +96,7 @@ impl RawRequest {
     pub fn walk<'a>(
         &'a self,
         fingerprints: &TenantFingerprints,
-        visit: impl FnMut(u32, &mut RawSeries<'a>, &mut Budget) -> Result<(), DecodeError>,
+        visit: impl FnMut(u32, &mut [RawSeries<'a>], &mut Budget) -> Result<(), DecodeError>,
     ) -> Result<Families, DecodeError> {
         self.walk_within(self.memory.clone(), fingerprints, visit)
     }
@@ -101,31 +105,46 @@ impl RawRequest {
         &'a self,
         memory: RequestMemory,
         fingerprints: &TenantFingerprints,
-        mut visit: impl FnMut(u32, &mut RawSeries<'a>, &mut Budget) -> Result<(), DecodeError>,
+        visit: impl FnMut(u32, &mut [RawSeries<'a>], &mut Budget) -> Result<(), DecodeError>,
     ) -> Result<Families, DecodeError> {
         let length = self.message.len().max(self.limit.min(MIN_BUDGET_BASE));
         let step = (self.message.len() / 2).min(MAX_CHARGE_STEP);
         let mut budget = Budget::charging(length.saturating_mul(MAX_DECODED_RATIO), memory, step);
-        let mut raw = RawSeries { overrides: &self.labels, ..RawSeries::default() };
         let fingerprints = fingerprints.with_overrides(&self.labels);
-        let mut position = 0;
         match self.protocol {
             Protocol::V1 => {
                 let mut reader = v1::Reader::new(&self.message, fingerprints);
-                while reader.next(&mut raw, &mut budget)? {
-                    visit(position, &mut raw, &mut budget)?;
-                    position += 1;
-                }
+                self.visit_groups(&mut budget, |raw, budget| reader.next(raw, budget), visit)?;
                 Ok(reader.take_metadata())
             }
             Protocol::V2 => {
                 let mut reader = v2::Reader::new(&self.message, fingerprints, &mut budget)?;
-                while reader.next(&mut raw, &mut budget)? {
-                    visit(position, &mut raw, &mut budget)?;
-                    position += 1;
-                }
+                self.visit_groups(&mut budget, |raw, budget| reader.next(raw, budget), visit)?;
                 Ok(Vec::new())
             }
+        }
+    }
+
+    /// Calls `visit` with groups of the series that `next` reads.
+    fn visit_groups<'a>(
+        &'a self,
+        budget: &mut Budget,
+        mut next: impl FnMut(&mut RawSeries<'a>, &mut Budget) -> Result<bool, DecodeError>,
+        mut visit: impl FnMut(u32, &mut [RawSeries<'a>], &mut Budget) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let mut group: Vec<_> =
+            (0..GROUP_SERIES).map(|_| RawSeries::with_overrides(&self.labels)).collect();
+        let mut first = 0;
+        loop {
+            let mut len = 0;
+            while len < GROUP_SERIES && next(&mut group[len], budget)? {
+                len += 1;
+            }
+            visit(first, &mut group[..len], budget)?;
+            if len < GROUP_SERIES {
+                return Ok(());
+            }
+            first += len as u32;
         }
     }
 
@@ -144,13 +163,15 @@ impl RawRequest {
             return Ok(by_position);
         }
         // The first walk has charged the samples, so only the labels are new.
-        self.walk_within(RequestMemory::default(), fingerprints, |position, raw, budget| {
-            if positions.contains(&position)
-                && let Ok(pairs) = raw.labels(budget)?
-            {
-                let text: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
-                self.memory.charge(text + size_of_val(&pairs[..]))?;
-                by_position.insert(position, pairs);
+        self.walk_within(RequestMemory::default(), fingerprints, |first, group, budget| {
+            for (position, raw) in (first..).zip(group) {
+                if positions.contains(&position)
+                    && let Ok(pairs) = raw.labels(budget)?
+                {
+                    let text: usize = pairs.iter().map(|(n, value)| n.len() + value.len()).sum();
+                    self.memory.charge(text + size_of_val(&pairs[..]))?;
+                    by_position.insert(position, pairs);
+                }
             }
             Ok(())
         })?;

@@ -1,5 +1,7 @@
 //! A single series of a remote write request, and the errors that affect only that series.
 
+use std::rc::Rc;
+
 use varve_model::{
     Histogram, HistogramError, Labels, LabelsError, METRIC_NAME, Metadata, MetricType,
 };
@@ -7,7 +9,7 @@ use varve_model::{
 use crate::batch::Samples;
 
 use super::fields::Fields;
-use super::{Budget, DecodeError};
+use super::{Budget, DecodeError, Pairs};
 
 /// An error that invalidates one series or exemplar, but not the whole request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,13 +54,16 @@ pub struct RawSeries<'a> {
     pub exemplars: Vec<RawExemplar>,
     /// The metadata of the metric family (2.0 only).
     pub metadata: Option<RawMetadata<'a>>,
-    /// Runs of adjacent encoded label fields (1.0 only).
-    pub(super) runs: Vec<&'a [u8]>,
-    /// Label names and values (2.0 only).
-    pub(super) pairs: Vec<(&'a [u8], &'a [u8])>,
+    /// The encoded series, from which the labels are parsed on demand.
+    message: &'a [u8],
+    /// The symbol table of the request (2.0 only).
+    symbols: Option<SymbolTable<'a>>,
     /// Labels that are set on the series, replacing any with the same names.
-    pub(super) overrides: &'a [(String, String)],
+    overrides: &'a [(String, String)],
 }
+
+/// The strings of a remote write 2.0 request, by reference.
+pub(super) type SymbolTable<'a> = Rc<Vec<&'a [u8]>>;
 
 /// One histogram sample of a series.
 #[derive(Clone, Debug, PartialEq)]
@@ -104,18 +109,26 @@ impl RawMetadata<'_> {
 }
 
 impl<'a> RawSeries<'a> {
-    pub(super) fn clear(&mut self) {
+    /// Creates an empty series whose labels are overridden with `overrides`.
+    pub(super) fn with_overrides(overrides: &'a [(String, String)]) -> Self {
+        Self { overrides, ..Self::default() }
+    }
+
+    /// Starts the series that `message` encodes.
+    #[inline]
+    pub(super) fn reset(&mut self, message: &'a [u8], symbols: Option<SymbolTable<'a>>) {
         self.fingerprint = 0;
         self.error = None;
-        self.floats = Samples::default();
+        self.floats.clear();
         self.histograms.clear();
         self.exemplars.clear();
         self.metadata = None;
-        self.runs.clear();
-        self.pairs.clear();
+        self.message = message;
+        self.symbols = symbols;
     }
 
     /// Returns the total number of float and histogram samples.
+    #[inline]
     pub fn samples(&self) -> usize {
         self.floats.len() + self.histograms.len()
     }
@@ -126,24 +139,22 @@ impl<'a> RawSeries<'a> {
     /// # Errors
     /// The outer error means that the budget is exhausted. The inner error means that this series
     /// has invalid labels.
-    #[allow(clippy::type_complexity)]
     pub fn labels(
         &self,
         budget: &mut Budget,
-    ) -> Result<Result<Vec<(&'a str, &'a str)>, SeriesError>, DecodeError> {
+    ) -> Result<Result<Pairs<'a>, SeriesError>, DecodeError> {
         if let Some(error) = &self.error {
             return Ok(Err(error.clone()));
         }
         let mut pairs = Vec::new();
-        for run in &self.runs {
-            budget.reserve(run.len())?;
-            if let Err(error) = read_runs(run, &mut pairs, budget)? {
-                return Ok(Err(error));
-            }
-        }
-        for pair in &self.pairs {
-            budget.reserve(2 * size_of::<u16>() + pair.0.len() + pair.1.len())?;
-            pairs.push(*pair);
+        if let Some(symbols) = &self.symbols {
+            visit_symbol_pairs(self.message, symbols, |name, value| {
+                budget.reserve(2 * size_of::<u16>() + name.len() + value.len())?;
+                pairs.push((name, value));
+                Ok(())
+            })?;
+        } else if let Err(error) = read_label_fields(self.message, &mut pairs, budget)? {
+            return Ok(Err(error));
         }
         Ok(pairs.into_iter().map(text).collect::<Result<Vec<_>, _>>().map(|mut pairs| {
             pairs.retain(|(name, _)| self.overrides.iter().all(|(other, _)| other != name));
@@ -158,31 +169,57 @@ impl<'a> RawSeries<'a> {
     /// The result is always empty for a remote write 1.0 series. Use [`RawSeries::labels`] for such
     /// a series.
     pub fn metric_name(&self) -> &'a [u8] {
-        let pair = self.pairs.iter().find(|(n, _)| *n == METRIC_NAME.as_bytes());
-        pair.map_or(&[], |(_, v)| v)
+        let Some(symbols) = &self.symbols else { return &[] };
+        let mut metric = None;
+        // This cannot fail, because the reader has parsed the same fields.
+        let _ = visit_symbol_pairs(self.message, symbols, |name, value| {
+            metric = metric.or((name == METRIC_NAME.as_bytes()).then_some(value));
+            Ok(())
+        });
+        metric.unwrap_or_default()
     }
 }
 
-/// Parses a run of remote write 1.0 label fields.
-fn read_runs<'a>(
-    run: &'a [u8],
+/// Calls `visit` with each label name and value of a remote write 2.0 series. An invalid reference
+/// yields an empty string.
+fn visit_symbol_pairs<'a>(
+    series: &[u8],
+    symbols: &[&'a [u8]],
+    mut visit: impl FnMut(&'a [u8], &'a [u8]) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
+    let (mut fields, mut name) = (Fields::new(series, 0, "time series"), None);
+    while let Some(field) = fields.next()? {
+        if field.number == 1 {
+            field.varints(|reference| {
+                let symbol = symbols.get(reference as u32 as usize).copied().unwrap_or_default();
+                match name.take() {
+                    Some(name) => visit(name, symbol)?,
+                    None => name = Some(symbol),
+                }
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Parses the label fields of a remote write 1.0 series.
+fn read_label_fields<'a>(
+    series: &'a [u8],
     pairs: &mut Vec<(&'a [u8], &'a [u8])>,
     budget: &mut Budget,
 ) -> Result<Result<(), SeriesError>, DecodeError> {
-    let mut fields = Fields::new(run, 0, "label");
-    loop {
-        match fields.next() {
-            Ok(None) => return Ok(Ok(())),
-            Ok(Some(field)) => {
-                budget.reserve(size_of::<(&[u8], &[u8])>())?;
-                let Ok(pair) = field.bytes().and_then(|(b, base)| read_label(b, base)) else {
-                    return Ok(Err(SeriesError::MalformedLabel));
-                };
-                pairs.push(pair);
-            }
-            Err(_) => return Ok(Err(SeriesError::MalformedLabel)),
+    let mut fields = Fields::new(series, 0, "time series");
+    while let Some(field) = fields.next()? {
+        if field.number == 1 {
+            budget.reserve(fields.position() - field.at + size_of::<(&[u8], &[u8])>())?;
+            let Ok(pair) = field.bytes().and_then(|(bytes, base)| read_label(bytes, base)) else {
+                return Ok(Err(SeriesError::MalformedLabel));
+            };
+            pairs.push(pair);
         }
     }
+    Ok(Ok(()))
 }
 
 /// Parses a 1.0 label message into name and value.

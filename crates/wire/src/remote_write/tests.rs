@@ -406,10 +406,12 @@ fn label_overrides_replace_sent_labels() {
         let request = RawRequest::new(protocol, message, LIMIT);
         let decoded = |request: &RawRequest| {
             let (mut decoded, mut hashes) = (Vec::new(), Vec::new());
-            let walked = request.walk(&fingerprints(), |_, raw, budget| {
-                let labels = raw.labels(budget)?.unwrap();
-                decoded.push(Labels::from_pairs(labels).unwrap());
-                hashes.push(raw.fingerprint);
+            let walked = request.walk(&fingerprints(), |_, group, budget| {
+                for raw in group {
+                    let labels = raw.labels(budget)?.unwrap();
+                    decoded.push(Labels::from_pairs(labels).unwrap());
+                    hashes.push(raw.fingerprint);
+                }
                 Ok(())
             });
             walked.unwrap();
@@ -424,5 +426,34 @@ fn label_overrides_replace_sent_labels() {
             hashes.iter().all(|hash| !plain.contains(hash)),
             "label overrides must change the fingerprint"
         );
+    }
+}
+
+#[test]
+fn walk_yields_every_series_once_at_its_position() {
+    for count in [0, 1, GROUP_SERIES, GROUP_SERIES + 1, 3 * GROUP_SERIES - 1] {
+        let name = |number: u32| format!("metric_{number}");
+        let series = |number: u32| {
+            let labels = Labels::from_pairs([("__name__", name(number).as_str())]).unwrap();
+            let mut series = Series { labels, ..Series::default() };
+            (0..number % 3).for_each(|time| series.floats.push(time.into(), 1.0, 0));
+            (series, Vec::new(), None)
+        };
+        let sent: TestInput = (0..count as u32).map(series).collect();
+        for (protocol, message) in [(Protocol::V1, body_v1(&sent)), (Protocol::V2, body_v2(&sent))]
+        {
+            let (request, mut positions) = (RawRequest::new(protocol, message, LIMIT), Vec::new());
+            let walked = request.walk(&fingerprints(), |first, group, budget| {
+                for (position, raw) in (first..).zip(group) {
+                    let labels = raw.labels(budget)?.unwrap();
+                    assert_eq!(labels, [("__name__", name(position).as_str())]);
+                    assert_eq!(raw.samples(), position as usize % 3);
+                    positions.push(position);
+                }
+                Ok(())
+            });
+            walked.unwrap();
+            assert_eq!(positions, Vec::from_iter(0..count as u32));
+        }
     }
 }

@@ -1,11 +1,14 @@
 //! The remote write 1.0 decoder (`prometheus.WriteRequest`).
 //!
-//! Each series contains its labels. Adjacent label fields are hashed as one byte run and parsed
-//! only on demand. Metadata is sent separately from the series.
+//! Each series contains its labels. The label fields are hashed as one byte string and parsed only
+//! on demand. Metadata is sent separately from the series.
+
+use std::hash::Hasher;
 
 use varve_model::{Metadata, MetricType};
 
 use super::fields::Fields;
+use super::fingerprint::{HashInput, HashKey};
 use super::series::{exemplar_labels, read_label};
 use super::{Budget, DecodeError, RawExemplar, RawSeries, TenantFingerprints, histogram};
 
@@ -13,7 +16,7 @@ use super::{Budget, DecodeError, RawExemplar, RawSeries, TenantFingerprints, his
 pub struct Reader<'a> {
     body: &'a [u8],
     fields: Fields<'a>,
-    fingerprints: TenantFingerprints,
+    key: HashKey,
     metadata: Vec<(String, Metadata)>,
 }
 
@@ -21,7 +24,7 @@ impl<'a> Reader<'a> {
     /// Creates a reader for a decompressed body.
     pub fn new(body: &'a [u8], fingerprints: TenantFingerprints) -> Self {
         let fields = Fields::new(body, 0, "write request");
-        Self { body, fields, fingerprints, metadata: Vec::new() }
+        Self { body, fields, key: fingerprints.key(HashInput::LabelFields), metadata: Vec::new() }
     }
 
     /// Reads the next series into `out`. Returns `false` at the end of the request.
@@ -63,22 +66,19 @@ impl<'a> Reader<'a> {
         out: &mut RawSeries<'a>,
         budget: &mut Budget,
     ) -> Result<(), DecodeError> {
-        out.clear();
+        out.reset(bytes, None);
         let mut fields = Fields::new(bytes, base, "time series");
-        // `run` is the byte range of the current run of label fields. Usually all labels come first
-        // and form a single run.
+        let mut hasher = self.key.hasher();
+        // Usually all labels are short and come first, so they are hashed in a single call.
         fields.skip_short(1);
-        let mut run = base..fields.position();
+        let mut unhashed = &self.body[base..fields.position()];
         while let Some(field) = fields.next()? {
             match field.number {
                 1 => {
                     field.bytes()?;
-                    if run.end != field.at && !run.is_empty() {
-                        budget.reserve(size_of::<&[u8]>())?;
-                        out.runs.push(&self.body[run.clone()]);
-                    }
-                    let begin = if run.end == field.at { run.start } else { field.at };
-                    run = begin..fields.position();
+                    fields.skip_short(1);
+                    hasher.write(unhashed);
+                    unhashed = &self.body[field.at..fields.position()];
                 }
                 2 => {
                     let (bytes, base) = field.bytes()?;
@@ -99,10 +99,7 @@ impl<'a> Reader<'a> {
                 _ => {}
             }
         }
-        if !run.is_empty() {
-            out.runs.push(&self.body[run]);
-        }
-        out.fingerprint = self.fingerprints.runs(&out.runs);
+        out.fingerprint = hasher.hash(unhashed).as_u128();
         Ok(())
     }
 }

@@ -3,27 +3,32 @@
 //! Each string appears once in the request's symbol table and is hashed once. A series fingerprint
 //! combines the hashes of its symbols. Samples and histograms have their own start timestamps.
 
+use std::rc::Rc;
+
 use varve_model::MetricType;
 
 use super::fields::Fields;
-use super::series::{SeriesError, exemplar_labels};
+use super::fingerprint::{HashInput, HashKey};
+use super::series::{SeriesError, SymbolTable, exemplar_labels};
 use super::{Budget, DecodeError, RawExemplar, RawMetadata, RawSeries};
 use super::{TenantFingerprints, histogram};
 
-/// The memory for one label reference: the reference, the resolved bytes and the validated string.
-const BYTES_PER_REFERENCE: usize = size_of::<u32>() + size_of::<&[u8]>() + size_of::<&str>();
+/// The memory for one label reference: the symbol's hash, the resolved bytes and the validated
+/// string.
+const BYTES_PER_REFERENCE: usize = size_of::<[u8; 16]>() + size_of::<&[u8]>() + size_of::<&str>();
 
 /// A reader for the series of a remote write 2.0 request.
 pub struct Reader<'a> {
     fields: Fields<'a>,
     symbols: Symbols<'a>,
-    fingerprints: TenantFingerprints,
-    references: Vec<u32>,
+    key: HashKey,
+    /// The symbol hashes of the current series.
+    label_hashes: Vec<[u8; 16]>,
 }
 
 /// The symbol table of a request, with the hash of each symbol.
 struct Symbols<'a> {
-    strings: Vec<&'a [u8]>,
+    strings: SymbolTable<'a>,
     hashes: Vec<[u8; 16]>,
 }
 
@@ -37,19 +42,22 @@ impl<'a> Reader<'a> {
         fingerprints: TenantFingerprints,
         budget: &mut Budget,
     ) -> Result<Self, DecodeError> {
-        let mut symbols = Symbols { strings: Vec::new(), hashes: Vec::new() };
+        let (mut strings, mut hashes) = (Vec::new(), Vec::new());
+        let symbol_key = fingerprints.key(HashInput::Symbol);
         // Symbols need a separate pass, because they may come after the series.
         let mut fields = Fields::new(body, 0, "write request");
         while let Some(field) = fields.next()? {
             if field.number == 4 {
                 let (bytes, _) = field.bytes()?;
                 budget.reserve(size_of::<&[u8]>() + size_of::<[u8; 16]>())?;
-                symbols.strings.push(bytes);
-                symbols.hashes.push(fingerprints.symbol(bytes));
+                strings.push(bytes);
+                hashes.push(symbol_key.hasher().hash(bytes).as_bytes());
             }
         }
         let fields = Fields::new(body, 0, "write request");
-        Ok(Self { fields, symbols, fingerprints, references: Vec::new() })
+        let symbols = Symbols { strings: Rc::new(strings), hashes };
+        let key = fingerprints.key(HashInput::SymbolHashes);
+        Ok(Self { fields, symbols, key, label_hashes: Vec::new() })
     }
 
     /// Reads the next series into `out`. Returns `false` at the end of the request.
@@ -78,17 +86,23 @@ impl<'a> Reader<'a> {
         out: &mut RawSeries<'a>,
         budget: &mut Budget,
     ) -> Result<(), DecodeError> {
-        out.clear();
-        self.references.clear();
+        out.reset(bytes, Some(Rc::clone(&self.symbols.strings)));
+        self.label_hashes.clear();
+        let mut missing = None;
         let mut fields = Fields::new(bytes, base, "time series");
         while let Some(field) = fields.next()? {
             match field.number {
                 1 => field.varints(|v| {
-                    // The buffers for labels are reused, so only their growth is charged.
-                    if self.references.len() == self.references.capacity() {
-                        budget.charge(self.references.len() * BYTES_PER_REFERENCE)?;
+                    let (reference, hashes) = (v as u32, &mut self.label_hashes);
+                    // The labels of one series exist at a time, so only the largest are charged.
+                    if hashes.len() == hashes.capacity() {
+                        budget.charge(hashes.len() * BYTES_PER_REFERENCE)?;
                     }
-                    self.references.push(v as u32);
+                    let hash = self.symbols.hashes.get(reference as usize);
+                    hashes.push(*hash.unwrap_or_else(|| {
+                        missing.get_or_insert(reference);
+                        &[0; 16]
+                    }));
                     Ok(())
                 })?,
                 2 => {
@@ -112,13 +126,13 @@ impl<'a> Reader<'a> {
                 _ => {}
             }
         }
-        match self.symbols.pairs(&self.references, &mut out.pairs) {
-            Ok(()) => {
-                let hashes =
-                    self.references.iter().filter_map(|r| self.symbols.hashes.get(*r as usize));
-                out.fingerprint = self.fingerprints.symbols(hashes);
-            }
-            Err(error) => out.error = Some(error),
+        if !self.label_hashes.len().is_multiple_of(2) {
+            out.error = Some(SeriesError::OddReferences(self.label_hashes.len()));
+        } else if let Some(reference) = missing {
+            let symbols = self.symbols.strings.len();
+            out.error = Some(SeriesError::NoSuchSymbol { reference, symbols });
+        } else {
+            out.fingerprint = self.key.hasher().hash(self.label_hashes.as_flattened()).as_u128();
         }
         Ok(())
     }

@@ -107,6 +107,24 @@ async fn unknown_references_are_resent_with_labels() {
 }
 
 #[tokio::test]
+async fn batch_that_is_resent_with_labels_keeps_its_other_contents() {
+    let send = |t: i64, help: &str| {
+        let metadata = Metadata { kind: MetricType::Gauge, help: help.into(), unit: "s".into() };
+        request(3, t).exemplar(&[("trace_id", "1")], t).metadata(metadata)
+    };
+    let harness = harness(LimitsPatch::default());
+    harness.send(Protocol::V2, &send(NOW, "one")).await;
+    harness.fake.forget();
+    harness.send(Protocol::V2, &send(NOW + 1, "two")).await;
+    let [original, mut rejected, resent] = harness.fake.seen(0).try_into().unwrap();
+    assert_eq!((rejected.metadata.len(), rejected.series[2].exemplars.len()), (1, 1));
+    for (series, original) in rejected.series.iter_mut().zip(original.series) {
+        series.id = original.id;
+    }
+    assert_eq!(resent, rejected);
+}
+
+#[tokio::test]
 async fn failed_write_caches_no_references() {
     let harness = harness_with(1, LimitsPatch::default(), short_timeout());
     harness.fake.fail(0, Fault::Hang);
