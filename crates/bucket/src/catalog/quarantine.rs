@@ -112,7 +112,9 @@ impl Catalog {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
         let is_covered = |resolution: Resolution| {
             let covers = |b: &&BlockEntry| {
-                b.resolution == resolution.ms() && b.source_version >= block.data_version
+                b.resolution == resolution.ms()
+                    && b.source_version >= block.data_version
+                    && b.matches_hashes(block.min_hash, block.max_hash)
             };
             let covered: TimeRanges = others.iter().filter(covers).map(|b| b.range).collect();
             TimeRanges::from(block.span()).without(&covered).is_empty()
