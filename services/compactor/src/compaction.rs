@@ -25,7 +25,7 @@ use varve_runtime::{failpoint, random_bytes};
 
 use crate::Compactor;
 use crate::erase::DeletionImpact;
-use crate::plan::{Job, Pass};
+use crate::plan::{Job, Pass, size};
 use crate::tenant_run::TenantRun;
 
 /// The outcome of a compaction.
@@ -48,6 +48,11 @@ pub(crate) enum Outcome {
 pub(crate) struct OutputSpec<'a> {
     /// The kinds of block to produce. See [`CompactSpec::targets`].
     pub(crate) targets: Vec<CompactTarget>,
+    /// The rollups that a merge builds in addition to `targets`. They are dropped if a pass fails
+    /// to write them.
+    pub(crate) extra_rollups: Vec<CompactTarget>,
+    /// Whether an extra rollup is dropped unless it is smaller than its raw samples.
+    pub(crate) drops_large_rollups: bool,
     /// The series to keep.
     pub(crate) filter: &'a SeriesFilter,
     /// The deletions that an earlier check found to affect the source blocks.
@@ -58,7 +63,38 @@ pub(crate) struct OutputSpec<'a> {
 
 impl<'a> OutputSpec<'a> {
     pub(crate) fn new(targets: Vec<CompactTarget>, filter: &'a SeriesFilter) -> Self {
-        Self { targets, filter, impact: DeletionImpact::default(), is_required: false }
+        Self {
+            targets,
+            extra_rollups: Vec::new(),
+            drops_large_rollups: false,
+            filter,
+            impact: DeletionImpact::default(),
+            is_required: false,
+        }
+    }
+
+    fn all_targets(&self) -> impl Iterator<Item = &CompactTarget> {
+        self.targets.iter().chain(&self.extra_rollups)
+    }
+
+    /// Returns whether `block` belongs to a target that has not been dropped.
+    fn includes(&self, block: &BlockMeta) -> bool {
+        self.all_targets().any(|target| target.resolution.ms() == block.resolution)
+    }
+
+    /// Drops the extra rollups that are not smaller than the raw samples among `blocks`.
+    fn drop_large_rollups(&mut self, blocks: &[FinishedBlock]) {
+        let size_at = |resolution: Resolution| {
+            let entries = blocks.iter().map(|block| &block.entry);
+            size(entries.filter(|entry| entry.resolution == resolution.ms()))
+        };
+        self.extra_rollups.retain(|target| size_at(target.resolution) < size_at(Resolution::Raw));
+    }
+
+    /// Returns the resolutions of the output for a log line.
+    fn resolutions(&self) -> String {
+        let all = self.all_targets().map(|target| target.resolution.to_string());
+        all.collect::<Vec<_>>().join(", ")
     }
 
     /// Returns whether `job` only reduces the number of blocks. Rollups, deletions and retention
@@ -116,7 +152,7 @@ impl Compactor {
         &self,
         tenant: &TenantId,
         job: &Job,
-        output: OutputSpec<'_>,
+        mut output: OutputSpec<'_>,
     ) -> Result<Result<Vec<BlockEntry>, Outcome>, Error> {
         let ids: Vec<Ulid> = job.blocks.iter().map(|block| block.id).collect();
         if output.is_merge(job) && self.oversized_merges.lock().contains(&ids) {
@@ -125,8 +161,7 @@ impl Compactor {
         let permit = self.compactions.acquire().await;
         let _permit = permit.map_err(|e| Error::new(ErrorKind::Canceled, e.to_string()))?;
         let (started, sources, bytes) = (Instant::now(), job.blocks.len(), job.size());
-        let resolutions = output.targets.iter().map(|target| target.resolution.to_string());
-        let resolutions = resolutions.collect::<Vec<_>>().join(", ");
+        let resolutions = output.resolutions();
         let (mut passes, day) = (VecDeque::from(self.passes(job, &output)?), job.day());
         let hashes = format!("{:016x}-{:016x}", job.hashes.start(), job.hashes.end());
         tracing::info!(%tenant, day, %hashes, %resolutions, sources, bytes, passes = passes.len(), "compacting");
@@ -148,9 +183,9 @@ impl Compactor {
         let deletions = (newest.version(), newest.deletions());
         let mut uploaded: Vec<BlockMeta> = Vec::new();
         while let Some(pass) = passes.pop_front() {
-            let write = self.write_part(tenant, job, pass, &mut passes, &output, deletions);
+            let write = self.write_part(tenant, job, pass, &mut passes, &mut output, deletions);
             let part = self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await?;
-            let (blocks, _dir) = match part {
+            let (mut blocks, _dir) = match part {
                 Ok(written) => written,
                 Err(error @ CompactError::LabelMemory { .. }) if output.is_merge(job) => {
                     tracing::warn!(%tenant, day, %hashes, sources, %error, "leaving blocks unmerged");
@@ -170,6 +205,11 @@ impl Compactor {
             if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
                 return Ok(Err(Outcome::Conflict));
             }
+            if output.drops_large_rollups && uploaded.is_empty() {
+                output.drop_large_rollups(&blocks);
+            }
+            blocks.retain(|block| output.includes(&block.meta));
+            uploaded.retain(|block| output.includes(block));
             self.upload_data(tenant, blocks, &mut uploaded).await?;
         }
         self.renew_uploaded(tenant, uploaded.as_mut_slice()).await?;
@@ -184,7 +224,7 @@ impl Compactor {
         self.metrics.bytes_written.inc_by(written);
         let seconds = started.elapsed().as_secs_f64();
         self.metrics.compaction_seconds.observe(seconds);
-        let blocks = new_blocks.len();
+        let (blocks, resolutions) = (new_blocks.len(), output.resolutions());
         tracing::info!(%tenant, day, %hashes, %resolutions, sources, blocks, written, seconds, "compacted");
         Ok(Ok(new_blocks))
     }
@@ -246,7 +286,7 @@ impl Compactor {
         let deletions = || deletions.iter().map(|listed| &listed.deletion);
         let source = |block| self.reader(tenant, block).with_deletions(deletions());
         let sources: Vec<BlockReader> = pass.blocks.iter().copied().map(source).collect();
-        let mut targets = output.targets.clone();
+        let mut targets: Vec<CompactTarget> = output.all_targets().cloned().collect();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
         raw.for_each(|target| target.source_version = clean_version);
         let share = self.buffers.limit() / self.config.compaction_concurrency as u64;

@@ -29,7 +29,8 @@ pub struct Config {
     /// Blocks stay unmerged if a divided merge would not reduce their number.
     pub max_label_memory: ByteSize,
     /// Time after the end of a day (UTC) before its blocks are compacted, so that ingesters can
-    /// ship them first. Blocks that arrive after this delay are merged by a later compaction.
+    /// ship them first. Blocks that arrive after this delay are merged by a later compaction. If
+    /// the delay is shorter than `rollups_1h_after`, each day is read again for its rollups.
     pub compaction_delay: HumanDuration,
     /// Time after the end of a week before its raw blocks are merged into blocks that cover the
     /// whole week. Such blocks are smaller, and long queries read fewer of them. Weeks end on
@@ -70,7 +71,7 @@ impl Default for Config {
             compaction_concurrency: 1,
             max_buffer_memory: buffers,
             max_label_memory: ByteSize(buffers.0.max(min_label_memory)),
-            compaction_delay: HumanDuration::from_secs(60 * 60),
+            compaction_delay: HumanDuration::from_secs(2 * 60 * 60),
             merge_weeks_after: HumanDuration::from_secs(24 * 60 * 60),
             erase_delay: HumanDuration::from_secs(6 * 60 * 60),
             max_block_size: ByteSize(4 << 30),

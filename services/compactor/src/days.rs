@@ -123,9 +123,12 @@ impl Compactor {
                 state.is_settled = !has_merges && skipped.is_empty() && is_checked;
                 return first_error.map_or(Ok(()), Err);
             };
-            let target = job.blocks.first().map(target_like).unwrap_or_default();
-            let output = OutputSpec::new(vec![target], filter);
-            let result = self.compact_blocks(tenant, &job, output, run).await;
+            let result = if has_merges {
+                Box::pin(self.merge_and_roll_up(tenant, &job, filter, run)).await
+            } else {
+                let output = OutputSpec::new(job.blocks.iter().map(target_like).collect(), filter);
+                self.compact_blocks(tenant, &job, output, run).await
+            };
             if has_merges && matches!(result, Ok(false)) {
                 unmerged.extend(job.blocks.iter().map(|block| block.id));
             } else if !matches!(result, Ok(true)) {

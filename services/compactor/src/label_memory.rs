@@ -3,7 +3,7 @@
 //! The blocks of a cardinality spike have almost no labels in common, so their labels add up. A pass
 //! that reaches the limit is abandoned, and repeated for each half of its hash range. A merge is
 //! divided only while it still reduces the number of blocks. Otherwise, its sources stay unmerged,
-//! unless a rollup requires the merge.
+//! unless a rollup requires the merge. Before a merge is divided, it drops its extra rollups.
 
 use std::collections::VecDeque;
 
@@ -40,13 +40,21 @@ impl Compactor {
         job: &Job,
         mut pass: Pass<'a>,
         pending: &mut VecDeque<Pass<'a>>,
-        output: &OutputSpec<'_>,
+        output: &mut OutputSpec<'_>,
         deletions: (u64, &[ListedDeletion]),
     ) -> Result<Result<LocalBlocks, CompactError>, Error> {
         let max_ranges =
             if output.is_merge(job) { job.blocks.len() as u64 - 1 } else { MAX_RANGES };
         loop {
             let written = self.write(tenant, job, &pass, output, deletions).await?;
+            if let Err(error @ (CompactError::LabelMemory { .. } | CompactError::Output(_))) =
+                &written
+                && !output.extra_rollups.is_empty()
+            {
+                tracing::info!(%tenant, %error, "repeating the merge without rollups");
+                output.extra_rollups.clear();
+                continue;
+            }
             if !matches!(written, Err(CompactError::LabelMemory { .. })) {
                 return Ok(written);
             }

@@ -5,9 +5,9 @@
 //!
 //! 1. Split the blocks whose samples have begun to expire, and remove the expired blocks.
 //! 2. Merge the blocks of each day. `plan` selects the blocks, and `varve_block::compact` merges
-//!    them.
+//!    them. The same pass builds the rollups that are due for these blocks.
 //! 3. Rewrite the blocks that contain deleted samples.
-//! 4. Build rollups.
+//! 4. Build the remaining rollups, and join old rollups.
 //! 5. Merge the raw blocks of old weeks.
 //! 6. Delete the objects that no remaining catalog version references.
 //!

@@ -13,7 +13,7 @@ use varve_block::BlockEntry;
 use varve_bucket::catalog::{BlockKey, Cause, Change};
 use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
-use crate::plan::{day_end, day_of};
+use crate::plan::{covers_hashes, day_end, day_of};
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor};
 
@@ -235,13 +235,18 @@ fn add_changes(
 }
 
 fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<'a>> {
-    // The catalog version up to which the rollups of each range are complete.
-    let mut rollups: BTreeMap<TimeRange, u64> = BTreeMap::new();
+    let mut periods: BTreeMap<(TimeRange, i64), Vec<&BlockEntry>> = BTreeMap::new();
     for block in blocks.iter().filter(|block| block.resolution != 0) {
-        let version = if block.lacks_moments { 0 } else { block.source_version };
-        let oldest = rollups.entry(block.range).or_insert(version);
-        *oldest = version.min(*oldest);
+        periods.entry((block.range, block.resolution)).or_default().push(block);
     }
+    // Returns the catalog version up to which the rollups of a period are complete.
+    let version = |blocks: &[&BlockEntry]| {
+        let is_complete = covers_hashes(blocks.iter().copied(), 0..=u64::MAX)
+            && !blocks.iter().any(|block| block.lacks_moments);
+        blocks.iter().map(|block| block.source_version).min().filter(|_| is_complete).unwrap_or(0)
+    };
+    let rollups: Vec<(TimeRange, u64)> =
+        periods.iter().map(|((range, _), blocks)| (*range, version(blocks))).collect();
     let mut raw: BTreeMap<TimeRange, i64> = BTreeMap::new();
     for block in blocks.iter().filter(|block| block.resolution == 0) {
         let max_time = raw.entry(block.range).or_insert(block.max_time);

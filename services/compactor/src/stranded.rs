@@ -58,11 +58,17 @@ impl Compactor {
             return Ok(true);
         }
         let (filter, mut uploaded) = (retention.filter(age), Vec::<BlockMeta>::new());
-        let output = OutputSpec::new(vec![target_like(block)], &filter);
+        let mut output = OutputSpec::new(vec![target_like(block)], &filter);
         let mut passes = VecDeque::from(self.passes(&job, &output)?);
         while let Some(pass) = passes.pop_front() {
-            let write =
-                self.write_part(tenant, &job, pass, &mut passes, &output, (version, &deletions));
+            let write = self.write_part(
+                tenant,
+                &job,
+                pass,
+                &mut passes,
+                &mut output,
+                (version, &deletions),
+            );
             let (blocks, _dir) =
                 self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await??;
             self.upload_data(tenant, blocks, &mut uploaded).await?;

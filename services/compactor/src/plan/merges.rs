@@ -92,7 +92,7 @@ impl MergePlanner {
     }
 
     /// Returns whether `blocks` are small enough to become one block.
-    fn is_small(&self, blocks: &[&BlockEntry]) -> bool {
+    pub(super) fn is_small(&self, blocks: &[&BlockEntry]) -> bool {
         // Compaction shrinks blocks. Compacted blocks count double, so that a range does not become
         // small while its halves are being compacted.
         let weight = |block: &&BlockEntry| block.size() * if block.level == 0 { 1 } else { 2 };

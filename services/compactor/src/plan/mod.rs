@@ -4,6 +4,7 @@
 //! - `merges` selects the raw blocks of a day to merge or split.
 //! - `weeks` selects the raw blocks of a week to merge.
 //! - `joins` divides the joining of rollups into jobs.
+//! - `ranges` divides the rollups of a day into hash ranges.
 //! - `overlap` selects the raw blocks to merge so that a rollup can read all of its sources.
 //! - `passes` divides a job so that it fits on the local disk.
 
@@ -11,6 +12,7 @@ mod joins;
 mod merges;
 mod overlap;
 mod passes;
+mod ranges;
 mod weeks;
 
 use std::ops::RangeInclusive;
@@ -21,7 +23,8 @@ use varve_model::{DAY_MS, HashRange, TimeRange};
 pub(crate) use self::joins::{join_jobs, needs_join};
 pub(crate) use self::merges::MergePlanner;
 pub(crate) use self::overlap::overlap_job;
-pub(crate) use self::passes::{Pass, PassError, passes};
+pub(crate) use self::passes::{Pass, PassError, passes, scratch_needed};
+pub(crate) use self::ranges::rollup_ranges;
 pub(crate) use self::weeks::WeekPlanner;
 
 /// Maximum ratio between the size of an already compacted block and the total size of the other
@@ -127,8 +130,25 @@ fn deepest_hash<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> Option<
     firsts.iter().enumerate().map(open).max()
 }
 
+/// Returns whether the hash ranges of `blocks` together contain all `hashes`.
+pub(crate) fn covers_hashes<'a>(
+    blocks: impl IntoIterator<Item = &'a BlockEntry>,
+    hashes: RangeInclusive<u64>,
+) -> bool {
+    let mut ranges: Vec<(u64, u64)> =
+        blocks.into_iter().map(|b| (b.min_hash, b.max_hash)).collect();
+    ranges.sort_unstable();
+    let mut next = u128::from(*hashes.start());
+    for (min, max) in ranges {
+        if u128::from(min) <= next {
+            next = next.max(u128::from(max) + 1);
+        }
+    }
+    next > u128::from(*hashes.end())
+}
+
 /// Returns the smallest time range that contains the time ranges of all blocks.
-fn time_range<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> TimeRange {
+pub(crate) fn time_range<'a>(blocks: impl IntoIterator<Item = &'a BlockEntry>) -> TimeRange {
     let ranges = blocks.into_iter().map(|block| block.range);
     let all = ranges.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end)));
     all.unwrap_or(TimeRange::new(0, 0))

@@ -109,7 +109,7 @@ pub(crate) fn passes(job: &Job, periods: u64, limits: Limits) -> Result<Vec<Pass
 }
 
 /// Estimates the disk space that compacting a block needs, in bytes.
-pub(super) fn scratch_needed(block: &BlockEntry) -> u64 {
+pub(crate) fn scratch_needed(block: &BlockEntry) -> u64 {
     let row_ms = if block.resolution == 0 { WINDOW_MS } else { DAY_MS };
     let rows_per_series = block.range.end.abs_diff(block.range.start).div_ceil(row_ms as u64);
     let rows = block.series.saturating_mul(rows_per_series).min(block.samples);

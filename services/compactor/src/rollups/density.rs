@@ -80,12 +80,7 @@ impl RollupPass<'_> {
             .largest_block()
             .filter(|block| min_density > 0 && !(resolution == Resolution::Hour && is_tiny(block)));
         let Some(block) = block else { return Ok(false) };
-        let density = self.compactor.density(self.tenant, block).await?;
-        let has_few_samples = density.is_some_and(|density| match resolution {
-            Resolution::Hour => density.hour < MIN_HOUR_DENSITY,
-            _ => density.five_minutes < min_density as f64,
-        });
-        if has_few_samples {
+        if self.compactor.has_few_samples(self.tenant, block, resolution, min_density).await? {
             return Ok(true);
         }
         let ratio = self.compactor.measured_ratio(self.tenant, block, resolution).await?;
@@ -94,6 +89,38 @@ impl RollupPass<'_> {
 }
 
 impl Compactor {
+    /// Returns whether a merge of `day` should not attempt a rollup of `resolution`. The merge
+    /// measures the size of the rollup, so the catalog counts suffice if they show a high density.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub(super) async fn is_sparse_for_merge(
+        &self,
+        tenant: &TenantId,
+        day: &Day,
+        resolution: Resolution,
+        min_density: u64,
+    ) -> Result<bool, Error> {
+        let is_uncertain = |block: &&BlockEntry| {
+            min_density > 0
+                && counted_density(block, resolution) < threshold(resolution, min_density)
+        };
+        let Some(block) = day.largest_block().filter(is_uncertain) else { return Ok(false) };
+        self.has_few_samples(tenant, block, resolution, min_density).await
+    }
+
+    async fn has_few_samples(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+        resolution: Resolution,
+        min_density: u64,
+    ) -> Result<bool, Error> {
+        let density = self.density(tenant, block).await?;
+        Ok(density
+            .is_some_and(|d| window_samples(d, resolution) < threshold(resolution, min_density)))
+    }
+
     /// Postpones the expiry of the raw samples that are smaller than the rollups that would replace
     /// them.
     ///
@@ -169,12 +196,8 @@ impl Compactor {
             return Ok(None);
         }
         let Some(density) = self.density(tenant, block).await? else { return Ok(None) };
-        let window_samples = match resolution {
-            Resolution::Hour => density.hour,
-            _ => density.five_minutes,
-        };
         let sample_bytes = data_bytes(block) as f64 / block.samples as f64;
-        if window_samples * sample_bytes > MAX_WINDOW_BYTES {
+        if window_samples(density, resolution) * sample_bytes > MAX_WINDOW_BYTES {
             return Ok(None);
         }
         if let Some(ratio) = self.densities.get(tenant, block.id).trials.get(&resolution) {
@@ -206,6 +229,23 @@ impl Compactor {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Returns the minimum number of samples per window for a rollup of `resolution`.
+fn threshold(resolution: Resolution, min_density: u64) -> f64 {
+    if resolution == Resolution::Hour { MIN_HOUR_DENSITY } else { min_density as f64 }
+}
+
+fn window_samples(density: Density, resolution: Resolution) -> f64 {
+    if resolution == Resolution::Hour { density.hour } else { density.five_minutes }
+}
+
+/// Returns the average number of samples per window if all series last for the whole block. Churn
+/// makes the real density higher.
+fn counted_density(block: &BlockEntry, resolution: Resolution) -> f64 {
+    let span = block.span().whole(resolution.ms());
+    let windows = span.end.abs_diff(span.start) as f64 / resolution.ms() as f64;
+    block.samples as f64 / (block.series as f64 * windows)
 }
 
 fn is_tiny(block: &BlockEntry) -> bool {

@@ -1,14 +1,16 @@
 //! Builds rollups (downsampled blocks) for days that are old enough, and joins the daily rollups
 //! into blocks of one or several weeks.
 //!
-//! A day is rolled up from all of its raw blocks in one job, so rollups of one resolution never
-//! overlap. Samples that arrive after that are *late*, and queries read them from raw blocks until
-//! the day is rolled up again. This happens once the late samples have been compacted with the rest
-//! of the day, and at the latest before the day's raw samples expire. If the day is part of a
-//! joined rollup, that rollup is split first. The `plan` module decides when each step is due.
+//! Each hash range of a day is rolled up from all of its raw blocks in one job, so rollups of one
+//! resolution never overlap. The merge of these blocks usually performs that job (`merge`).
 //!
-//! Days and joins are divided among the compactors. A step waits while another compactor has work
-//! to do in its days, because that work would make the result obsolete.
+//! Samples that arrive after that are *late*, and queries read them from raw blocks until the day is
+//! rolled up again. This happens once the late samples have been compacted with the rest of the day,
+//! and at the latest before the day's raw samples expire. If the day is part of a joined rollup, that
+//! rollup is split first. The `plan` module decides when each step is due.
+//!
+//! The jobs are divided among the compactors. A step waits while another compactor has work to do in
+//! its days, because that work would make the result obsolete.
 //!
 //! A rollup's `BlockEntry::source_version` is a catalog version. The rollup includes all raw
 //! samples that were in the catalog at that version. In a joined rollup, this holds for every day.
@@ -17,6 +19,7 @@ mod backfill;
 mod cutoffs;
 mod density;
 mod expire;
+mod merge;
 mod overlap;
 mod plan;
 mod trial;
@@ -24,16 +27,16 @@ mod trial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use varve_block::{BlockEntry, CompactTarget};
+use varve_block::CompactTarget;
 use varve_bucket::catalog::Cause;
 use varve_bucket::{Change, Snapshot};
 use varve_model::rollup::Resolution;
-use varve_model::{Error, HashRange, SeriesFilter, TenantId, TimeRange, WEEK_MS};
+use varve_model::{Error, SeriesFilter, TenantId, TimeRange, WEEK_MS};
 
 pub(crate) use self::density::Densities;
 pub(crate) use self::expire::SHIPPING_GRACE_MS;
 pub(crate) use self::plan::without_days;
-use self::plan::{Days, Deadlines, DueDays};
+use self::plan::{Days, Deadlines, DueDays, RollupJob};
 use crate::compaction::{OutputSpec, target_like};
 use crate::plan::{Job, join_jobs};
 use crate::tenant_run::{TenantRun, Trigger};
@@ -138,7 +141,8 @@ impl RollupPass<'_> {
         Ok(())
     }
 
-    /// Builds the rollups of one day or merged week, replacing any that exist.
+    /// Builds the missing and outdated rollups of one day or merged week, in the hash ranges that the
+    /// run claims.
     async fn roll_up(
         &mut self,
         end: i64,
@@ -146,56 +150,48 @@ impl RollupPass<'_> {
         resolutions: &BTreeSet<Resolution>,
         source_version: u64,
     ) -> Result<(), Error> {
-        let (tenant, Some(day)) = (self.tenant, days.get(end)) else { return Ok(()) };
-        let (mut targets, mut old) = (Vec::new(), Vec::new());
+        let Some(day) = days.get(end) else { return Ok(()) };
+        let mut needed = Vec::new();
         for &resolution in resolutions {
-            if days.is_optional(day, resolution) && self.is_sparse(day, resolution).await? {
-                continue;
-            }
-            let blocks: Vec<&BlockEntry> = day.rollups_of(resolution).map(Arc::as_ref).collect();
-            // Skip the resolution if its joined rollup could not be split.
-            if blocks.iter().all(|block| day.contains(block)) {
-                // Record the old rollups in `replaces`, so that a rebuilt catalog lists only the
-                // new rollup.
-                targets.push(CompactTarget {
-                    resolution,
-                    source_version,
-                    periods: Vec::new(),
-                    replaces: blocks.iter().map(|b| b.id).collect(),
-                });
-                old.extend(blocks.into_iter().cloned());
+            if !(days.is_optional(day, resolution) && self.is_sparse(day, resolution).await?) {
+                needed.push(resolution);
             }
         }
-        if targets.is_empty() {
-            return Ok(());
-        }
-        let filter = self.compactor.filter(tenant, end);
-        // The job covers all hashes even if the raw blocks do not, because queries use only rollups
-        // that cover all series.
-        let mut job = Job::new(day.readable().cloned().collect(), HashRange::ALL);
         let is_deferred = self.run.trigger == Trigger::Interval
             && !day.is_expiring
             && self.run.rolled_up_ms >= MAX_ROLLED_UP_MS;
-        if self.run.awaits(day.range) || !self.claims(&job) || is_deferred {
-            self.run.await_day(end);
-            return Ok(());
-        }
-        if !self.reduce_overlap(&mut job, &filter).await? {
-            return Ok(());
-        }
-        let output = OutputSpec::new(targets, &filter);
-        let outcome = match self.compactor.build_blocks(tenant, &job, output).await? {
-            Ok(new_blocks) => {
-                let change =
-                    Change::replace(Cause::Rollup, new_blocks, &old).requiring(&job.blocks);
-                self.compactor.commit_replacement(tenant, change).await?
+        let (must_wait, mut has_changed) = (is_deferred || self.run.awaits(day.range), false);
+        for rollup in days.jobs(day, &needed, source_version, self.compactor.limits()?) {
+            if must_wait || !self.claims(&rollup.job) {
+                self.run.await_day(end);
+                continue;
             }
-            Err(outcome) => outcome,
-        };
-        if self.compactor.record_outcome(outcome, &old, self.run) && !day.is_expiring {
+            let built = self.build(rollup, end).await;
+            has_changed |= self.ok_or_log(built).unwrap_or_default();
+        }
+        if has_changed && !day.is_expiring {
             self.run.rolled_up_ms += day.range.end - day.range.start;
         }
         Ok(())
+    }
+
+    /// Runs a rollup job of the day that ends at `day`. Returns whether the catalog changed.
+    async fn build(&mut self, rollup: RollupJob, day: i64) -> Result<bool, Error> {
+        let (compactor, tenant) = (self.compactor, self.tenant);
+        let (RollupJob { mut job, targets, old }, filter) = (rollup, compactor.filter(tenant, day));
+        if !self.reduce_overlap(&mut job, &filter).await? {
+            return Ok(false);
+        }
+        let output = OutputSpec::new(targets, &filter);
+        let outcome = match compactor.build_blocks(tenant, &job, output).await? {
+            Ok(new_blocks) => {
+                let change =
+                    Change::replace(Cause::Rollup, new_blocks, &old).requiring(&job.blocks);
+                compactor.commit_replacement(tenant, change).await?
+            }
+            Err(outcome) => outcome,
+        };
+        Ok(compactor.record_outcome(outcome, &old, self.run))
     }
 
     /// Joins the rollups that are due to be joined. Only rollups that include all raw samples up to

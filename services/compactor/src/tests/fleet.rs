@@ -6,11 +6,16 @@ use super::*;
 use crate::ownership::TAKEOVER_RUNS;
 use crate::plan::Job;
 
-const SERIES: u64 = 200;
+pub(super) const SERIES: u64 = 200;
 
 impl Fixture {
     /// Ships `windows` windows of each of the given partitions of a day.
-    async fn ship_day(&self, day: i64, windows: i64, partitions: impl Iterator<Item = HashRange>) {
+    pub(super) async fn ship_day(
+        &self,
+        day: i64,
+        windows: i64,
+        partitions: impl Iterator<Item = HashRange>,
+    ) {
         let series: Vec<Labels> = (0..SERIES).map(|i| up(&format!("{i:03}"))).collect();
         for hashes in partitions {
             for window in 1..=windows {
@@ -20,13 +25,13 @@ impl Fixture {
     }
 
     /// Returns a configuration under which `count` of the current blocks fill one compacted block.
-    async fn config_for(&self, count: u64) -> Config {
+    pub(super) async fn config_for(&self, count: u64) -> Config {
         let size = self.blocks().await.iter().map(BlockEntry::size).max().unwrap();
         Config { max_block_size: ByteSize(size * count), ..without_weeks() }
     }
 
     /// Returns the blocks of a resolution, sorted by time and hash range.
-    async fn of_resolution(&self, resolution: i64) -> Vec<BlockEntry> {
+    pub(super) async fn of_resolution(&self, resolution: i64) -> Vec<BlockEntry> {
         let mut blocks = self.blocks().await;
         blocks.retain(|block| block.resolution == resolution);
         blocks.sort_by_key(|block| (block.range, block.min_hash));
@@ -35,7 +40,7 @@ impl Fixture {
 
     /// Asserts that the rollups have one time range, cover each hash once, and have `series`
     /// series.
-    async fn assert_rollups(&self, series: u64) {
+    pub(super) async fn assert_rollups(&self, series: u64) {
         for resolution in [300_000, 3_600_000] {
             let blocks = self.of_resolution(resolution).await;
             let mut next = 0;
@@ -48,7 +53,7 @@ impl Fixture {
     }
 }
 
-fn rollups() -> Retention {
+pub(super) fn rollups() -> Retention {
     Retention { rollups_after: DAY_MS / 4, ..Retention::default() }
 }
 
@@ -56,12 +61,12 @@ fn without_merges() -> Config {
     Config { compaction_delay: HumanDuration::from_secs(100 * 86_400), ..Config::default() }
 }
 
-fn count(compactor: &Compactor, outcome: &str) -> u64 {
+pub(super) fn count(compactor: &Compactor, outcome: &str) -> u64 {
     compactor.metrics.compactions.with_label_values(&[outcome]).get()
 }
 
 /// Runs all compactors concurrently until none of them changes anything.
-async fn run_until_idle(compactors: &[Compactor]) {
+pub(super) async fn run_until_idle(compactors: &[Compactor]) {
     for _ in 0..10 {
         let runs = futures::future::try_join_all(compactors.iter().map(Compactor::compact_share));
         if runs.await.unwrap().iter().all(BTreeMap::is_empty) {

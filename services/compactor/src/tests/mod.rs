@@ -4,6 +4,7 @@ mod early_rollups;
 mod fleet;
 mod late_shipping;
 mod long_runs;
+mod merged_rollups;
 mod retention_delay;
 mod scrub;
 mod sparse_rollups;
@@ -210,7 +211,7 @@ async fn day_is_compacted_after_it_ends() {
     assert_eq!(fixture.samples().await, [6, 9]);
     fixture.ship(24 * WINDOW_MS).await;
     assert_eq!(compactor.compact(None, false).await, Ok(BTreeMap::new()));
-    fixture.clock.advance(Duration::from_secs(13 * 3600));
+    fixture.clock.advance(Duration::from_secs(14 * 3600));
     compactor.compact(None, false).await.unwrap();
     assert_eq!(fixture.samples().await, [6, 12]);
     assert_eq!(fixture.blocks().await[1].level, 2);

@@ -26,6 +26,8 @@
 //! the only copy of that block's samples. Rollups with and without moments are never joined, because
 //! the result would have none.
 
+mod jobs;
+
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -35,7 +37,8 @@ use varve_block::{BlockEntry, MAX_SOURCES};
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TimeRange, TimeRanges, WEEK_MS};
 
-use crate::plan::{self, MAX_SIZE_RATIO, cut, is_inside, size};
+pub(super) use self::jobs::RollupJob;
+use crate::plan::{self, MAX_SIZE_RATIO, covers_hashes, cut, is_inside, size};
 
 /// Returns the lengths of the periods into which rollups are joined, longest first, in
 /// milliseconds.
@@ -313,6 +316,7 @@ impl Days {
             None => day.is_covered(resolution, u64::MAX) || day.is_due(resolution),
         };
         left.retain(|span| self.open(span.days).all(is_current));
+        left.retain(|span| !self.open(span.days).any(|(_, day)| day.has_damaged_gap(resolution)));
         let mut joins = Vec::new();
         for length in periods(resolution) {
             let period = |span: &Span| TimeRange::aligned(span.days.end, *length);
@@ -389,8 +393,19 @@ impl Day {
         self.raw.iter().filter(|block| block.quarantine_reason.is_none() && block.samples > 0)
     }
 
+    fn quarantined(&self) -> impl Iterator<Item = &BlockEntry> {
+        self.raw.iter().filter(|block| block.quarantine_reason.is_some())
+    }
+
     fn has_quarantined_block(&self) -> bool {
-        self.raw.iter().any(|block| block.quarantine_reason.is_some())
+        self.quarantined().next().is_some()
+    }
+
+    /// Returns whether the rollups of `resolution` lack the hash range of a quarantined raw block. A
+    /// join would close that gap, and queries would stop reporting the missing samples.
+    fn has_damaged_gap(&self, resolution: Resolution) -> bool {
+        let rollups = || self.rollups_of(resolution).map(Arc::as_ref);
+        self.quarantined().any(|raw| !covers_hashes(rollups(), raw.min_hash..=raw.max_hash))
     }
 
     fn rollup_depth(&self) -> usize {
@@ -448,15 +463,7 @@ impl Day {
         days.retain(|day| !raw.is_raw_week() || raw.overlaps(day));
         days.iter().all(|day| {
             let rollups = self.rollups_of(resolution).filter(|block| block.range.overlaps(day));
-            let mut hashes: Vec<(u64, u64)> = rollups.map(|b| (b.min_hash, b.max_hash)).collect();
-            hashes.sort_unstable();
-            let mut next = u128::from(raw.min_hash);
-            for (min, max) in hashes {
-                if u128::from(min) <= next {
-                    next = next.max(u128::from(max) + 1);
-                }
-            }
-            next > u128::from(raw.max_hash)
+            covers_hashes(rollups.map(Arc::as_ref), raw.min_hash..=raw.max_hash)
         })
     }
 
@@ -470,10 +477,12 @@ impl Day {
     /// Returns whether rollups can be built and would include more data than the existing ones.
     fn is_due(&self, resolution: Resolution) -> bool {
         // A new rollup would lack the samples of a quarantined raw block. Build one only if the
-        // other raw blocks could not expire otherwise. Never replace an existing rollup, because it
-        // may contain these samples.
-        let is_first = self.rollups_of(resolution).next().is_none();
-        let is_whole = !self.has_quarantined_block() || (self.is_expiring && is_first);
+        // other raw blocks could not expire otherwise. Never replace a rollup of the same hashes,
+        // because it may contain these samples.
+        let has_rollup = |raw: &BlockEntry| {
+            self.rollups_of(resolution).any(|b| b.matches_hashes(raw.min_hash, raw.max_hash))
+        };
+        let is_whole = self.quarantined().all(|raw| self.is_expiring && !has_rollup(raw));
         !self.has_spanning_block && is_whole && !self.is_covered(resolution, u64::MAX)
     }
 }
