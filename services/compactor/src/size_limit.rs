@@ -4,7 +4,8 @@
 //! removal waits for a few runs, because it would take days that still fit.
 //!
 //! A joined rollup outlives the raw blocks of its first days. Before these blocks are removed, their
-//! late samples are added to the rollup. If that fails, the rollup is kept unchanged.
+//! late samples are added to the rollup. If that fails, the rollup is kept unchanged. A rollup that
+//! still lacks a hash range is removed with the raw blocks, because queries would miss its series.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
@@ -32,6 +33,8 @@ struct Candidate<'a> {
     range: TimeRange,
     /// Whether the block is a raw block whose rollups would gain data if they were rebuilt.
     has_outdated_rollup: bool,
+    /// Whether the block is a rollup whose period has raw blocks in hash ranges without a rollup.
+    is_partial: bool,
     /// Whether the block is a readable week block or joined rollup.
     can_be_split: bool,
     tenant: &'a TenantId,
@@ -247,6 +250,12 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
     };
     let rollups: Vec<(TimeRange, u64)> =
         periods.iter().map(|((range, _), blocks)| (*range, version(blocks))).collect();
+    let incomplete =
+        periods.iter().filter(|(_, all)| !covers_hashes(all.iter().copied(), 0..=u64::MAX));
+    let partial: HashSet<(TimeRange, i64)> = incomplete
+        .map(|(period, _)| *period)
+        .filter(|period| lacks_hashes(*period, blocks))
+        .collect();
     let mut raw: BTreeMap<TimeRange, i64> = BTreeMap::new();
     for block in blocks.iter().filter(|block| block.resolution == 0) {
         let max_time = raw.entry(block.range).or_insert(block.max_time);
@@ -268,11 +277,23 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
                 && rollups.iter().any(|(range, version)| {
                     range.overlaps(&block.range) && *version < block.data_version
                 }),
+            is_partial: partial.contains(&(block.range, block.resolution)),
             can_be_split: can_be_split(block),
             tenant,
         }
     };
     blocks.iter().map(candidate).collect()
+}
+
+/// Returns whether a raw block in `range` has hashes that no rollup of `resolution` covers.
+fn lacks_hashes((range, resolution): (TimeRange, i64), blocks: &[BlockEntry]) -> bool {
+    let overlapping = |resolution: i64, range: TimeRange| {
+        blocks.iter().filter(move |b| b.resolution == resolution && b.range.overlaps(&range))
+    };
+    overlapping(0, range).any(|raw| {
+        let rollups = overlapping(resolution, raw.range);
+        raw.samples > 0 && !covers_hashes(rollups, raw.min_hash..=raw.max_hash)
+    })
 }
 
 impl<'a> Candidate<'a> {
@@ -303,7 +324,10 @@ impl<'a> Eviction<'a> {
     }
 
     /// Returns the change that removes the oldest blocks.
-    fn into_change(self) -> Change {
+    fn into_change(mut self) -> Change {
+        let raw = self.oldest.iter().filter(|block| block.resolution == 0);
+        let raw: TimeRanges = raw.map(|block| block.range).collect();
+        self.oldest.extend(self.rollups.extract_if(.., |b| b.is_partial && raw.overlaps(b.range)));
         let raw_horizon = self.raw_horizon();
         let required = self.rollups.iter().filter(|block| block.is_before(raw_horizon));
         let required = required.map(|block| block.listed).collect();

@@ -160,17 +160,18 @@ impl RollupPass<'_> {
         let is_deferred = self.run.trigger == Trigger::Interval
             && !day.is_expiring
             && self.run.rolled_up_ms >= MAX_ROLLED_UP_MS;
-        let (must_wait, mut has_changed) = (is_deferred || self.run.awaits(day.range), false);
+        let must_wait = is_deferred || self.run.awaits(day.range);
         for rollup in days.jobs(day, &needed, source_version, self.compactor.limits()?) {
             if must_wait || !self.claims(&rollup.job) {
                 self.run.await_day(end);
                 continue;
             }
+            // The hashes are an aligned range, so each fixed bit halves its share of the day.
+            let fixed_bits = (rollup.job.hashes.end() - rollup.job.hashes.start()).leading_zeros();
             let built = self.build(rollup, end).await;
-            has_changed |= self.ok_or_log(built).unwrap_or_default();
-        }
-        if has_changed && !day.is_expiring {
-            self.run.rolled_up_ms += day.range.end - day.range.start;
+            if self.ok_or_log(built).unwrap_or_default() && !day.is_expiring {
+                self.run.rolled_up_ms += (day.range.end - day.range.start) >> fixed_bits;
+            }
         }
         Ok(())
     }

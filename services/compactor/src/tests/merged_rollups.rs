@@ -279,6 +279,19 @@ async fn missing_hash_range_is_rolled_up_before_its_raw_samples_are_removed() {
     }
 }
 
+#[tokio::test]
+async fn size_limit_removes_a_partial_rollup_that_cannot_be_completed() {
+    let (fixture, mut config) = Fixture::with_partial_rollups().await;
+    let size: u64 = fixture.blocks().await.iter().map(BlockEntry::size).sum();
+    config.max_bucket_size = ByteSize(size - 1);
+    let without_rollups = fixture.compactor_with("one", Retention::default(), config);
+    without_rollups.compact(None, false).await.unwrap();
+    let mut blocks = fixture.blocks().await;
+    blocks.retain(|block| block.range.end <= DAY_MS);
+    assert!(blocks.is_empty(), "{blocks:?}");
+    assert_eq!(fixture.of_resolution(HOUR_MS).await.len(), 4);
+}
+
 /// A rollup that covers the block's hashes would hide that its samples are missing.
 #[tokio::test]
 async fn hash_range_with_a_quarantined_block_stays_a_gap_until_its_day_expires() {

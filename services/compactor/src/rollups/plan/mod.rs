@@ -404,8 +404,10 @@ impl Day {
     /// Returns whether the rollups of `resolution` lack the hash range of a quarantined raw block. A
     /// join would close that gap, and queries would stop reporting the missing samples.
     fn has_damaged_gap(&self, resolution: Resolution) -> bool {
-        let rollups = || self.rollups_of(resolution).map(Arc::as_ref);
-        self.quarantined().any(|raw| !covers_hashes(rollups(), raw.min_hash..=raw.max_hash))
+        let days = cut(self.range, DAY_MS);
+        self.quarantined().any(|raw| {
+            days.iter().any(|day| raw.overlaps(day) && !self.has_rollups_in(resolution, raw, day))
+        })
     }
 
     fn rollup_depth(&self) -> usize {
@@ -461,10 +463,13 @@ impl Day {
     fn has_rollups_for(&self, resolution: Resolution, raw: &BlockEntry) -> bool {
         let mut days = cut(whole_days(raw.range), DAY_MS);
         days.retain(|day| !raw.is_raw_week() || raw.overlaps(day));
-        days.iter().all(|day| {
-            let rollups = self.rollups_of(resolution).filter(|block| block.range.overlaps(day));
-            covers_hashes(rollups.map(Arc::as_ref), raw.min_hash..=raw.max_hash)
-        })
+        days.iter().all(|day| self.has_rollups_in(resolution, raw, day))
+    }
+
+    /// Returns whether the rollups of `resolution` cover the hashes of `raw` in `day`.
+    fn has_rollups_in(&self, resolution: Resolution, raw: &BlockEntry, day: &TimeRange) -> bool {
+        let rollups = self.rollups_of(resolution).filter(|block| block.range.overlaps(day));
+        covers_hashes(rollups.map(Arc::as_ref), raw.min_hash..=raw.max_hash)
     }
 
     /// Returns whether the rollups of `resolution` include the day's large raw blocks. Small blocks
