@@ -195,9 +195,12 @@ impl ReferenceCache {
     /// Adds or replaces entries, by fingerprint. A new entry is rejected if the cache is full.
     pub(crate) fn insert(&self, entries: &[(u128, Entry)]) {
         for group in entries.chunks(GROUP_SERIES) {
+            if self.rejects_all(group.iter().map(|(fingerprint, _)| Key::new(*fingerprint))) {
+                self.metrics.rejections.inc_by(group.len() as u64);
+                continue;
+            }
             let (now, mut added, mut rejected) = (self.now.load(Ordering::Relaxed), 0, 0);
             let mut shards = self.shards.write();
-            prefetch(&shards, group.iter().map(|(fingerprint, _)| Key::new(*fingerprint)));
             for &(fingerprint, entry) in group {
                 let key = Key::new(fingerprint);
                 let (shard, slot) =
@@ -214,6 +217,17 @@ impl ReferenceCache {
             self.metrics.entries.add(added);
             self.metrics.rejections.inc_by(rejected);
         }
+    }
+
+    /// Returns whether none of the keys has a slot or space for one, and prefetches their buckets.
+    /// A full cache rejects the same series in every scrape, which must not block lookups.
+    fn rejects_all(&self, mut keys: impl Iterator<Item = Key> + Clone) -> bool {
+        let shards = self.shards.read();
+        prefetch(&shards, keys.clone());
+        keys.all(|key| {
+            let shard = &shards[key.shard()];
+            shard.slots.len() >= self.max_slots && shard.position(key).is_none()
+        })
     }
 
     /// Removes entries. The next sweep frees their slots, unless the series are inserted again.

@@ -10,10 +10,21 @@ use varve_wire::batch::{BatchEncoder, BatchError, BatchSeries, Sample, SeriesId,
 
 use crate::cache::{MetadataTag, NO_METADATA};
 
-/// Memory of a series in a decoded batch without its labels and samples, including spare capacity.
-pub(crate) const SERIES_BYTES: usize = (size_of::<BatchSeries>() + size_of::<Origin>()) * 3 / 2;
 /// Memory of the metadata of a metric family in a decoded batch, without its text.
 pub(crate) const METADATA_BYTES: usize = 2 * size_of::<(String, Metadata)>();
+
+/// Returns the memory that a series adds to a batch, including spare capacity. The samples and the
+/// label set are charged separately.
+pub(crate) fn series_bytes(id: &SeriesId) -> usize {
+    let decoded = size_of::<BatchSeries>() * 3 / 2;
+    let content = match id {
+        // A resend decodes the series.
+        SeriesId::Known(_) => decoded,
+        // The encoder copies the labels.
+        SeriesId::New(labels) => decoded.max(labels.as_bytes().len()),
+    };
+    size_of::<Origin>() * 3 / 2 + content
+}
 
 /// A batch that is waiting to be sent, with the origin of each series.
 pub(crate) struct Pending {

@@ -14,7 +14,7 @@ use varve_wire::remote_write::{Budget, DecodeError, RawRequest, RawSeries, Tenan
 
 use crate::Limits;
 use crate::cache::{Entry, MetadataTag, NO_METADATA, ReferenceCache, metadata_tag};
-use crate::pending::{METADATA_BYTES, Origin, Pending, SERIES_BYTES};
+use crate::pending::{METADATA_BYTES, Origin, Pending, series_bytes};
 use crate::progress;
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
@@ -244,7 +244,7 @@ impl Planner<'_> {
         if raw.floats.is_empty() && histograms.is_empty() && exemplars.is_empty() {
             return Ok(());
         }
-        budget.charge(SERIES_BYTES)?;
+        budget.charge(series_bytes(&id))?;
         let (fingerprint, count) = (raw.fingerprint, exemplars.len() as u32);
         let origin = Origin { ordinal, fingerprint, metadata, rank, exemplars: count };
         plan.pending(self.tenant, route).push((id, origin), &raw.floats, &histograms, &exemplars);

@@ -169,7 +169,8 @@ impl RawRequest {
                     && let Ok(pairs) = raw.labels(budget)?
                 {
                     let text: usize = pairs.iter().map(|(n, value)| n.len() + value.len()).sum();
-                    self.memory.charge(text + size_of_val(&pairs[..]))?;
+                    // The caller builds a label set and encodes a copy of it.
+                    self.memory.charge(2 * text + size_of_val(&pairs[..]))?;
                     by_position.insert(position, pairs);
                 }
             }

@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
             match field.number {
                 1 => field.varints(|v| {
                     let (reference, hashes) = (v as u32, &mut self.label_hashes);
-                    // The labels of one series exist at a time, so only the largest are charged.
+                    // The buffer is reused, so only its growth is charged.
                     if hashes.len() == hashes.capacity() {
                         budget.charge(hashes.len() * BYTES_PER_REFERENCE)?;
                     }
