@@ -9,11 +9,9 @@ use std::hint::black_box;
 use varve_wire::batch::{BatchSeries, SeriesId};
 
 use super::Summaries;
+use crate::prefetch::GROUP_SERIES;
 use crate::series::Series;
 use crate::tenant::{Tenant, label_hash};
-
-/// Maximum number of series in a group.
-pub(super) const GROUP_SERIES: usize = 32;
 
 /// The label hash of a batch's series, and the series if the head has it.
 type HashedSeries<'a> = (u64, Option<&'a Series>);

@@ -25,13 +25,14 @@ use varve_wire::batch::{BatchSeries, Sample, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::last_batches::LastBatches;
-use self::lookup::{GROUP_SERIES, find_group};
+use self::lookup::find_group;
 use self::markers::DroppedMarkers;
 pub(crate) use self::series_end::SeriesEnd;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
 pub(crate) use self::writer::{ServerId, Writer, WriterRuns};
+use crate::prefetch::GROUP_SERIES;
 use crate::sealed::Files;
 use crate::sequencer::{Sequencer, Ticket};
 use crate::series::Series;

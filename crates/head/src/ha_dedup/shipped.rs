@@ -12,11 +12,12 @@ use varve_block::{EncodedChunk, EncodedSeries};
 use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::lookup::{GROUP_SERIES, find_group};
+use super::lookup::find_group;
 use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, points};
 use crate::Result;
 use crate::buffer::Buffer;
 use crate::kind::Kind;
+use crate::prefetch::GROUP_SERIES;
 use crate::sealed::Files;
 use crate::series::Series;
 use crate::skipped::SkippedSeries;
