@@ -85,7 +85,7 @@ impl Tenant {
     }
 
     /// Applies the usual result of a scrape: one float that continues its series in the same window.
-    /// The effect equals that of [`Self::apply`]. Returns `false` and changes nothing for other input.
+    /// [`Self::apply`] has the same effect. Returns `false` and changes nothing for other input.
     #[inline]
     pub(crate) fn try_apply_scrape(
         &mut self,
