@@ -12,8 +12,11 @@ pub const FIRST: u32 = 4;
 /// The oldest cluster format that this build can write. A build that lacks this format cannot be in
 /// one cluster with this build.
 pub const OLDEST: u32 = 4;
+/// The first cluster format in which each hash range of a day commits its own rollups. It changes no
+/// layout, but excludes release 0.1.0, whose compactor can hide a missing hash range.
+pub const RANGE_ROLLUPS: u32 = 5;
 /// The newest cluster format of this release.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 /// A format for upgrade tests, which raises the version of all data and changes no layout.
 pub const TEST: u32 = NEWEST + 1;
 

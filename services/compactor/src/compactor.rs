@@ -14,7 +14,7 @@ use prometheus::Registry;
 use tokio::sync::{Notify, Semaphore};
 use ulid::Ulid;
 use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
-use varve_model::{Error, TenantId, TimeRange};
+use varve_model::{Error, TenantId, TimeRange, format};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
@@ -44,6 +44,8 @@ pub struct Compactor {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) retentions: Arc<dyn RetentionSource>,
     pub(crate) ship: ShipFn,
+    /// The source of the active cluster format. Tests replace it, because the format is global.
+    pub(crate) cluster_format: fn() -> u32,
     pub(crate) scratch: PathBuf,
     pub(crate) metrics: Metrics,
     pub(crate) tenant_locks: TenantLocks,
@@ -138,6 +140,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
     metrics.last_success.set(clock.now_ms() as f64 / 1000.0);
     Ok(Compactor {
         node,
+        cluster_format: format::active,
         ownership: Ownership::new(membership),
         publications: Mutex::default(),
         scrub_due_ms: AtomicI64::new(0),

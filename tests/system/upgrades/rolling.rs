@@ -1,12 +1,13 @@
 //! Restarts the processes of a cluster one at a time, under concurrent writes and queries.
 //!
 //! If `VARVE_UPGRADE_FROM` is the path of an earlier build's binary (`make upgrade`), the cluster
-//! starts with that binary, is upgraded to this build, and is rolled back. Both builds must support
-//! the same cluster format.
+//! starts with that binary, is upgraded to this build, and is rolled back. The setting
+//! `cluster.max_format` keeps the cluster in the oldest format that this build can write.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use varve_model::format::OLDEST;
 use varve_tests::seed::seed;
 
 use crate::BINARY;
@@ -49,9 +50,12 @@ fn nodes_that_stop_at_almost_the_same_time_exit_cleanly() {
 
 fn restart_under_load(seed: u64, create: impl FnOnce(&Path, &str) -> Cluster) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let mut cluster = create(dir.path(), &format!("cluster: {{partitions: 4}}{CONFIG}"));
+    let earlier = std::env::var_os("VARVE_UPGRADE_FROM").map(PathBuf::from);
+    let max_format = if earlier.is_some() { OLDEST } else { 0 };
+    let config = format!("cluster: {{partitions: 4, max_format: {max_format}}}{CONFIG}");
+    let mut cluster = create(dir.path(), &config);
     let mut binaries = vec![PathBuf::from(BINARY)];
-    if let Some(earlier) = std::env::var_os("VARVE_UPGRADE_FROM").map(PathBuf::from) {
+    if let Some(earlier) = earlier {
         cluster.all.iter_mut().for_each(|varve| varve.set_binary(&earlier));
         binaries.push(earlier);
     }

@@ -102,6 +102,7 @@ impl Compactor {
         let is_merged = |RollupJob { job, .. }: &RollupJob| {
             job.hashes == merge.hashes && job.blocks.iter().all(|block| sources.contains(&block.id))
         };
-        Ok(days.jobs(day, &dense, newest.version(), limits).into_iter().find(is_merged))
+        let jobs = days.jobs(day, &dense, newest.version(), limits, (self.cluster_format)());
+        Ok(jobs.into_iter().find(is_merged))
     }
 }

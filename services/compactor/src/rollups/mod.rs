@@ -161,12 +161,13 @@ impl RollupPass<'_> {
             && !day.is_expiring
             && self.run.rolled_up_ms >= MAX_ROLLED_UP_MS;
         let must_wait = is_deferred || self.run.awaits(day.range);
-        for rollup in days.jobs(day, &needed, source_version, self.compactor.limits()?) {
+        let (limits, format) = (self.compactor.limits()?, (self.compactor.cluster_format)());
+        for rollup in days.jobs(day, &needed, source_version, limits, format) {
             if must_wait || !self.claims(&rollup.job) {
                 self.run.await_day(end);
                 continue;
             }
-            // The hashes are an aligned range, so each fixed bit halves its share of the day.
+            // The range's share of the day is rounded up to a power of two.
             let fixed_bits = (rollup.job.hashes.end() - rollup.job.hashes.start()).leading_zeros();
             let built = self.build(rollup, end).await;
             if self.ok_or_log(built).unwrap_or_default() && !day.is_expiring {

@@ -1,5 +1,7 @@
 //! Tests of the rollups that merges build, and of days that have rollups in only some hash ranges.
 
+use std::collections::BTreeSet;
+
 use futures::TryStreamExt;
 use varve_bucket::catalog::Cause;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
@@ -61,6 +63,12 @@ impl Fixture {
             }
         }
         contents
+    }
+
+    /// Returns the number of commits that have added the current one-hour rollups.
+    async fn hour_rollup_commits(&self) -> usize {
+        let hours = self.of_resolution(HOUR_MS).await;
+        hours.iter().map(|block| block.data_version).collect::<BTreeSet<_>>().len()
     }
 
     /// Removes the rollups that match `is_selected` from the catalog.
@@ -347,6 +355,96 @@ async fn import_before_the_raw_horizon_is_rolled_up_in_one_job() {
     let compactor = fixture.compactor_with("one", retention, fixture.config_for(3).await);
     compactor.compact(None, false).await.unwrap();
     fixture.assert_rollups(SERIES).await;
-    let versions = fixture.of_resolution(HOUR_MS).await.into_iter().map(|b| b.data_version);
-    assert_eq!(versions.collect::<std::collections::BTreeSet<_>>().len(), 1);
+    assert_eq!(fixture.hour_rollup_commits().await, 1);
+}
+
+/// A compactor of release 0.1.0 must never find a day with only some of its rollups.
+#[tokio::test]
+async fn hash_ranges_are_committed_together_in_the_format_of_the_first_release() {
+    for (is_first_format, commits) in [(true, 1), (false, 4)] {
+        let fixture = Fixture::new();
+        fixture.ship_day(0, 2, HashRange::ALL.split(2)).await;
+        let mut compactors = fixture.members(2, &rollups(), &fixture.config_for(3).await);
+        for compactor in &mut compactors {
+            if is_first_format {
+                compactor.cluster_format = || format::FIRST;
+            }
+            compactor.compact_share().await.unwrap();
+        }
+        run_until_idle(&compactors).await;
+        fixture.assert_rollups(SERIES).await;
+        assert_eq!(fixture.hour_rollup_commits().await, commits);
+    }
+}
+
+#[tokio::test]
+async fn other_hash_ranges_are_rolled_up_around_the_rollups_of_a_quarantined_block() {
+    for (index, has_late_samples) in [(0, false), (1, true)] {
+        let ((fixture, config), tenant) =
+            (Fixture::with_partial_rollups().await, TenantId::anonymous());
+        let first_day = async |resolution| {
+            let mut blocks = fixture.of_resolution(resolution).await;
+            blocks.retain(|block| block.range.end <= DAY_MS);
+            blocks
+        };
+        let damaged = first_day(0).await.remove(index);
+        fixture.remove_rollups(|b| b.range.end <= DAY_MS && b.min_hash != damaged.min_hash).await;
+        let kept = [first_day(300_000).await.remove(0), first_day(HOUR_MS).await.remove(0)];
+        let file = paths::block_file(&tenant, damaged.id, "series.parquet");
+        fixture.catalog().bucket().delete(&file).await.unwrap();
+        fixture.catalog().quarantine(&tenant, &damaged, "a file is missing").await.unwrap();
+        if has_late_samples {
+            let series: Vec<Labels> = (0..50).map(|i| up(&format!("{i:03}"))).collect();
+            fixture.ship_range(3 * WINDOW_MS, HashRange::of(u64::MAX, 2), &series).await;
+        }
+
+        for retention in [rollups(), Retention { raw: DAY_MS / 4, ..rollups() }] {
+            run_until_idle(&fixture.members(2, &retention, &config)).await;
+            for kept in &kept {
+                let blocks = first_day(kept.resolution).await;
+                assert!(blocks.contains(kept), "{blocks:?}");
+                assert_eq!(blocks.iter().map(|block| block.series).sum::<u64>(), SERIES);
+            }
+        }
+        let raw = first_day(0).await;
+        assert_eq!(raw.iter().map(|block| block.id).collect::<Vec<_>>(), [damaged.id]);
+    }
+}
+
+#[tokio::test]
+async fn late_block_that_overlaps_an_irreplaceable_rollup_blocks_expiry_without_repeated_jobs() {
+    let ((fixture, config), tenant) =
+        (Fixture::with_partial_rollups().await, TenantId::anonymous());
+    let damaged = fixture.of_resolution(0).await.remove(0);
+    let file = paths::block_file(&tenant, damaged.id, "series.parquet");
+    fixture.catalog().bucket().delete(&file).await.unwrap();
+    fixture.catalog().quarantine(&tenant, &damaged, "a file is missing").await.unwrap();
+    let series: Vec<Labels> = (0..50).map(|i| up(&format!("{i:03}"))).collect();
+    fixture.ship_range(3 * WINDOW_MS, HashRange::ALL, &series).await;
+
+    let compactors = fixture.members(1, &Retention { raw: DAY_MS / 4, ..rollups() }, &config);
+    let mut rollups = Vec::new();
+    for _ in 0..4 {
+        let _ = compactors[0].compact_share().await;
+        rollups.push(fixture.of_resolution(HOUR_MS).await);
+    }
+    assert_eq!(rollups[2], rollups[3]);
+    let raw = fixture.of_resolution(0).await;
+    assert!(raw.iter().any(|b| b.range.end <= DAY_MS && b.quarantine_reason.is_none()), "{raw:?}");
+}
+
+/// Each day has two hash ranges. The gaps between the days prevent joins.
+#[tokio::test]
+async fn periodic_run_counts_only_its_hash_share_of_a_day_toward_its_limit() {
+    for (count, built) in [(1, 2 * 14), (2, 16)] {
+        let fixture = Fixture::new();
+        fixture.clock.set(33 * DAY_MS);
+        for day in 0..16 {
+            fixture.ship_day(2 * day, 1, HashRange::ALL.split(1)).await;
+        }
+        let retention = Retention { hour_rollups_after: 2 * HOUR_MS, ..Retention::default() };
+        let compactors = fixture.members(count, &retention, &fixture.config_for(3).await);
+        compactors[0].compact_share().await.unwrap();
+        assert_eq!(fixture.of_resolution(HOUR_MS).await.len(), built);
+    }
 }

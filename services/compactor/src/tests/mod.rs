@@ -24,7 +24,7 @@ use varve_block::{BlockEntry, BlockSpec, BlockWriter};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig, Change, CutKey, paths};
 use varve_model::{
     DAY_MS, FloatSamples, HashRange, Labels, MatchOp, Matcher, Metadata, TenantId, TimeRange,
-    WINDOW_MS,
+    WINDOW_MS, format,
 };
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_runtime::{Clock, ManualClock, random_bytes};
@@ -58,8 +58,9 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Starts the clock at noon of the second day.
+    /// Starts the clock at noon of the second day, with the format of a new cluster.
     fn new() -> Self {
+        format::activate(format::NEWEST);
         let store = FaultyStore::new(Arc::new(InMemory::new()));
         let clock = Arc::new(ManualClock::new(DAY_MS + DAY_MS / 2));
         Self { store, clock, dir: TempDir::new().unwrap() }

@@ -288,7 +288,10 @@ impl Days {
         if joined.iter().any(|block| block.quarantine_reason.is_some()) {
             // A quarantined rollup cannot be split. Replace it only if raw samples cover all of its
             // days.
-            let days: Vec<TimeRange> = stale.iter().map(|(_, day)| day.range).collect();
+            let is_replaceable =
+                |day: &Day| !day.rollups_of(resolution).any(|block| day.is_irreplaceable(block));
+            let days = stale.iter().filter(|(_, day)| is_replaceable(day));
+            let days: Vec<TimeRange> = days.map(|(_, day)| day.range).collect();
             let missing = TimeRanges::from(span.days).without(&days.iter().copied().collect());
             return missing.is_empty().then_some(DueDays { days, joined });
         }
@@ -401,12 +404,18 @@ impl Day {
         self.quarantined().next().is_some()
     }
 
-    /// Returns whether the rollups of `resolution` lack the hash range of a quarantined raw block. A
-    /// join would close that gap, and queries would stop reporting the missing samples.
+    /// Returns whether `rollup` may be the only copy of the samples of a quarantined raw block.
+    fn is_irreplaceable(&self, rollup: &BlockEntry) -> bool {
+        self.quarantined().any(|raw| rollup.matches_hashes(raw.min_hash, raw.max_hash))
+    }
+
+    /// Returns whether the rollups of `resolution` lack samples of a quarantined raw block. A join
+    /// would close that gap, and queries would stop reporting the missing samples.
     fn has_damaged_gap(&self, resolution: Resolution) -> bool {
         let days = cut(self.range, DAY_MS);
         self.quarantined().any(|raw| {
-            days.iter().any(|day| raw.overlaps(day) && !self.has_rollups_in(resolution, raw, day))
+            let has_rollups = |day| self.has_rollups_in(resolution, raw, day, raw.data_version);
+            days.iter().any(|day| raw.overlaps(day) && !has_rollups(day))
         })
     }
 
@@ -445,12 +454,18 @@ impl Day {
 
     /// Returns whether rollups of `resolution` exist for all raw blocks, and all of them include
     /// the data of version `data_version`. The rollups also need their moments, if all raw blocks
-    /// are readable.
+    /// are readable. An irreplaceable rollup needs only the data of its own hash range.
     fn includes(&self, resolution: Resolution, data_version: u64) -> bool {
         let needs_moments = !self.has_quarantined_block();
+        let has_own_data = |block: &BlockEntry| {
+            let mut own =
+                self.readable().filter(|raw| raw.matches_hashes(block.min_hash, block.max_hash));
+            own.all(|raw| block.source_version >= raw.data_version)
+        };
         let includes = |block: &Arc<BlockEntry>| {
             block.quarantine_reason.is_none()
-                && block.source_version >= data_version
+                && (block.source_version >= data_version
+                    || (self.is_irreplaceable(block) && has_own_data(block)))
                 && !(needs_moments && block.lacks_moments)
         };
         self.rollups_of(resolution).next().is_some()
@@ -463,12 +478,20 @@ impl Day {
     fn has_rollups_for(&self, resolution: Resolution, raw: &BlockEntry) -> bool {
         let mut days = cut(whole_days(raw.range), DAY_MS);
         days.retain(|day| !raw.is_raw_week() || raw.overlaps(day));
-        days.iter().all(|day| self.has_rollups_in(resolution, raw, day))
+        days.iter().all(|day| self.has_rollups_in(resolution, raw, day, 0))
     }
 
-    /// Returns whether the rollups of `resolution` cover the hashes of `raw` in `day`.
-    fn has_rollups_in(&self, resolution: Resolution, raw: &BlockEntry, day: &TimeRange) -> bool {
+    /// Returns whether the rollups of `resolution` cover the hashes of `raw` in `day`. Rollups that
+    /// were built before catalog version `min_version` are ignored.
+    fn has_rollups_in(
+        &self,
+        resolution: Resolution,
+        raw: &BlockEntry,
+        day: &TimeRange,
+        min_version: u64,
+    ) -> bool {
         let rollups = self.rollups_of(resolution).filter(|block| block.range.overlaps(day));
+        let rollups = rollups.filter(|block| block.source_version >= min_version);
         covers_hashes(rollups.map(Arc::as_ref), raw.min_hash..=raw.max_hash)
     }
 
@@ -477,18 +500,6 @@ impl Day {
     fn includes_most(&self, resolution: Resolution) -> bool {
         let most = self.readable().filter(|block| block.has_significant_share(self.readable()));
         self.includes(resolution, most.map(|block| block.data_version).max().unwrap_or_default())
-    }
-
-    /// Returns whether rollups can be built and would include more data than the existing ones.
-    fn is_due(&self, resolution: Resolution) -> bool {
-        // A new rollup would lack the samples of a quarantined raw block. Build one only if the
-        // other raw blocks could not expire otherwise. Never replace a rollup of the same hashes,
-        // because it may contain these samples.
-        let has_rollup = |raw: &BlockEntry| {
-            self.rollups_of(resolution).any(|b| b.matches_hashes(raw.min_hash, raw.max_hash))
-        };
-        let is_whole = self.quarantined().all(|raw| self.is_expiring && !has_rollup(raw));
-        !self.has_spanning_block && is_whole && !self.is_covered(resolution, u64::MAX)
     }
 }
 

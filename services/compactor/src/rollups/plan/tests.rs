@@ -2,6 +2,7 @@
 //! catalog entry records as included, and must be rewritten only a few times.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 
 use proptest::prelude::*;
 use ulid::Ulid;
@@ -9,6 +10,8 @@ use ulid::Ulid;
 use super::*;
 use crate::plan::tests::{ALL, block};
 
+const LOWER: (u64, u64) = (0, u64::MAX / 2);
+const UPPER: (u64, u64) = (u64::MAX / 2 + 1, u64::MAX);
 /// Size of a block of late samples. A normal day is 100 times as large.
 const LATE: u64 = 1000;
 
@@ -287,9 +290,70 @@ fn day_is_not_covered_while_a_hash_range_has_no_rollup() {
         assert_eq!(days.due(Resolution::Hour).is_empty(), is_covered);
         is_covered
     };
-    let (lower, upper) = ((0, u64::MAX / 2), (u64::MAX / 2 + 1, u64::MAX));
-    assert!(is_covered(&[upper, lower]));
-    assert!(!is_covered(&[lower]) && !is_covered(&[upper]));
+    assert!(is_covered(&[UPPER, LOWER]));
+    assert!(!is_covered(&[LOWER]) && !is_covered(&[UPPER]));
+}
+
+/// Returns a raw block whose samples fill `days`. `version` is its data version.
+fn raw_block(days: Range<i64>, hashes: (u64, u64), version: u64) -> BlockEntry {
+    let range = TimeRange::new(days.start * DAY_MS, days.end * DAY_MS);
+    let (min_time, max_time) = (range.start + 1, range.end);
+    BlockEntry { range, min_time, max_time, data_version: version, ..block(0, 0, 1, LATE, hashes) }
+}
+
+/// Returns a one-hour rollup that was built from catalog version 1.
+fn hour_rollup(days: Range<i64>, hashes: (u64, u64)) -> BlockEntry {
+    let resolution = Resolution::Hour.ms();
+    BlockEntry { resolution, source_version: 1, ..raw_block(days, hashes, 1) }
+}
+
+fn quarantined(block: BlockEntry) -> BlockEntry {
+    BlockEntry { quarantine_reason: Some("a file is missing".to_owned()), ..block }
+}
+
+/// Returns the days of `blocks` at a time when the first week is old enough for rollups.
+fn first_week(blocks: impl IntoIterator<Item = BlockEntry>) -> Days {
+    let mut history = History { today: 9, ..History::default() };
+    for block in blocks {
+        history.list(block, BTreeSet::new());
+    }
+    history.days()
+}
+
+/// Queries would use the joined rollup instead of reporting the quarantined block.
+#[test]
+fn week_is_not_joined_while_its_rollups_lack_samples_of_a_quarantined_block() {
+    let joins = |missing_day: Option<i64>, version: u64| {
+        let raw = [raw_block(0..7, LOWER, 1), quarantined(raw_block(0..7, UPPER, version))];
+        let lower = (0..7).map(|day| hour_rollup(day..day + 1, LOWER));
+        let upper = (0..7).filter(|day| Some(*day) != missing_day);
+        let upper = upper.map(|day| hour_rollup(day..day + 1, UPPER));
+        first_week(lower.chain(upper).chain(raw)).joins(Resolution::Hour, Some(2)).len()
+    };
+    assert_eq!(joins(None, 1), 1);
+    assert_eq!(joins(Some(3), 1), 0, "one day lacks the hash range");
+    assert_eq!(joins(None, 2), 0, "the block is newer than the rollups");
+}
+
+/// The joined rollup may be restored, and may be the only copy of the raw block's samples.
+#[test]
+fn quarantined_rollup_of_a_quarantined_block_is_not_removed_for_other_hash_ranges() {
+    let raw = [raw_block(0..1, LOWER, 1), raw_block(1..2, LOWER, 1)];
+    let damaged = [raw_block(0..1, UPPER, 1), hour_rollup(0..2, UPPER)].map(quarantined);
+    assert_eq!(first_week(raw.into_iter().chain(damaged)).due(Resolution::Hour), []);
+}
+
+/// The days of a week can have rollups of different hash ranges.
+#[test]
+fn job_does_not_replace_a_rollup_that_exceeds_its_hash_range() {
+    let quarter = u64::MAX / 4;
+    let is_due = |other: (u64, u64)| {
+        let raw = [raw_block(0..7, UPPER, 1), quarantined(raw_block(0..7, (0, quarter), 1))];
+        let rollups = [hour_rollup(0..1, LOWER), hour_rollup(1..2, other)];
+        let days = first_week(raw.into_iter().chain(rollups));
+        days.get(WEEK_MS).unwrap().is_due(Resolution::Hour)
+    };
+    assert!(is_due(UPPER) && !is_due((quarter + 1, u64::MAX)));
 }
 
 /// Verifies the documented bound: a 13-week rollup is not rewritten for every late sample.
