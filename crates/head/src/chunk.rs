@@ -34,6 +34,23 @@ pub(crate) struct Chunk {
     pub(crate) data: Data,
 }
 
+/// The fields of a [`Chunk`] without its contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ChunkHeader {
+    pub(crate) kind: Kind,
+    pub(crate) count: u32,
+    pub(crate) min: i64,
+    pub(crate) max: i64,
+    pub(crate) last_index: u64,
+}
+
+impl ChunkHeader {
+    /// Returns the end of the chunk's window.
+    pub(crate) fn window(&self) -> i64 {
+        window_end(self.max)
+    }
+}
+
 /// The storage of a chunk's contents.
 #[derive(Clone, Debug)]
 pub(crate) enum Data {
@@ -112,9 +129,9 @@ impl Chunk {
             .collect()
     }
 
-    /// Returns the chunk without its contents.
-    pub(crate) fn header(&self) -> Self {
-        Self { data: Data::Encoded(ChunkPayload::default()), ..*self }
+    pub(crate) fn header(&self) -> ChunkHeader {
+        let Self { kind, count, min, max, last_index, .. } = *self;
+        ChunkHeader { kind, count, min, max, last_index }
     }
 
     /// Returns the end of the chunk's window.

@@ -43,15 +43,18 @@ impl<'a> Reader<'a> {
         self.bytes.len() - self.at
     }
 
+    #[inline]
     pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.take(1)?[0])
     }
 
+    #[inline]
     pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         let at = self.fail("varint overflows u32");
         u32::try_from(self.u64()?).map_err(|_| at)
     }
 
+    #[inline]
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         let mut rest = &self.bytes[self.at..];
         let v = take_varint(&mut rest).map_err(|e| match e {

@@ -7,7 +7,7 @@ use varve_block::{BlockError, ChunkRef};
 use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
 
 use crate::buffer::Buffer;
-use crate::chunk::{Chunk, ChunkPayload, Data, PayloadRef};
+use crate::chunk::{Chunk, ChunkHeader, Data, PayloadRef};
 use crate::kind::Kind;
 use crate::{HeadError, Result};
 
@@ -50,13 +50,13 @@ impl Recoder {
         self.encode_floats()
     }
 
-    /// Merges float chunks or histogram chunks. Returns the merged chunk without its contents, and
-    /// the contents in the format of the sealed files.
+    /// Merges float chunks or histogram chunks. Returns the header of the merged chunk, and its
+    /// contents in the format of the sealed files.
     pub(crate) fn merge(
         &mut self,
         chunks: &mut [Chunk],
         labels: impl Fn() -> Labels,
-    ) -> Result<(Chunk, PayloadRef<'_>)> {
+    ) -> Result<(ChunkHeader, PayloadRef<'_>)> {
         let histograms = self.merge_samples(chunks, TimeRange::ALL, &labels)?;
         let (kind, times) = match histograms.is_empty() {
             true => (Kind::Float, &self.floats.times),
@@ -67,12 +67,12 @@ impl Recoder {
             return Err(HeadError::Samples { labels: labels(), source });
         };
         let last_index = chunks.iter().map(|chunk| chunk.last_index).max().unwrap_or(0);
-        let (count, data) = (times.len() as u32, Data::Encoded(ChunkPayload::default()));
+        let header = ChunkHeader { kind, count: times.len() as u32, min, max, last_index };
         let payload = match kind {
             Kind::Histogram => self.encode_histograms(&histograms),
             _ => self.encode_floats(),
         };
-        Ok((Chunk { kind, count, min, max, last_index, data }, payload))
+        Ok((header, payload))
     }
 
     /// Stores the merged floats in `self.floats`, and returns the merged histograms.

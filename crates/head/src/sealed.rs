@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use varve_model::WINDOW_MS;
 
-use crate::chunk::{Chunk, Data, SealedLocation};
+use crate::chunk::{Chunk, ChunkHeader, Data, SealedLocation};
 use crate::file::{SealFile, Section};
 use crate::kind::Kind;
 use crate::windows::Windows;
@@ -36,7 +36,7 @@ pub(crate) struct Files(Vec<Option<Arc<SealFile>>>);
 impl Row {
     /// Creates the row for a chunk stored at `offset`. Returns `None` if a value does not fit.
     pub(crate) fn new(
-        chunk: &Chunk,
+        chunk: &ChunkHeader,
         (file, section): (u16, u16),
         (offset, len): (u64, u32),
     ) -> Option<Self> {
@@ -85,7 +85,7 @@ impl Sections {
 
     /// Returns the section index for `chunk`, adding a section if needed. Returns `None` if there
     /// are already 65,536 other sections.
-    pub(crate) fn of(&mut self, chunk: &Chunk) -> Option<u16> {
+    pub(crate) fn of(&mut self, chunk: &ChunkHeader) -> Option<u16> {
         let cut =
             self.windows.cut_at(chunk.window(), chunk.last_index).map_or(u64::MAX, |c| c.index);
         let key = (chunk.kind, chunk.window(), cut);

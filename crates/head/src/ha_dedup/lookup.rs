@@ -1,6 +1,6 @@
 //! Finds the series of a batch in the head, a group at a time.
 //!
-//! Deciding on a sample takes a few comparisons, but loading its series and its summary takes three
+//! Deciding on a sample takes a few comparisons, but loading its series and its summary takes several
 //! dependent cache misses. Each step therefore runs for a whole group before the next step. The
 //! loads of a step are independent, so the CPU waits for all of them at once.
 
@@ -8,7 +8,7 @@ use std::hint::black_box;
 
 use varve_wire::batch::{BatchSeries, SeriesId};
 
-use super::Summaries;
+use super::summaries::{Summaries, SummaryKey};
 use crate::prefetch::GROUP_SERIES;
 use crate::series::Series;
 use crate::tenant::{Tenant, label_hash};
@@ -28,7 +28,7 @@ pub(super) fn find_group<'a>(
         *found = match &sent.id {
             SeriesId::Known(reference) => {
                 let series = tenant.and_then(|tenant| tenant.series.get(*reference));
-                black_box(series.map(|series| series.newest));
+                black_box(series.map(|series| (series.reference, series.newest)));
                 series.map(|series| (series.hash, Some(series)))
             }
             SeriesId::New(labels) => {
@@ -37,9 +37,9 @@ pub(super) fn find_group<'a>(
         };
     }
     if let Some(summaries) = summaries {
-        for (hash, _) in found.iter().flatten() {
+        for (hash, series) in found.iter().flatten() {
             // A summary can span two cache lines, so all of it is loaded.
-            black_box(summaries.get(hash).cloned());
+            black_box(summaries.get(SummaryKey::new(*hash, *series)).cloned());
         }
     }
     found

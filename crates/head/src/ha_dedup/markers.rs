@@ -146,7 +146,7 @@ impl HaDeduplicator {
                 let Some(series) = series.filter(|series| series.newest <= marker.follows) else {
                     return false;
                 };
-                let summary = ha.summaries.get(hash).filter(|_| is_current);
+                let summary = ha.summaries.get_by_hash(*hash).filter(|_| is_current);
                 marker.end_period(now_ms, &ha.last_batches, summary);
                 if marker.is_due {
                     let sender = (id.clone(), marker.pair, marker.server);

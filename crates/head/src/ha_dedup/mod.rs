@@ -13,6 +13,7 @@ mod markers;
 mod series_end;
 mod shipped;
 mod stored;
+mod summaries;
 mod writer;
 
 use std::collections::HashMap;
@@ -31,6 +32,7 @@ pub(crate) use self::series_end::SeriesEnd;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
+use self::summaries::{Summaries, SummaryKey};
 pub(crate) use self::writer::{ServerId, Writer, WriterRuns};
 use crate::prefetch::GROUP_SERIES;
 use crate::sealed::Files;
@@ -43,10 +45,6 @@ use crate::{AppendOutcome, HeadError, Result};
 
 /// Number of summaries by which a tenant may always grow before they are pruned again.
 const PRUNE_SLACK: usize = 1_024;
-
-/// The summary of each series, by label hash. Unlike a reference, the hash is known before the
-/// series is created and after it is released.
-type Summaries = hashbrown::HashMap<u64, HaDedup>;
 
 /// The server of an HA pair that sent a batch.
 #[derive(Clone, Copy)]
@@ -165,7 +163,7 @@ impl HaDeduplicator {
             let (files, in_flight) = (&state.files, &ha.in_flight);
             let mut stored =
                 StoredSeries { hash, series, files, in_flight, may_be_ahead: true, shipped };
-            let summary = ha.summaries.entry(hash).or_default();
+            let summary = ha.summaries.get_or_insert(SummaryKey::new(hash, series));
             // The summary is new, a sender without a replica label has written to the series, or
             // later blocks have been read.
             if summary.newest() == i64::MIN || summary.newest() < stored.newest() {
@@ -308,7 +306,7 @@ impl HaTenant {
         {
             let recent = tenant.max_time.saturating_sub(WINDOW_MS);
             self.summaries
-                .retain(|hash, s| s.newest() > recent || tenant.find_hash(*hash).is_some());
+                .retain(|hash, s| s.newest() > recent || tenant.find_hash(hash).is_some());
             self.pruned_len = self.summaries.len();
         }
     }

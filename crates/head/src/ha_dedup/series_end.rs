@@ -57,7 +57,8 @@ impl HaDeduplicator {
         let failures = self.sequencer.failures();
         let Some(ha) = tenants.get(id).filter(|ha| ha.is_current(term, failures)) else { return };
         for (hash, moved) in series {
-            let summary = ha.summaries.get(&*hash).filter(|known| known.newest() == moved.newest);
+            let summary =
+                ha.summaries.get_by_hash(*hash).filter(|known| known.newest() == moved.newest);
             moved.interval = summary.and_then(HaDedup::steady_interval).unwrap_or(0);
         }
     }

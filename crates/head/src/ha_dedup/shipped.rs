@@ -13,6 +13,7 @@ use varve_model::{Labels, TenantId, TimeRange, WINDOW_MS};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::lookup::find_group;
+use super::summaries::SummaryKey;
 use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, points};
 use crate::Result;
 use crate::buffer::Buffer;
@@ -94,7 +95,7 @@ impl HaDeduplicator {
                 continue;
             }
             let Some((hash, series)) = found else { continue };
-            let summary = summaries.and_then(|summaries| summaries.get(&hash));
+            let summary = summaries.and_then(|all| all.get(SummaryKey::new(hash, series)));
             let lacks = |time: i64| series.is_none_or(|s| !has_neighbors(s, &state.files, time));
             let summary = summary.filter(|s| s.newest() != i64::MIN);
             // In a released window, the head may have only the samples that filled gaps.

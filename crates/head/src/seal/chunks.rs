@@ -14,7 +14,7 @@ use varve_model::format;
 use varve_model::{TenantId, window_end};
 
 use super::magic::Magic;
-use crate::chunk::{Chunk, ChunkPayload, Data, PayloadRef};
+use crate::chunk::{ChunkHeader, ChunkPayload, PayloadRef};
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::entry::take_tenant;
 use crate::file::SealFile;
@@ -30,8 +30,8 @@ pub(crate) const MAGIC: Magic = Magic(b"VRVCHNK", format::Data::SealChunks);
 const FOOTER: usize = 8 + 8 + 4 + 4 + 4 + 8;
 /// Number of bytes buffered before a write.
 const WRITE_BYTES: usize = 1 << 20;
-/// Number of bytes read at a time when verifying all chunks.
-const CHECK_BYTES: u64 = 4 << 20;
+/// Number of bytes read at a time when verifying all chunks. They fit in the CPU cache.
+const CHECK_BYTES: u64 = 256 << 10;
 /// Limit on the absolute value of timestamps. Beyond it, computing a timestamp's window could
 /// overflow.
 const MAX_TIME: i64 = i64::MAX / 2;
@@ -39,28 +39,16 @@ const MAX_TIME: i64 = i64::MAX / 2;
 /// The index entry of one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexRow {
-    pub(crate) kind: Kind,
+    pub(crate) header: ChunkHeader,
     /// Whether this chunk replaces all chunks in earlier files with the same series, kind, window
     /// and cut.
     pub(crate) merged: bool,
-    pub(crate) count: u32,
-    pub(crate) min: i64,
-    pub(crate) max: i64,
-    pub(crate) last_index: u64,
     pub(crate) offset: u64,
     pub(crate) len: u32,
 }
 
 /// The bit of the kind byte that stores [`IndexRow::merged`].
 const MERGED: u8 = 0x80;
-
-impl IndexRow {
-    /// Returns a chunk with this row's metadata and no contents.
-    pub(crate) fn chunk(&self) -> Chunk {
-        let Self { kind, count, min, max, last_index, .. } = *self;
-        Chunk { kind, count, min, max, last_index, data: Data::Encoded(ChunkPayload::default()) }
-    }
-}
 
 /// Writes a new chunk file, ordered by tenant, then by series.
 pub(crate) struct Writer<'a> {
@@ -141,7 +129,7 @@ impl<'a> Writer<'a> {
     /// Writes a chunk to the file and returns the `Row` that records its location.
     pub(crate) fn chunk(
         &mut self,
-        chunk: &Chunk,
+        chunk: &ChunkHeader,
         payload: PayloadRef<'_>,
         merged: bool,
     ) -> Result<Row> {
@@ -285,7 +273,7 @@ fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, DecodeError> 
     if count == 0 || len == 0 || !in_time {
         return Err(at);
     }
-    Ok(IndexRow { kind, merged, count, min, max, last_index, offset, len })
+    Ok(IndexRow { header: ChunkHeader { kind, count, min, max, last_index }, merged, offset, len })
 }
 
 /// Opens a chunk file and verifies its footer and index. Also verifies all chunks if `verify` is

@@ -7,27 +7,21 @@
 //! then provide the labels. A series without chunks therefore never enters the index.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use varve_disk::Disk;
-use varve_model::TenantId;
 use varve_model::format::Data;
 
-use crate::file::SealFile;
-use crate::kind::Kind;
 use crate::page_activity::INACTIVE;
 use crate::seal::activity::SealedActivity;
-use crate::seal::chunks::{self, IndexRow};
+use crate::seal::load_chunks::load_chunk_files;
 use crate::seal::manifest::{self, Manifest};
 use crate::seal::names;
 use crate::seal::series_file;
 use crate::seal::write::{Sealer, SeriesFile};
-use crate::sealed::{Files, Row, Sections};
 use crate::state::State;
 use crate::tenant::Tenant;
-use crate::windows::Windows;
 use crate::{HeadError, Result};
 
 /// A partition's state as of its last seal.
@@ -64,7 +58,7 @@ pub(crate) fn load(
     // A killed process may have renamed the manifest without syncing the directory. The log is
     // purged based on this manifest, so the rename must be durable.
     sealer.disk.sync_dir(&sealer.dir).map_err(HeadError::io("sync", &sealer.dir))?;
-    let Some(mut manifest) = Manifest::decode(&body).map_err(names::malformed(&path, 8))? else {
+    let Some(manifest) = Manifest::decode(&body).map_err(names::malformed(&path, 8))? else {
         let source = Data::SealManifest.retired_layout("a manifest without HA writers");
         return Err(HeadError::Format { path, source });
     };
@@ -80,14 +74,7 @@ pub(crate) fn load(
     state.manifest_len = body.len() as u64 + names::WRAP;
 
     state.tenants = manifest.tenants.keys().map(|id| (id.clone(), Tenant::default())).collect();
-    // Load the files in the order they were written, because a merged chunk replaces chunks in
-    // earlier files.
-    manifest.chunks.sort_unstable();
-    for id in &manifest.chunks {
-        let path = sealer.dir.join(names::chunks(*id));
-        let file = load_chunk_file(&*sealer.disk, &path, *id, verify, &mut state)?;
-        sealer.chunks.insert(*id, file);
-    }
+    sealer.chunks = load_chunk_files(&sealer, &manifest.chunks, verify, &mut state)?;
     let mut inactive_series = Vec::new();
     // Both maps have the same keys.
     for (tenant, stored) in state.tenants.values_mut().zip(manifest.tenants.into_values()) {
@@ -126,87 +113,6 @@ pub(crate) fn load(
     remove_orphans(&sealer)?;
     state.recount_memory();
     Ok(LoadedSeal { state, sealer })
-}
-
-/// Adds a chunk file to the partition's file table, and adds the file's chunks to their series.
-fn load_chunk_file(
-    disk: &dyn Disk,
-    path: &Path,
-    id: u64,
-    verify: bool,
-    state: &mut State,
-) -> Result<Arc<SealFile>> {
-    let too_many = || HeadError::corrupt(path, 0, "too many sealed files (the limit is 65,536)");
-    let slot = state.files.free().ok_or_else(too_many)?;
-    let mut sections = Sections::new(state.windows.clone());
-    let mut loaded = Ok(());
-    let mut file = chunks::open(disk, path, id, verify, |tenant, reference, rows| {
-        if loaded.is_ok() {
-            loaded = load_rows(state, (path, slot, &mut sections), (tenant, reference), rows);
-        }
-    })?;
-    loaded?;
-    file.sections = sections.finish();
-    let file = Arc::new(file);
-    state.files.set(slot, Arc::clone(&file));
-    Ok(file)
-}
-
-/// Adds the chunks that one file has of a series.
-///
-/// Chunks of released cuts are skipped. A merged chunk replaces the chunks that it was merged from.
-fn load_rows(
-    State { files, windows, tenants, .. }: &mut State,
-    (path, slot, sections): (&Path, u16, &mut Sections),
-    (id, reference): (&TenantId, u64),
-    index_rows: &[IndexRow],
-) -> Result<()> {
-    let unknown = || HeadError::corrupt(path, 0, format!("tenant {id} is not in the manifest"));
-    let tenant = tenants.get_mut(id).ok_or_else(unknown)?;
-    let mut rows: SmallVec<[Row; 8]> = SmallVec::new();
-    rows.extend_from_slice(tenant.series.get(reference).map_or(&[], |series| &series.sealed));
-    let mut newest = i64::MIN;
-    for index_row in index_rows {
-        let chunk = index_row.chunk();
-        let section = sections.of(&chunk);
-        let cut = windows.cut_at(chunk.window(), chunk.last_index).map(|c| (c.index, c.released));
-        if cut.is_some_and(|(_, released)| released) {
-            continue;
-        }
-        let at = (index_row.offset, index_row.len);
-        let row = section.and_then(|section| Row::new(&chunk, (slot, section), at));
-        let row = row.ok_or_else(|| HeadError::corrupt(path, at.0, "chunk is too large"))?;
-        let mut replaced_samples = 0;
-        if index_row.merged {
-            let key = (chunk.kind, chunk.window(), cut.map(|(index, _)| index));
-            rows.retain(|old| {
-                let is_replaced = section_key(files, windows, old) == Some(key);
-                replaced_samples += if is_replaced { u64::from(old.count()) } else { 0 };
-                !is_replaced
-            });
-        }
-        if cut.is_none() {
-            windows.add_uncut(chunk.window(), u64::from(chunk.count));
-            windows.take_uncut(chunk.window(), replaced_samples);
-        }
-        if chunk.kind != Kind::Exemplar {
-            newest = newest.max(chunk.max);
-        }
-        rows.push(row);
-    }
-    if !rows.is_empty() {
-        let series = tenant.series.get_or_insert(reference);
-        (series.sealed, series.newest) = (rows.as_slice().into(), series.newest.max(newest));
-    }
-    Ok(())
-}
-
-/// Returns the kind, the window and the cut's log index for a chunk in a file that is already
-/// loaded.
-fn section_key(files: &Files, windows: &Windows, row: &Row) -> Option<(Kind, i64, Option<u64>)> {
-    let section = files.section(row)?;
-    let cut = windows.cut_at(section.window, section.index).map(|c| c.index);
-    Some((section.kind, section.window, cut))
 }
 
 /// Loads a series file, indexes the series that still have chunks, and restores the labels of the

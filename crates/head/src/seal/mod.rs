@@ -11,6 +11,7 @@ mod activity;
 mod chunks;
 mod job;
 mod load;
+mod load_chunks;
 mod magic;
 mod manifest;
 mod names;

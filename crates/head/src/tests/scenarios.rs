@@ -388,6 +388,24 @@ async fn cuts_are_staggered_across_partitions() {
 }
 
 #[tokio::test]
+async fn released_samples_stay_released_while_their_file_is_in_use() {
+    let mut fixture = Fixture::new(17).await;
+    let (id, end) = (tenant("t"), T0 + WINDOW_MS);
+    fixture.append(floats("a", &[(end, 1.0), (end + 1, 2.0)])).await;
+    fixture.partition.seal().await.unwrap();
+    let cut = fixture.partition.cut(end, true).await.unwrap().unwrap();
+    fixture.partition.shipped(&cut, BTreeMap::from([(id.clone(), 1)])).await.unwrap();
+    for round in 1..=3 {
+        fixture.clock.advance(Duration::from_secs(3 * 3600));
+        fixture.append(floats("b", &[(end + round, 3.0)])).await;
+        fixture.partition.seal().await.unwrap();
+        fixture = fixture.crash(Crash::Power).await;
+        let all = fixture.all(&id);
+        assert_eq!(Vec::from_iter(all[&series("a").to_string()].keys().copied()), [end + 1]);
+    }
+}
+
+#[tokio::test]
 async fn snapshot_stays_readable_after_merge_and_release() {
     let fixture = Fixture::new(16).await;
     let id = tenant("t");
