@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
-use super::thread_time;
+use super::thread_time::CpuTimer;
 use crate::blocking::{before_idle, may_block};
 
 /// Maximum number of recently active tenants. Further tenants are never paced.
@@ -46,8 +46,9 @@ pub(super) struct Account {
 /// The work that a thread is doing inside [`CpuShare::run`].
 struct Computation {
     share: CpuShare,
-    /// The tick and the thread's CPU time at the last report.
-    reported: (u64, Duration),
+    /// The tick of the last report.
+    tick: u64,
+    unreported: CpuTimer,
 }
 
 impl CpuShare {
@@ -77,14 +78,14 @@ impl CpuShare {
         struct Guard;
         impl Drop for Guard {
             fn drop(&mut self) {
-                RUNNING.take().iter_mut().for_each(Computation::report);
+                RUNNING.take().iter().for_each(Computation::report);
             }
         }
         if RUNNING.with_borrow(Option::is_some) {
             return work();
         }
-        let reported = (TICK.load(Ordering::Relaxed), thread_time());
-        RUNNING.set(Some(Computation { share: self.clone(), reported }));
+        let (tick, unreported) = (TICK.load(Ordering::Relaxed), CpuTimer::start());
+        RUNNING.set(Some(Computation { share: self.clone(), tick, unreported }));
         let _guard = Guard;
         work()
     }
@@ -106,10 +107,9 @@ impl CpuShare {
 }
 
 impl Computation {
-    fn report(&mut self) {
-        let now = thread_time();
-        self.share.0.lock().used += now.saturating_sub(self.reported.1);
-        self.reported = (TICK.load(Ordering::Relaxed), now);
+    fn report(&self) {
+        let used = self.unreported.elapsed();
+        self.share.0.lock().used += used;
     }
 }
 
@@ -126,14 +126,14 @@ pub fn checkpoint() {
 #[cold]
 fn report_and_wait(tick: u64) {
     RUNNING.with_borrow_mut(|running| {
-        let Some(running) = running.as_mut().filter(|r| r.reported.0 != tick) else { return };
+        let Some(running) = running.as_mut().filter(|r| r.tick != tick) else { return };
         running.report();
         if may_block()
             && let Some(granted) = running.share.enqueue(mpsc::channel::<()>)
         {
             before_idle();
             let _ = granted.recv();
-            running.reported.0 = TICK.load(Ordering::Relaxed);
         }
+        (running.tick, running.unreported) = (TICK.load(Ordering::Relaxed), CpuTimer::start());
     });
 }
