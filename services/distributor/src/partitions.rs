@@ -152,7 +152,8 @@ impl GrpcPartitions {
             return Ok(own.append(request).await?.into_inner());
         }
         request.set_timeout(self.deadline);
-        Ok(self.client(address)?.append(request).await?.into_inner())
+        // Boxing keeps the future of an in-process append small.
+        Ok(Box::pin(self.client(address)?.append(request)).await?.into_inner())
     }
 
     fn client(&self, address: &Address) -> Result<IngestClient<Channel>, Status> {

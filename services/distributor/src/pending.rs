@@ -13,6 +13,9 @@ use crate::cache::{MetadataTag, NO_METADATA};
 /// Memory of the metadata of a metric family in a decoded batch, without its text.
 pub(crate) const METADATA_BYTES: usize = 2 * size_of::<(String, Metadata)>();
 
+/// Memory of the first batch of a route before it has any content.
+pub(crate) const ROUTE_BYTES: usize = size_of::<Pending>() + BatchEncoder::INITIAL_BYTES;
+
 /// Returns the memory that a series adds to a batch, including spare capacity. The samples and the
 /// label set are charged separately.
 pub(crate) fn series_bytes(id: &SeriesId) -> usize {

@@ -14,7 +14,7 @@ use varve_wire::remote_write::{Budget, DecodeError, RawRequest, RawSeries, Tenan
 
 use crate::Limits;
 use crate::cache::{Entry, MetadataTag, NO_METADATA, ReferenceCache, metadata_tag};
-use crate::pending::{METADATA_BYTES, Origin, Pending, series_bytes};
+use crate::pending::{METADATA_BYTES, Origin, Pending, ROUTE_BYTES, series_bytes};
 use crate::progress;
 use crate::refusal::{Reason, Refusals};
 use crate::senders::{Identity, RequestSenderStats, SenderList, Senders};
@@ -56,6 +56,8 @@ pub(crate) struct Plan {
     pub(crate) sender_stats: RequestSenderStats,
     /// Numbers of float samples, histograms and exemplars that relabeling dropped.
     pub(crate) dropped: [u64; 3],
+    /// The route of the previous series.
+    last_route: Option<Route>,
     /// The cache entries for the current group's new series that relabeling dropped.
     dropped_entries: Vec<(u128, Entry)>,
     /// The remote write 2.0 metadata that is already in this request's batches. Each item is a
@@ -218,6 +220,10 @@ impl Planner<'_> {
         Destination { id, route, rank, metadata: sent_metadata }: Destination,
         budget: &mut Budget,
     ) -> Result<(), DecodeError> {
+        // Every series of a request may have its own replica label, and thus its own route.
+        if plan.last_route.replace(route) != Some(route) && !plan.batches.contains_key(&route) {
+            budget.charge(ROUTE_BYTES)?;
+        }
         let mut metadata = NO_METADATA;
         if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != sent_metadata) {
             metadata = metadata_tag(m.fingerprint);

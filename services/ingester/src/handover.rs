@@ -46,7 +46,8 @@ impl Ingester {
                 Ok(())
             }
         };
-        hosted.handed_over.get_or_try_init(handover).await.copied()
+        // Boxing keeps the future of every append small.
+        hosted.handed_over.get_or_try_init(|| Box::pin(handover())).await.copied()
     }
 
     /// Returns whether an unopened replica of a former group may still be opened. The group may

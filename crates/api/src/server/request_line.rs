@@ -119,7 +119,7 @@ impl RequestRewriter {
                 bytes = &bytes[passthrough_len..];
                 continue;
             }
-            bytes = rest;
+            let unread = std::mem::replace(&mut bytes, rest);
             self.in_head = true;
             match &mut self.state {
                 State::Line(line) => match first {
@@ -134,13 +134,16 @@ impl RequestRewriter {
                         continue;
                     }
                 },
+                State::Headers(line) if first == b'\n' => {
+                    let line = std::mem::take(line);
+                    self.header(&line);
+                }
                 State::Headers(line) => {
-                    if first == b'\n' {
-                        let line = std::mem::take(line);
-                        self.header(&line);
-                    } else if line.len() < MAX_HEADER_PREFIX {
-                        line.push(first);
-                    }
+                    let len = 1 + rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
+                    line.extend_from_slice(&unread[..len.min(MAX_HEADER_PREFIX - line.len())]);
+                    out.extend_from_slice(&unread[..len]);
+                    bytes = &unread[len..];
+                    continue;
                 }
                 State::Body(_) | State::Opaque => {}
             }

@@ -10,6 +10,11 @@ use zstd::bulk::{Compressor, Decompressor};
 
 /// The fastest standard Zstandard level.
 const LEVEL: i32 = 1;
+/// The level for a small body. A negative level builds no Huffman table, which would take longer than
+/// the rest of the compression. Runs of equal bytes are still removed.
+const SMALL_BODY_LEVEL: i32 = -1;
+/// The maximum length of a small body, in bytes.
+const MAX_SMALL_BODY_LEN: usize = 1024;
 /// The compression ratio assumed for the initial output buffer.
 const LIKELY_RATIO: usize = 8;
 /// Declared length in bytes up to which the output buffer is allocated at once.
@@ -26,7 +31,10 @@ pub(super) fn compress(bytes: &[u8]) -> Option<Vec<u8>> {
         if compressor.is_none() {
             *compressor = Compressor::new(LEVEL).ok();
         }
-        compressor.as_mut()?.compress(bytes).ok()
+        let compressor = compressor.as_mut()?;
+        let level = if bytes.len() <= MAX_SMALL_BODY_LEN { SMALL_BODY_LEVEL } else { LEVEL };
+        compressor.set_compression_level(level).ok()?;
+        compressor.compress(bytes).ok()
     })
 }
 

@@ -14,6 +14,8 @@ use crate::reader::{put_bytes, put_f64};
 
 /// The minimum body length in bytes at which compression is worth its cost.
 const MIN_LEN_TO_COMPRESS: usize = 64;
+/// The initial capacity of the columns to which every float sample adds, in bytes.
+const INITIAL_COLUMN_BYTES: usize = 256;
 
 /// An encoder that builds a batch from one series at a time, without a [`super::WriteBatch`].
 pub struct BatchEncoder {
@@ -42,9 +44,17 @@ struct Columns {
 }
 
 impl BatchEncoder {
+    /// The memory that [`Self::new`] allocates, in bytes.
+    pub const INITIAL_BYTES: usize = 5 * INITIAL_COLUMN_BYTES;
+
     /// Creates an empty batch for `tenant`.
     pub fn new(tenant: TenantId) -> Self {
-        Self { tenant, series: 0, families: 0, columns: Columns::default() }
+        let mut columns = Columns::default();
+        let Columns { shapes, references, times, values, .. } = &mut columns;
+        for column in [shapes, references, times, &mut values.kinds, &mut values.mantissas] {
+            column.reserve_exact(INITIAL_COLUMN_BYTES);
+        }
+        Self { tenant, series: 0, families: 0, columns }
     }
 
     /// Adds a series. The arguments are the fields of a [`super::BatchSeries`].
