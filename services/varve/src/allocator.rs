@@ -37,10 +37,13 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 /// Number of collection intervals between forced collections.
 const BLOCKING_COLLECT_TICKS: u64 = 3;
-/// Interval between checks of the resident memory against the memory limit. Only Linux has
+/// Minimum interval between checks of the resident memory against the memory limit. Only Linux has
 /// container limits, and a check costs more on other systems.
 const PRESSURE_CHECK_INTERVAL: Duration =
     Duration::from_millis(if cfg!(target_os = "linux") { 50 } else { 1000 });
+/// Bytes per millisecond by which the process is assumed to grow at most. A process far below its
+/// limit therefore checks less often.
+const MAX_GROWTH_PER_MS: u64 = 4 << 20;
 /// Percentage of the memory limit above which each check releases all free memory.
 const PRESSURE_PERCENT: u64 = 60;
 
@@ -70,13 +73,15 @@ pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
     let threshold = memory_limit() / 100 * PRESSURE_PERCENT;
     let monitor = move || {
         loop {
-            std::thread::sleep(PRESSURE_CHECK_INTERVAL);
-            let is_near_limit = resident_bytes() > threshold;
+            let resident = resident_bytes();
+            let is_near_limit = resident > threshold;
             IS_NEAR_LIMIT.store(is_near_limit, Ordering::Relaxed);
             if is_near_limit {
                 EPOCH.fetch_add(1, Ordering::Relaxed);
                 collect(true);
             }
+            let safe_ms = threshold.saturating_sub(resident) / MAX_GROWTH_PER_MS;
+            std::thread::sleep(Duration::from_millis(safe_ms).max(PRESSURE_CHECK_INTERVAL));
         }
     };
     std::thread::Builder::new().name("memory-pressure".into()).spawn(monitor).map(drop)
