@@ -21,6 +21,9 @@ use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 const SAMPLE_SHARE: u64 = 16;
 /// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
+/// The maximum target size of one batch of every source together, in bytes. Sources are fetched
+/// concurrently, so many sources do not need large batches to hide the latency of the bucket.
+const ALL_BATCHES_BYTES: u64 = 8 << 20;
 
 /// One sample row of a source block.
 pub(super) struct SourceRow {
@@ -68,10 +71,11 @@ impl Sources {
         hashes: RangeInclusive<u64>,
         spec: &CompactSpec,
     ) -> Result<(Self, LabelMemory), CompactError> {
-        let per_source = spec.buffer_bytes / blocks.len().max(1) as u64;
+        let count = blocks.len().max(1) as u64;
+        let per_source = spec.buffer_bytes / count;
         let sample_bytes = per_source / SAMPLE_SHARE;
         // Each source buffers two batches: the current one and the next.
-        let batch_bytes = (sample_bytes / 2).min(BATCH_BYTES);
+        let batch_bytes = (sample_bytes / 2).min(BATCH_BYTES).min(ALL_BATCHES_BYTES / count);
         let vector_bytes = (per_source - sample_bytes) / 2;
         let mut opening = Vec::new();
         for block in blocks {

@@ -17,7 +17,7 @@ use super::scan::{scan, scan_memory};
 use super::source::Source;
 use super::{BlockReader, Inner};
 use crate::rollup::{EncodedRollup, EncodedWindows};
-use crate::schema::{EXEMPLARS, MAX_ROW_SAMPLES, SAMPLES, SERIES};
+use crate::schema::{EXEMPLARS, MAX_ROW_SAMPLES, ROLLUP, SAMPLES, SERIES, SUMS};
 use crate::{BlockEntry, BlockError, EncodedChunk, EncodedSeries, Result, block_order};
 
 /// The number of exemplars per read.
@@ -85,7 +85,7 @@ impl SequentialReader {
             files,
             matched: scan(series, &reader.gate, Vec::new(), LabelProjection::All),
             waiting: VecDeque::new(),
-            sizes: Sizes::new(&chunks.samples, rollups.is_some())?,
+            sizes: Sizes::new(&chunks.samples, &inner.entry)?,
             chunks,
             rollups,
             exemplars: exemplars.map(ExemplarReader::new),
@@ -219,21 +219,26 @@ struct Sizes {
     /// One entry per page of encoded samples: the page's first row number, and the total size in
     /// bytes of all earlier pages.
     pages: Vec<(u64, u64)>,
-    /// The fixed memory overhead per row in bytes. For series with a constant value, it exceeds the
-    /// size of the encoded samples.
+    /// The other memory per row in bytes, including the average size of a rollup's aggregates. For
+    /// series with a constant value, it exceeds the size of the encoded samples.
     row: u64,
 }
 
 impl Sizes {
-    fn new(samples: &Source, has_windows: bool) -> Result<Self> {
+    fn new(samples: &Source, entry: &BlockEntry) -> Result<Self> {
         let (mut out, mut bytes) = (Vec::new(), 0);
         let all = 0..samples.rows();
         for page in super::pages::locate_pages(samples, "chunk", std::slice::from_ref(&all))? {
             out.push((page.rows.start, bytes));
             bytes += page.bytes.end - page.bytes.start;
         }
-        let windows = if has_windows { size_of::<EncodedWindows>() } else { 0 };
-        Ok(Self { pages: out, row: (size_of::<EncodedChunk>() + windows) as u64 })
+        let mut row = size_of::<EncodedChunk>() as u64;
+        if entry.resolution != 0 {
+            let files = [ROLLUP, SUMS].into_iter().filter_map(|name| entry.files.get(name));
+            let aggregates: u64 = files.map(|file| file.size).sum();
+            row += size_of::<EncodedWindows>() as u64 + aggregates / samples.rows().max(1);
+        }
+        Ok(Self { pages: out, row })
     }
 
     /// Returns how many series from the front of the queue fit in about `bytes` bytes. The result

@@ -28,7 +28,7 @@ const COLUMNS: usize = ROLLUP_COLUMNS + 3;
 const WRITE_BATCH: usize = 16;
 /// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A temporary file that buffers rollup rows until the writer knows which integer sequences are
 /// shared.

@@ -33,7 +33,7 @@ const WRITE_BATCH: usize = 16;
 const WEEK_WRITE_BATCH: usize = 2;
 /// The row count and encoded size at which a batch is written.
 const BATCH_ROWS: usize = 8192;
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A row of `samples.parquet` before the writer has decided whether its timestamps are stored
 /// inline or in a shared vector.
