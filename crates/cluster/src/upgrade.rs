@@ -87,7 +87,7 @@ impl Member {
 
 impl Cluster {
     /// Returns whether every other node responds and tolerates the deletion of old floor objects
-    /// from catalogs. Release 0.1.0 does not, although it has the same cluster format.
+    /// from catalogs. Release 0.1.0 does not.
     pub async fn tolerates_floor_gaps(&self) -> bool {
         let Some(table) = self.0.table() else { return false };
         for node in &table.nodes {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use regex::bytes::Regex;
 use serde_json::Value;
-use varve_model::format::Data;
+use varve_model::format::{Data, NEWEST};
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::client::Client;
 use varve_tests::http::{self, Response};
@@ -134,6 +134,9 @@ fn assert_readable(files: &Files) {
     write_tree(&varve.data_dir(), files);
     let started = SystemClock.now_ms() as f64 / 1000.0;
     varve.start();
+    wait_for("the cluster format rises", TIMEOUT, || {
+        (varve.metric("varve_cluster_format") == f64::from(NEWEST)).then_some(())
+    });
     assert_all_days(&varve);
     assert_eq!(alert_active_at(&varve).as_bytes(), files[Path::new(ACTIVE_AT)]);
     assert!(get(&varve, "rules", RULES_ROUTE, &[]).body.contains("vector(1)"));
