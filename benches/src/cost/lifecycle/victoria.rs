@@ -10,6 +10,8 @@ use crate::cost::figures::Figures;
 use crate::cost::server::Server;
 use crate::cost::setup::Kind;
 
+const MAX_FORCED_MERGES: usize = 4;
+
 /// Sends all samples and merges them. Fails unless they end up in one part.
 pub(super) fn measure(bench: &Bench, workload: &Workload) -> io::Result<Figures> {
     let server = Server::start(bench.default_setup(Kind::Victoria, "lifecycle"))?;
@@ -24,13 +26,19 @@ pub(super) fn measure(bench: &Bench, workload: &Workload) -> io::Result<Figures>
         writer.send()?;
     }
     let ingested = cpu();
-    server.flush()?;
-    let merged = cpu();
-
     let total = |metric: &str| -> io::Result<f64> {
         let value = |size| server.metric(&format!("{metric}{{type=\"storage/{size}\"}}"));
         ["inmemory", "small", "big"].into_iter().map(value).sum()
     };
+    // A forced merge skips the parts that a background merge is reading.
+    for _ in 0..MAX_FORCED_MERGES {
+        server.flush()?;
+        if total("vm_parts")? == 1.0 {
+            break;
+        }
+    }
+    let merged = cpu();
+
     let (stored, parts, sent) = (total("vm_rows")?, total("vm_parts")?, writer.samples as f64);
     ensure(stored == sent && parts == 1.0, || {
         format!("VictoriaMetrics has {stored} samples in {parts} parts, expected {sent} in one")
