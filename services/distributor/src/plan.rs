@@ -56,8 +56,6 @@ pub(crate) struct Plan {
     pub(crate) sender_stats: RequestSenderStats,
     /// Numbers of float samples, histograms and exemplars that relabeling dropped.
     pub(crate) dropped: [u64; 3],
-    /// The route of the previous series.
-    last_route: Option<Route>,
     /// The cache entries for the current group's new series that relabeling dropped.
     dropped_entries: Vec<(u128, Entry)>,
     /// The remote write 2.0 metadata that is already in this request's batches. Each item is a
@@ -112,7 +110,12 @@ impl Planner<'_> {
                 };
                 if let Some(destination) = destination {
                     plan.lookups[usize::from(entry.is_some())] += 1;
+                    let routes = plan.batches.len();
                     self.series(&mut plan, (ordinal, raw), destination, budget)?;
+                    // Every series may have its own replica label, and thus its own route.
+                    if plan.batches.len() > routes {
+                        budget.charge(ROUTE_BYTES)?;
+                    }
                 }
             }
             self.references.insert(&std::mem::take(&mut plan.dropped_entries));
@@ -220,10 +223,6 @@ impl Planner<'_> {
         Destination { id, route, rank, metadata: sent_metadata }: Destination,
         budget: &mut Budget,
     ) -> Result<(), DecodeError> {
-        // Every series of a request may have its own replica label, and thus its own route.
-        if plan.last_route.replace(route) != Some(route) && !plan.batches.contains_key(&route) {
-            budget.charge(ROUTE_BYTES)?;
-        }
         let mut metadata = NO_METADATA;
         if let Some(m) = raw.metadata.filter(|m| metadata_tag(m.fingerprint) != sent_metadata) {
             metadata = metadata_tag(m.fingerprint);
