@@ -64,7 +64,7 @@ pub(crate) enum Data {
 
 /// The encoded contents of a chunk: its timestamps, values and start timestamps, concatenated in
 /// one buffer.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct ChunkPayload {
     pub(crate) bytes: Bytes,
     /// Length of the encoded timestamps in bytes.
