@@ -47,8 +47,8 @@ pub(crate) struct Job {
     pub(crate) blocks: Vec<BlockEntry>,
     /// The time range of the output. It contains the time ranges of all sources.
     pub(crate) range: TimeRange,
-    /// The hash range of the output. It contains the hash ranges of all sources, unless several
-    /// rollups share a raw block.
+    /// The hash range of the output. It contains the hash ranges of all sources, unless several jobs
+    /// of a backfill share a raw block.
     pub(crate) hashes: RangeInclusive<u64>,
     /// The minimum number of equal hash ranges into which the output is split.
     pub(crate) parts: u32,

@@ -67,9 +67,9 @@ impl Day {
         let part = self.within((first, last));
         // Queries compare each raw block with the oldest rollup of its time, in any hash range.
         let data_version = self.readable().map(|b| b.data_version).max().unwrap_or_default();
+        let is_inside = |block: &BlockEntry| first <= block.min_hash && block.max_hash <= last;
         // A new rollup would lack the samples of a quarantined raw block. Build one only if the
         // other raw blocks could not expire otherwise.
-        let is_inside = |block: &BlockEntry| first <= block.min_hash && block.max_hash <= last;
         (self.is_expiring || !part.has_quarantined_block())
             && part.readable().next().is_some()
             // A rollup of this range could never cover a wider raw block.
