@@ -21,8 +21,8 @@ use crate::{BlockReader, EncodedChunk, EncodedRollup, block_order};
 const SAMPLE_SHARE: u64 = 16;
 /// The maximum target size of one batch in bytes.
 const BATCH_BYTES: u64 = 1 << 20;
-/// The maximum target size of one batch of every source together, in bytes. Concurrent reads
-/// from many sources hide the latency of the bucket as well as large batches do.
+/// The maximum target size of one batch of every source together, in bytes. Sources are read
+/// concurrently, so this size also determines the bytes in flight.
 const ALL_BATCHES_BYTES: u64 = 8 << 20;
 
 /// One sample row of a source block.
