@@ -1,6 +1,6 @@
 # Development tasks. `make help` lists them; CI runs the same targets.
-.PHONY: run help check fix test test-long test-deps oracle reference book ui chart kubernetes \
-	thanos-acceptance upgrade chaos explore bench clean-data
+.PHONY: run help check fix test test-long test-slice test-deps oracle reference book ui chart \
+	kubernetes thanos-acceptance upgrade chaos explore bench clean-data
 
 # With this value, Go downloads the toolchain that the go.mod files under tests/ require.
 export GOTOOLCHAIN = auto
@@ -25,6 +25,11 @@ test: ## Run the quick test tier and list skipped tests (TESTS=filter selects te
 
 test-long: ## Run all tests, with full-size simulations and chaos tests
 	@bash tests/run.sh long $(TESTS)
+
+test-slice: ## Run about 20 minutes of the long tier (needs root)
+	VARVE_CASES=200 VARVE_CHAOS_SECONDS=0 bash tests/run.sh long cluster_simulation chaos:: \
+		alerts_notify_once fleet_agrees_with_prometheus cardinality_spikes:: promqltest:: \
+		with_one_shard with_two_shards with_sixteen_shards
 
 test-deps: ## Install the external programs that the tests use into ~/.cache/varve-tools
 	bash tests/install-deps.sh
