@@ -116,6 +116,21 @@ fn hold(varve: &Varve, path: &str, content_type: &str, bytes: usize) -> TcpStrea
     stream
 }
 
+/// Each replica of an HA group has its own batch, so a request can create a batch per series.
+#[test]
+fn batches_of_many_replicas_count_toward_the_request_limit() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let varve = with_low_limits(dir.path());
+    let write = |label: &str, count: usize| {
+        let points = [(SystemClock.now_ms(), 1.0)];
+        let series = |i| remote_write::series(&[("__name__", "up"), (label, &pod(i))], &points);
+        let body = remote_write::body((0..count).map(series).collect());
+        remote_write::send(&varve.write_url(), TENANT, body)
+    };
+    assert_limited(WRITE_LIMIT, 800, |count| write("prometheus_replica", count));
+    assert_accepted(&write("pod", 800));
+}
+
 #[test]
 fn forms_syntax_trees_and_rendering_are_limited() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
