@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::thread;
 
 use serde_json::Value;
+use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{Response, get};
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, NO_ROLLUPS, NO_WEEKS, Varve};
@@ -168,6 +169,28 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     let varve = varve.config(&format!("{NO_RETENTION_DELAY}{limits}")).started();
     assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
     check(&varve);
+}
+
+/// The rollups of an expiring day are built without the samples of its quarantined block.
+#[test]
+fn quarantined_block_is_reported_while_rollups_replace_its_day() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = start_with_blocks(dir.path(), "");
+    let id = corrupt(&varve, &blocks(&varve)[14], |bytes| bytes[10] ^= 1);
+    varve.compact(&[]);
+    varve.kill();
+    // Raw samples are rolled up when their retention ends, and are removed one day later.
+    let age = SystemClock.now_ms() - (T0 + 2 * DAY) - DAY / 2;
+    let limits = format!("{{raw_retention: {}s, rollups_5m_min_samples: 0}}", age / 1000);
+    let config = format!("{NO_RETENTION_DELAY}limits: {{inline: {{defaults: {limits}}}}}\n");
+    let varve = varve.config(&config).started();
+    varve.compact(&[]);
+
+    let time = ((T0 + 2 * DAY) / 1000).to_string();
+    let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time)];
+    let response = get(&varve.url("/api/v1/query"), &params);
+    assert_eq!(response.json()["data"]["result"][0]["value"][1], "132", "{}", response.body);
+    assert!(response.json()["warnings"].to_string().contains(&id), "{}", response.body);
 }
 
 #[test]

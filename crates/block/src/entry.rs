@@ -92,6 +92,10 @@ pub struct BlockEntry {
     /// quarantined block, and queries skip it with a warning.
     #[serde(default, rename = "set_aside", skip_serializing_if = "Option::is_none")]
     pub quarantine_reason: Option<String>,
+    /// The window lengths of the rollups that lacked this raw block's samples when the block was
+    /// quarantined, in milliseconds. Later rollups cannot include these samples either.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_rollups: Vec<i64>,
     /// The catalog version that the block was built from. For a block of new samples, this is the
     /// latest version at the time of writing.
     ///
@@ -146,6 +150,7 @@ impl BlockEntry {
             filter: meta.filter.clone(),
             data_version: meta.data_version,
             quarantine_reason: None,
+            missing_rollups: Vec::new(),
             source_version: meta.source_version,
             clean_version: meta.clean_version,
             provenance: meta.provenance.clone(),
@@ -278,6 +283,7 @@ mod tests {
             filter: None,
             data_version: 0,
             quarantine_reason: None,
+            missing_rollups: Vec::new(),
             source_version: 0,
             clean_version: 0,
             provenance: Provenance::default(),

@@ -98,9 +98,9 @@ pub struct Change {
     /// Blocks that the change depends on but does not remove. The commit fails unless they are
     /// still in the catalog.
     pub required: Vec<BlockKey>,
-    /// Blocks to quarantine. They stay listed, marked as unreadable. Blocks that were already
-    /// removed are skipped.
-    pub quarantine: Vec<QuarantinedBlock>,
+    /// A block to quarantine, with its `quarantine_reason` and `missing_rollups`. The block stays
+    /// listed, marked as unreadable. A block that was already removed is skipped.
+    pub quarantine: Option<BlockEntry>,
     /// A block to release from quarantine, and whether its samples count as newly added.
     pub release: Option<(BlockKey, bool)>,
     /// The new *raw horizon*, in milliseconds since the epoch. Raw samples up to this time have
@@ -140,10 +140,8 @@ impl Change {
     /// Creates a change that marks a block as unreadable. Callers should use `Catalog::quarantine`,
     /// which also records the quarantine in the block's directory so that it survives a catalog
     /// rebuild.
-    pub(crate) fn quarantine(block: &BlockEntry, reason: &str) -> Self {
-        let (id, range_end, reason) = (block.id, block.range.end, reason.to_owned());
-        let quarantine = vec![QuarantinedBlock { id, range_end, reason }];
-        Self { quarantine, ..Self::none(Cause::Quarantine) }
+    pub(crate) fn quarantine(block: BlockEntry) -> Self {
+        Self { quarantine: Some(block), ..Self::none(Cause::Quarantine) }
     }
 
     /// Creates a change that ends the quarantine of a block. See `Catalog::release`.

@@ -120,9 +120,12 @@ impl Catalog {
             TimeRanges::from(block.span()).without(&covered).is_empty()
         };
         // A missing resolution may be built during the quarantine, without the block's samples.
-        let rolled_up = is_covered(Resolution::FiveMinutes) && is_covered(Resolution::Hour);
-        let block = BlockEntry { quarantine_reason: Some(reason.to_owned()), ..block.clone() };
-        let (id, change) = (block.id, Change::quarantine(&block, reason));
+        let missing = [Resolution::FiveMinutes, Resolution::Hour].into_iter();
+        let missing = missing.filter(|r| block.resolution == 0 && !is_covered(*r));
+        let missing_rollups: Vec<i64> = missing.map(Resolution::ms).collect();
+        let (rolled_up, quarantine_reason) = (missing_rollups.is_empty(), Some(reason.to_owned()));
+        let block = BlockEntry { quarantine_reason, missing_rollups, ..block.clone() };
+        let (id, change) = (block.id, Change::quarantine(block.clone()));
         let note =
             format::encode(&QuarantineNote { format: format::write_version(), block, rolled_up })?;
         self.0.bucket.put(&paths::block_file(tenant, id, paths::QUARANTINE_NOTE), note).await?;

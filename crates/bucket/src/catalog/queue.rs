@@ -124,7 +124,7 @@ fn validate(change: &Change) -> Result<()> {
     let erases = change.delete.is_some() || change.clean.is_some();
     if !lists
         && !erases
-        && change.quarantine.is_empty()
+        && change.quarantine.is_none()
         && change.release.is_none()
         && change.raw_horizon.is_none()
     {

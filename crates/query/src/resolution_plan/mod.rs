@@ -204,13 +204,15 @@ impl ResolutionPlan {
         }
     }
 
-    /// Returns whether a raw block has late samples: samples that were committed after the rollup
-    /// chosen for their time range was built.
+    /// Returns whether a raw block has samples that the rollup chosen for their time range lacks.
+    /// They were committed after the rollup was built, or were quarantined before.
     fn is_late(&self, block: &BlockEntry) -> bool {
         let unknown = |(time, version): &(TimeRange, u64)| {
             block.data_version > *version && time.overlaps(&block.range)
         };
+        let mut missing = block.missing_rollups.iter().filter_map(|ms| Resolution::from_ms(*ms));
         self.source_versions.iter().any(unknown)
+            || missing.any(|resolution| self.of(resolution).overlaps(block.span()))
     }
 
     /// Returns whether rollups replace a raw block's samples in at least part of its range.

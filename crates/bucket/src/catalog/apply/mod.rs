@@ -168,12 +168,10 @@ impl Draft {
                 return Err(CatalogError::BlockGone { id: block.id, version });
             }
         }
-        let mut damaged = Vec::new();
-        for block in &change.quarantine {
-            let listed = self.listed(block.id, block.range_end).await?;
-            if listed.is_some_and(|entry| entry.quarantine_reason.is_none()) {
-                damaged.push(block);
-            }
+        let mut damaged = change.quarantine.as_ref();
+        if let Some(block) = damaged {
+            let listed = self.listed(block.id, block.range.end).await?;
+            damaged.take_if(|_| listed.is_none_or(|entry| entry.quarantine_reason.is_some()));
         }
         let mut released = change.release;
         if let Some((block, _)) = released {
@@ -182,7 +180,7 @@ impl Draft {
         }
         let erasure = self.plan_erasure(change).await?;
         let is_empty =
-            change.add.is_empty() && present.is_empty() && damaged.is_empty() && released.is_none();
+            change.add.is_empty() && present.is_empty() && damaged.is_none() && released.is_none();
         if is_empty && erasure.is_empty() && change.raw_horizon <= self.raw_horizon {
             return Ok(ApplyOutcome::AlreadyApplied);
         }
@@ -193,15 +191,18 @@ impl Draft {
         for removed in present {
             self.window(window_end(removed.range_end)).await?.remove(removed.id);
         }
-        for block in damaged {
-            let window = self.window(window_end(block.range_end)).await?;
-            window.modify(block.id, |entry| entry.quarantine_reason = Some(block.reason.clone()));
+        if let Some(block) = damaged {
+            self.window(window_end(block.range.end)).await?.modify(block.id, |entry| {
+                entry.quarantine_reason.clone_from(&block.quarantine_reason);
+                entry.missing_rollups.clone_from(&block.missing_rollups);
+            });
         }
         if let Some((block, is_new)) = released {
             let version = if is_new { self.base.version() + 1 } else { 0 };
             self.window(window_end(block.range_end)).await?.modify(block.id, |entry| {
                 (entry.quarantine_reason, entry.data_version) =
                     (None, entry.data_version.max(version));
+                entry.missing_rollups.clear();
             });
         }
         self.erase(erasure).await?;
