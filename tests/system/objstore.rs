@@ -242,3 +242,15 @@ fn retries_are_summarized_in_the_log() {
     });
     assert_eq!(log.lines().filter(|line| line.contains("retry")).count(), 1, "{log}");
 }
+
+#[test]
+fn thanos_variables_are_expanded_without_a_flag() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let file = json!({"type": "FILESYSTEM", "config": {"directory": "$(BLOCKS_DIR)/thanos"}});
+    let mut command = crate::tools(dir.path());
+    command.args(["bucket", "check", "--objstore-config-file", &write(dir.path(), "o.yml", &file)]);
+    let error = command.output().expect("run varve").stderr;
+    assert!(String::from_utf8_lossy(&error).contains("variable BLOCKS_DIR is not set"));
+    let output = command.env("BLOCKS_DIR", dir.path()).output().expect("run varve");
+    assert!(output.status.success() && dir.path().join("thanos").is_dir(), "{output:?}");
+}

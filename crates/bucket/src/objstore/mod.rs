@@ -56,7 +56,8 @@ impl Objstore {
 
     fn parse(path: &Path, text: &str, variables: &mut Variables) -> Result<Settings<Self>, String> {
         let name = path.display();
-        let Settings { value, warnings } = translate(text, variables)
+        let Settings { value, warnings } = (variables.expand_like_thanos(text))
+            .and_then(|text| translate(&text, variables))
             .map_err(|e| format!("invalid objstore file {name}: {}", variables.redact(&e)))?;
         Ok(Settings { value, warnings: warnings.iter().map(|w| format!("{name}: {w}")).collect() })
     }

@@ -41,14 +41,35 @@ pub struct Variables {
 impl Variables {
     /// Enables the expansion of environment variables.
     pub fn from_environment() -> Self {
-        let lookup = |name: &str| std::env::var_os(name)?.into_string().ok();
-        Self { references: References::Expanded(lookup), ..Self::default() }
+        Self { references: References::Expanded(environment_variable), ..Self::default() }
     }
 
     /// Rejects references to variables. An unexpanded bucket URL would start an empty cluster in
     /// the wrong location.
     pub fn disabled() -> Self {
         Self { references: References::Rejected, ..Self::default() }
+    }
+
+    /// Expands each `$(NAME)` in a whole file, as Thanos does in its objstore files. This expansion
+    /// is always enabled, and precedes the parsing of the file.
+    ///
+    /// # Errors
+    /// Fails if a variable is not set.
+    pub fn expand_like_thanos(&mut self, text: &str) -> Result<String, String> {
+        let mut parts = text.split("$(");
+        let mut expanded = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let reference = part.split_once(')');
+            let Some((name, rest)) = reference.filter(|(name, _)| is_name(name)) else {
+                expanded.extend(["$(", part]);
+                continue;
+            };
+            let value = environment_variable(name)
+                .ok_or_else(|| format!("environment variable {name} is not set"))?;
+            self.record(&value, &format!("$({name})"));
+            expanded.extend([&value, rest]);
+        }
+        Ok(expanded)
     }
 
     /// Returns `message` with each expanded value replaced by its `${NAME}`.
@@ -138,6 +159,14 @@ impl Variables {
     }
 }
 
+fn environment_variable(name: &str) -> Option<String> {
+    std::env::var_os(name)?.into_string().ok()
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
 fn reject_references(key: &str, text: &str) -> Result<Option<String>, String> {
     let is_reference = |after| starts_with_name(after) && parse_reference(after).is_some();
     if !TEMPLATE_KEYS.contains(&key) && text.split("${").skip(1).any(is_reference) {
@@ -154,8 +183,7 @@ fn starts_with_name(text: &str) -> bool {
 fn parse_reference(text: &str) -> Option<(&str, Option<&str>, &str)> {
     let (inner, rest) = text.split_once('}')?;
     let (name, default) = inner.split_once(":-").map_or((inner, None), |(n, d)| (n, Some(d)));
-    let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    (is_name && !inner.contains("${")).then_some((name, default, rest))
+    (is_name(name) && !inner.contains("${")).then_some((name, default, rest))
 }
 
 impl fmt::Debug for Variables {
