@@ -34,7 +34,7 @@ fn compare_reports_differences_by_panel() {
         "templating": {"list": [
             {"name": "datasource", "type": "datasource"},
             {"name": "cluster", "type": "query", "query": "label_values(requests_total{pod=\"a\"}, cluster)"},
-            {"name": "pod", "type": "query", "includeAll": true, "current": {"value": ["$__all"]}},
+            {"name": "pod", "type": "query", "query": "label_values(pod)", "includeAll": true, "current": {"value": ["$__all"]}},
         ]},
         "panels": [
             {"title": "Requests", "datasource": prometheus, "targets": [
@@ -60,7 +60,7 @@ fn compare_reports_differences_by_panel() {
     };
     let (succeeded, stdout) = compare();
     assert!(succeeded, "{stdout}");
-    assert!(stdout.contains("2 queries: 2 match"), "{stdout}");
+    assert!(stdout.contains("2 queries: 1 match, 0 differ, 1 have no data"), "{stdout}");
 
     // Add a series with different values, and a series that only Varve has.
     write(&old.write_url(), "errors_total", "a", 1.0);
@@ -77,4 +77,48 @@ fn compare_reports_differences_by_panel() {
         assert!(stdout.contains(part), "expected {part:?} in {stdout}");
     }
     assert!(stdout.contains("2 queries: 1 match, 1 differ"), "{stdout}");
+}
+
+#[test]
+fn compare_succeeds_only_if_it_has_compared_data() {
+    const END: i64 = 1_700_000_040_000;
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    for (tenant, cluster, value) in
+        [("old", "a", 1.0), ("old", "b", 1.0), ("new", "a", 1.0), ("new", "b", 2.0)]
+    {
+        let samples: Vec<_> = (0..30).map(|i| (END - (30 - i) * MINUTE, value)).collect();
+        let up = series(&[("__name__", "up"), ("cluster", cluster)], &samples);
+        assert_eq!(send(&varve.write_url(), tenant, body(vec![up])).status / 100, 2);
+    }
+    let dashboard = json!({
+        "title": "Targets",
+        "templating": {"list": [{"name": "cluster", "query": "label_values(up, cluster)", "current": {"value": "removed"}}]},
+        "panels": [{"title": "<Up>", "targets": [{"expr": "up{cluster='$cluster'}"}, {"expr": "sum(missing) or vector(0)"}]}],
+    });
+    std::fs::create_dir(dir.path().join("dashboards")).expect("create a directory");
+    std::fs::write(dir.path().join("dashboards/up.json"), dashboard.to_string()).expect("write");
+    let [old, new] = ["old", "new"].map(|tenant| varve.url(&format!("/tenant/{tenant}")));
+    let check = |flags: &str, succeeds: bool, expected: &str| {
+        let mut command = crate::tools(dir.path());
+        command.current_dir(dir.path()).args(["compare", &old, &new]).args(flags.split(' '));
+        let output = command.output().expect("run varve");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success() == succeeds && text.contains(expected), "{flags}: {text}");
+    };
+    let past = format!("--end {} --dashboards dashboards", END / 1000);
+    check(&past, true, "1 match, 0 differ, 1 have no data");
+    check(
+        "--dashboards dashboards",
+        false,
+        "0 match, 0 differ, 1 have no data on either server, 1 have unresolved",
+    );
+    check(&format!("{past} --var clutser=b"), false, "no dashboard has the variable");
+    check(&format!("{past} --var cluster=b --report report.html"), false, "1 differ");
+    let report = std::fs::read_to_string(dir.path().join("report.html")).expect("read the report");
+    assert!(report.contains("&lt;Up&gt;") && report.contains("values from 1 to 2"), "{report}");
+    check(&format!("--end {} --samples up{{cluster='a'}}", END / 1000), true, "1 match");
+    check(&format!("--end {} --samples up", END / 1000), false, "30 of 60 points differ");
+    varve.kill();
+    check(&past, false, "query failed on the old server");
 }

@@ -45,6 +45,8 @@ mod grafana;
 mod ha_pairs;
 mod import_export;
 mod import_overlap;
+mod import_thanos;
+mod import_victoria;
 mod isolation;
 mod kubernetes;
 mod kubernetes_zone;

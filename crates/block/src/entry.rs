@@ -169,6 +169,17 @@ impl BlockEntry {
         self.resolution == 0 && self.range.is_week()
     }
 
+    /// Returns whether this is an *imported rollup*: downsampled data of another system, which no
+    /// raw block can replace. Imported rollups may overlap any other block (decision 88).
+    pub fn is_imported_rollup(&self) -> bool {
+        self.provenance.source_hash().is_some()
+    }
+
+    /// Returns whether this is a rollup that the compactor has built from raw blocks.
+    pub fn is_derived_rollup(&self) -> bool {
+        self.resolution != 0 && !self.is_imported_rollup()
+    }
+
     /// Returns whether this block is a week block, or is compacted and holds at least a quarter of
     /// the data in its time and hash ranges.
     ///

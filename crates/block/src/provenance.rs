@@ -13,24 +13,40 @@ pub struct Provenance {
     imports: Vec<Ulid>,
     /// Whether the block has samples of `imports` and also samples that were not imported.
     mixed: bool,
+    /// For a rollup that was imported from downsampled blocks, a hash that identifies these blocks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_hash: Option<u64>,
 }
 
 impl Provenance {
     /// Returns the provenance of a block that the import `id` writes.
     pub fn import(id: Ulid) -> Self {
-        Self { imports: vec![id], mixed: false }
+        Self { imports: vec![id], mixed: false, source_hash: None }
+    }
+
+    /// Returns the provenance of a rollup that the import `id` converts from downsampled blocks.
+    /// `source_hash` identifies these blocks, the selected series and their final labels.
+    pub fn imported_rollup(id: Ulid, source_hash: u64) -> Self {
+        Self { source_hash: Some(source_hash), ..Self::import(id) }
+    }
+
+    /// Returns the source hash of an imported rollup, or `None` for any other block.
+    pub fn source_hash(&self) -> Option<u64> {
+        self.source_hash
     }
 
     /// Returns the provenance of a block that is built from `sources`.
     pub(crate) fn merge<'a>(sources: impl Iterator<Item = &'a Self>) -> Self {
-        let (mut imports, mut has_other_samples) = (Vec::new(), false);
+        let (mut imports, mut has_other_samples, mut source_hash) = (Vec::new(), false, None);
         for source in sources {
             imports.extend_from_slice(&source.imports);
             has_other_samples |= !source.is_only_imported();
+            // An imported rollup is rewritten only on its own.
+            source_hash = source_hash.or(source.source_hash);
         }
         imports.sort_unstable();
         imports.dedup();
-        Self { mixed: has_other_samples && !imports.is_empty(), imports }
+        Self { mixed: has_other_samples && !imports.is_empty(), imports, source_hash }
     }
 
     /// Returns the IDs of the imports whose samples the block contains, sorted.

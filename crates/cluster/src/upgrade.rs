@@ -40,17 +40,19 @@ pub(crate) fn check_max_format(table: &Table, max_format: u32) -> Result<(), Str
 
 /// Makes a process that is not a node write the format of the cluster table in `store`.
 ///
-/// Without a readable table, the process keeps the oldest format, which every node can read.
+/// Without a readable table, the process keeps the oldest format, which every node can read. Returns
+/// whether the bucket is known to have no table.
 ///
 /// # Errors
 /// Fails if this build does not support the cluster's format.
-pub async fn activate_stored_format(store: &(dyn TableStore + 'static)) -> Result<(), Error> {
+pub async fn activate_stored_format(store: &(dyn TableStore + 'static)) -> Result<bool, Error> {
     match store.newest().await {
         Ok(Some(table)) => format::activate(table.format),
         Err(error) if error.kind == UNSUPPORTED_FORMAT => return Err(error),
-        Ok(None) | Err(_) => {}
+        Ok(None) => return Ok(true),
+        Err(_) => {}
     }
-    Ok(())
+    Ok(false)
 }
 
 impl Member {

@@ -7,8 +7,8 @@ use varve_model::rollup::Windows;
 use varve_model::{Error, ErrorKind, FloatSamples, HistogramSamples, Labels, Series, TimeRange};
 use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, SeriesBatch};
 use varve_tsdb::Chunk;
+use varve_tsdb::downsampled::{self, Density, DownsampledChunk};
 
-use crate::downsampled::{self, DownsampledChunk};
 use crate::ha_dedup::{deduplicate, range_to_read};
 use crate::merge::merge_parts;
 
@@ -84,8 +84,7 @@ fn decode(
         let parts = (1..).zip(parts).map(|(server, part)| Ok((server, part?)));
         let parts = parts.collect::<Result<_, Error>>()?;
         let mut one = deduplicate(servers[0].labels.clone(), parts, raw);
-        let own =
-            is_downsampled.then(|| downsampled::fill(&mut one, servers, range)).transpose()?;
+        let own = is_downsampled.then(|| fill_gaps(&mut one, servers, range)).transpose()?;
         let sums = own.as_ref().map_or(0, |own| own.histogram_sums.memory());
         reserved.grow(one.histograms.memory() + sums)?;
         if one.is_empty() {
@@ -98,6 +97,19 @@ fn decode(
         series.push(one);
     }
     Ok(DecodedBatch { series, windows, reserved })
+}
+
+/// Adds the downsampled data of `servers` wherever `series` has no raw samples.
+fn fill_gaps(
+    series: &mut Series,
+    servers: &[EncodedSeries],
+    range: TimeRange,
+) -> Result<Windows, Error> {
+    let chunks = servers.iter().map(|server| server.downsampled.as_slice());
+    downsampled::fill(series, chunks, range, Density::Dense).map_err(|e| {
+        let text = format!("failed to decode downsampled series {}: {e}", series.labels);
+        Error::new(ErrorKind::Corrupt, text)
+    })
 }
 
 /// Decodes the samples of a series in `range`.

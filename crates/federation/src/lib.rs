@@ -20,7 +20,6 @@ mod client;
 mod cluster;
 mod config;
 mod divided;
-mod downsampled;
 mod execute;
 mod external_labels;
 mod fetch;

@@ -25,6 +25,9 @@ pub enum MigrateError {
         /// The reason why it cannot be used.
         detail: String,
     },
+    /// An import would merge different data or omit a period. Each entry is one reason.
+    #[error("refusing to import:\n  {}", .0.join("\n  "))]
+    Refused(Vec<String>),
     /// One of several blocks or files failed.
     #[error("{path}: {source}")]
     AtPath {

@@ -1,7 +1,7 @@
 //! Tools for migrating data to and from Varve.
 //!
-//! [`import`] converts Prometheus, Thanos, Mimir and Cortex blocks to Varve blocks, and [`export`]
-//! does the reverse. The two formats order series differently, so both use an external sort on the
+//! [`import`] converts Prometheus, Thanos, Mimir, Cortex and VictoriaMetrics data to Varve blocks,
+//! and [`export`] writes Prometheus blocks. The two formats order series differently, so both use an external sort on the
 //! local disk (`sorter.rs`). [`parquet_export`] writes plain Parquet files for analytics tools.
 //! [`commands`] implements `varve tools` on top of these modules, and adds query comparison
 //! and catalog rebuilds.
@@ -12,12 +12,15 @@ pub mod import;
 pub mod parquet_export;
 
 mod compare;
+mod endpoint;
 mod error;
 mod ingesters;
 mod location;
 mod scratch;
 mod sorter;
+mod table;
 
+pub use endpoint::Endpoint;
 pub use error::MigrateError;
 pub use ingesters::Ingesters;
 pub use location::Location;

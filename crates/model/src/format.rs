@@ -15,6 +15,8 @@ pub const OLDEST: u32 = 4;
 /// The first cluster format in which each hash range of a day commits its own rollups. It changes no
 /// layout, but excludes release 0.1.0, whose compactor can hide a missing hash range.
 pub const RANGE_ROLLUPS: u32 = 5;
+/// The first cluster format with imported rollups, which release 0.1.0 would mistake for its own.
+pub const IMPORTED_ROLLUPS: u32 = 5;
 /// The newest cluster format of this release.
 pub const NEWEST: u32 = 5;
 /// A format for upgrade tests, which raises the version of all data and changes no layout.

@@ -313,6 +313,11 @@ impl Annotation {
         Self::info(span, with_metric_name(&approximation(resolution), metric))
     }
 
+    /// Returns the info for a result that is computed from imported rollups.
+    pub(crate) fn imported_rollups(span: Span) -> Self {
+        Self::info(span, "the result is approximated from imported downsampled data")
+    }
+
     /// Records the span of the expression that emits this annotation.
     ///
     /// The reported position does not change, and is typically the position of an argument. The

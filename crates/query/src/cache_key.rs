@@ -60,7 +60,8 @@ impl ShippedDataKey {
                 let (is_raw, is_usable) =
                     (block.resolution == 0, block.quarantine_reason.is_none());
                 let hash = hash((block.id, is_usable, block.data_version, block.source_version));
-                if allows_estimates || block.range.start < raw_horizon {
+                if allows_estimates || block.range.start < raw_horizon || block.is_imported_rollup()
+                {
                     // Any block can change the resolution of its range, and thus an approximation.
                     add(block.range, hash);
                     approximated.extend((!is_raw).then(|| block.range.whole(DAY_MS)));

@@ -187,7 +187,7 @@ impl Session {
         let (missing, unneeded): (Vec<_>, _) =
             quarantined.into_iter().partition(|b| match b.resolution {
                 0 => !plan.resolutions.times(b, range).is_empty(),
-                _ => b.min_time <= horizon,
+                _ => b.min_time <= horizon || b.is_imported_rollup(),
             });
         self.note_quarantined(&missing);
         plan.quarantined = unneeded;

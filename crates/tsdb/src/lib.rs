@@ -6,6 +6,7 @@
 //! docs/formats/tsdb-block.md.
 
 pub mod block;
+pub mod downsampled;
 
 mod aggregates;
 mod bits;

@@ -153,7 +153,7 @@ impl Compactor {
         let newest = self.catalog.refresh(tenant).await?;
         let (job, all) = (Job::rewrite(block.clone()), SeriesFilter::default());
         let output = |target| OutputSpec { impact, ..OutputSpec::new(vec![target], &all) };
-        let is_done = if block.resolution != 0 && has_raw(&newest, &block).await? {
+        let is_done = if block.is_derived_rollup() && has_raw(&newest, &block).await? {
             // Rebuilding from raw samples is more exact than dropping windows from the rollup.
             // Remove the affected days from the rollup, so that they are rolled up again.
             let periods = unaffected_ranges(&block, &newest);

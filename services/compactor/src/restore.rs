@@ -72,7 +72,7 @@ fn refusal(tenant: &TenantId, setting: &str) -> Error {
 }
 
 fn would_expire(block: &BlockEntry, retention: &Retention, now_ms: i64) -> bool {
-    let of_resolution = match Resolution::from_ms(block.resolution).unwrap_or_default() {
+    let of_resolution = match Retention::class_of(block).unwrap_or_default() {
         Resolution::Raw => retention.raw(),
         rollup => retention.of_rollups(rollup),
     };

@@ -1,5 +1,6 @@
 //! A tenant's retention settings.
 
+use varve_block::BlockEntry;
 use varve_model::rollup::Resolution;
 use varve_model::{Matcher, SeriesFilter, TenantId};
 
@@ -62,6 +63,15 @@ impl Retention {
     pub(crate) fn of_rollups(&self, resolution: Resolution) -> Option<i64> {
         let keep = if resolution == Resolution::Hour { self.hour } else { self.five_minutes };
         (keep > 0).then_some(keep)
+    }
+
+    /// Returns the resolution whose retention period applies to `block`. No coarser rollup outlives
+    /// an imported rollup, so the period of one-hour rollups applies to it.
+    pub(crate) fn class_of(block: &BlockEntry) -> Option<Resolution> {
+        match block.is_imported_rollup() {
+            true => Some(Resolution::Hour),
+            false => Resolution::from_ms(block.resolution),
+        }
     }
 
     /// Returns whether rollups of `resolution` are kept for a day that ended `age` ago.

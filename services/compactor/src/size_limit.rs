@@ -29,6 +29,7 @@ struct Candidate<'a> {
     max_time: i64,
     resolution: i64,
     size: u64,
+    is_derived_rollup: bool,
     listed: BlockKey,
     range: TimeRange,
     /// Whether the block is a raw block whose rollups would gain data if they were rebuilt.
@@ -44,7 +45,7 @@ struct Candidate<'a> {
 struct Eviction<'a> {
     tenant: &'a TenantId,
     oldest: Vec<Candidate<'a>>,
-    /// The rollups that are not among the oldest blocks.
+    /// The derived rollups that are not among the oldest blocks.
     rollups: Vec<Candidate<'a>>,
 }
 
@@ -153,7 +154,7 @@ impl Compactor {
             let new = || Eviction { tenant, oldest: Vec::new(), rollups: Vec::new() };
             if periods.contains(&block.period()) {
                 evictions.entry(tenant).or_insert_with(new).oldest.push(block);
-            } else if block.resolution != 0 {
+            } else if block.is_derived_rollup {
                 evictions.entry(tenant).or_insert_with(new).rollups.push(block);
             }
         }
@@ -239,7 +240,7 @@ fn add_changes(
 
 fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<'a>> {
     let mut periods: BTreeMap<(TimeRange, i64), Vec<&BlockEntry>> = BTreeMap::new();
-    for block in blocks.iter().filter(|block| block.resolution != 0) {
+    for block in blocks.iter().filter(|block| block.is_derived_rollup()) {
         periods.entry((block.range, block.resolution)).or_default().push(block);
     }
     // Returns the catalog version up to which the rollups of a period are complete.
@@ -263,7 +264,7 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
     }
     let candidate = |block: &BlockEntry| {
         let mut max_time = block.max_time;
-        if block.resolution != 0 {
+        if block.is_derived_rollup() {
             let overlapping = raw.iter().filter(|(range, _)| range.overlaps(&block.range));
             max_time = overlapping.map(|(_, time)| *time).fold(max_time, i64::max);
         }
@@ -271,6 +272,7 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
             max_time,
             resolution: block.resolution,
             size: block.size(),
+            is_derived_rollup: block.is_derived_rollup(),
             listed: BlockKey::from(block),
             range: block.range,
             has_outdated_rollup: block.resolution == 0
@@ -288,7 +290,8 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
 /// Returns whether a raw block in `range` has hashes that no rollup of `resolution` covers.
 fn lacks_hashes((range, resolution): (TimeRange, i64), blocks: &[BlockEntry]) -> bool {
     let overlapping = |resolution: i64, range: TimeRange| {
-        blocks.iter().filter(move |b| b.resolution == resolution && b.range.overlaps(&range))
+        let own = blocks.iter().filter(|b| !b.is_imported_rollup());
+        own.filter(move |b| b.resolution == resolution && b.range.overlaps(&range))
     };
     overlapping(0, range).any(|raw| {
         let rollups = overlapping(resolution, raw.range);

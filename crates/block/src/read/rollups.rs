@@ -37,6 +37,7 @@ pub(super) struct RollupReader {
     /// The cache of the integer sequences in `vectors.parquet`.
     vector_cache: Arc<Mutex<VectorCache>>,
     resolution: Resolution,
+    is_imported: bool,
     /// The samples and aggregate columns that the block stores.
     pub(super) stored: RollupNeeds,
 }
@@ -103,7 +104,8 @@ impl RollupReader {
         )?;
         let vector_cache = Arc::clone(&inner.window_vectors);
         let stored = all_parts(resolution, inner.entry.lacks_moments);
-        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, stored })
+        let is_imported = inner.entry.is_imported_rollup();
+        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, is_imported, stored })
     }
 
     /// Reads the rollups of the `matched` series for the windows that overlap `range`. Only the
@@ -147,6 +149,7 @@ impl RollupReader {
             chunks: Vec::with_capacity(1),
             windows: Vec::with_capacity(1),
             deleted: TimeRanges::EMPTY,
+            is_imported: self.is_imported,
         };
         let mut out: Vec<EncodedRollup> = matched.into_iter().map(new).collect();
         // For each series, record whether its kept float samples must be read to compute an omitted

@@ -29,6 +29,8 @@ pub struct EncodedRollup {
     pub windows: Vec<EncodedWindows>,
     /// The deleted time ranges. Decoding drops the windows that overlap them.
     pub deleted: TimeRanges,
+    /// Whether the block is an [imported rollup](crate::BlockEntry::is_imported_rollup).
+    pub is_imported: bool,
 }
 
 impl EncodedRollup {

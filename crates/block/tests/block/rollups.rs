@@ -110,6 +110,7 @@ fn part(all: &Rollup, resolution: Resolution, range: TimeRange, needs: RollupNee
             age_squares: pick(&w.age_squares, &subset, needs.products),
             products: pick(&w.products, &subset, needs.products),
             histogram_sums: histograms(&w.histogram_sums, needs.sum),
+            is_imported: false,
         },
     }
 }

@@ -112,7 +112,8 @@ impl Catalog {
         let others = self.refresh(tenant).await?.blocks(block.range).await?;
         let is_covered = |resolution: Resolution| {
             let covers = |b: &&BlockEntry| {
-                b.resolution == resolution.ms()
+                b.is_derived_rollup()
+                    && b.resolution == resolution.ms()
                     && b.source_version >= block.data_version
                     && b.matches_hashes(block.min_hash, block.max_hash)
             };

@@ -53,7 +53,8 @@ impl Catalog {
         let listed = newest.all_blocks().await?;
         let is_listed = |block: &BlockEntry| {
             listed.iter().any(|other| {
-                let is_same_rollup = block.resolution != 0
+                let is_same_rollup = block.is_derived_rollup()
+                    && other.is_derived_rollup()
                     && other.resolution == block.resolution
                     && other.range.overlaps(&block.range)
                     && other.matches_hashes(block.min_hash, block.max_hash);

@@ -12,6 +12,7 @@ use varve_model::rollup::Resolution;
 use varve_model::{Labels, Matcher, TimeRange, TimeRanges};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_runtime::{Clock, SystemClock};
+use varve_tsdb::downsampled::{DownsampledChunk, raw_range};
 use varve_tsdb::{Aggregates, Chunk, Encoding};
 use varve_wire::thanos::series_response::Result as Frame;
 use varve_wire::thanos::{
@@ -23,7 +24,6 @@ use super::{StoreClient, failure, times};
 use crate::Origin;
 use crate::batches::EncodedSeries;
 use crate::client::{Failure, ReadResult, unavailable};
-use crate::downsampled::{DownsampledChunk, raw_range};
 
 /// The shortest raw retention that Thanos accepts if it downsamples, in milliseconds.
 pub(super) const MIN_RAW_RETENTION: i64 = 40 * 60 * 60 * 1000;

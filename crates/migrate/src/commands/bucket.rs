@@ -5,10 +5,10 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Catalog;
 use varve_model::TenantId;
-use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
 
 use super::{CommandError, Context};
+use crate::table::{self, utc};
 
 /// Number of blocks that are verified concurrently.
 const VERIFY_CONCURRENCY: usize = 4;
@@ -53,7 +53,6 @@ pub async fn list_blocks(context: Context, tenants: Vec<TenantId>) -> Result<(),
         "STATE",
     ];
     let mut rows = vec![header.map(str::to_owned)];
-    let utc = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)));
     for (tenant, block) in blocks(&context.catalog, tenants).await? {
         rows.push([
             tenant.to_string(),
@@ -70,14 +69,7 @@ pub async fn list_blocks(context: Context, tenants: Vec<TenantId>) -> Result<(),
                 .map_or("ok".to_owned(), |reason| format!("quarantined: {reason}")),
         ]);
     }
-    let widths: Vec<usize> = (0..header.len())
-        .map(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0))
-        .collect();
-    rows.iter().try_for_each(|row| {
-        let cells: Vec<String> =
-            row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        (context.print)(cells.join("  ").trim_end())
-    })
+    table::lines(&rows).try_for_each(|line| (context.print)(&line))
 }
 
 /// Prints the catalog entry of the block `id` as JSON.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use varve_block::BlockEntry;
+use varve_model::TimeRange;
 use varve_model::date::CivilTime;
 use varve_runtime::SystemClock;
 use varve_tsdb::block::BlockMeta;
@@ -30,6 +32,10 @@ pub async fn export(
     if latest.raw_horizon() > options.start.unwrap_or(i64::MIN) {
         let horizon = format_minute(latest.raw_horizon());
         print(&format!("raw samples up to {horizon} have expired; rollups are not exported"))?;
+    }
+    let range = TimeRange::new(options.start.unwrap_or(i64::MIN), options.end.unwrap_or(i64::MAX));
+    if latest.blocks(range).await?.iter().any(BlockEntry::is_imported_rollup) {
+        print("the time range has imported downsampled data, which is not exported")?;
     }
     let scratch = Scratch::create(&data_dir.join("export"))?;
     let export = Export::new(catalog, Arc::new(SystemClock), scratch, destination, options);

@@ -6,9 +6,10 @@
 mod bucket;
 mod export;
 mod import;
+mod import_report;
 mod parquet_export;
 mod rebuild;
-mod remote_read;
+mod resume;
 mod undo_import;
 
 use std::path::PathBuf;
@@ -20,7 +21,6 @@ pub use self::export::export;
 pub use self::import::{ImportSource, TenantLimits, import};
 pub use self::parquet_export::export_parquet;
 pub use self::rebuild::rebuild_catalogs;
-pub use self::remote_read::RemoteRead;
 pub use self::undo_import::undo_import;
 pub use crate::compare::{CompareOptions, compare};
 

@@ -31,6 +31,9 @@ pub async fn export_parquet(
         Location::create(&destination, &bucket_client, catalog.bucket(), &options.tenant).await?;
     let (tenant, source) = (&options.tenant, catalog.bucket().url());
     print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
+    if catalog.refresh(tenant).await?.all_blocks().await?.iter().any(|b| b.is_imported_rollup()) {
+        print("the tenant has imported downsampled data, which is not exported")?;
+    }
     if ingesters.is_none() {
         print("samples that ingesters have not shipped are omitted (--bucket-only)")?;
     }

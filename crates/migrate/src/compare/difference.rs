@@ -1,9 +1,19 @@
 //! Compares the results of a query on two servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use serde_json::Value;
+
 use super::server::Series;
+use crate::endpoint::selector;
+use crate::table::utc;
+
+/// Maximum number of differing series that are kept for a report.
+const MAX_EXAMPLES: usize = 6;
+
+/// The values of a series by time in milliseconds. A float is a JSON string.
+pub(super) type Points = BTreeMap<i64, Value>;
 
 /// The differences between two query results.
 #[derive(Debug, Default)]
@@ -15,13 +25,13 @@ pub(super) struct Difference {
     points: (usize, usize),
     /// A description of the first differing point.
     first: String,
+    /// The labels of the first differing series, with their old and new points.
+    pub(super) examples: Vec<(String, [Points; 2])>,
 }
-
-type Points = BTreeMap<i64, String>;
 
 impl Difference {
     /// Compares two results. Returns `None` if they are equal within `tolerance` after removing the
-    /// `ignored` labels.
+    /// `ignored` labels. Several old series, such as replicas, may correspond to one new series.
     pub(super) fn between(
         old: Vec<Series>,
         new: Vec<Series>,
@@ -30,19 +40,26 @@ impl Difference {
     ) -> Option<Self> {
         let (old, mut new) = (by_labels(old, ignored), by_labels(new, ignored));
         let mut difference = Self::default();
-        for (labels, points) in old {
-            match new.remove(&labels) {
-                Some(other) => difference.compare(&labels, &points, &other, tolerance),
-                None => add(&mut difference.only_old, labels),
+        for (labels, replicas) in old {
+            let mut others = new.remove(&labels).unwrap_or_default();
+            let extra = others.split_off(others.len().min(replicas.len()));
+            for (at, points) in replicas.into_iter().enumerate() {
+                match others.get(at).or(others.first()) {
+                    Some(other) => difference.compare(&labels, points, other, tolerance),
+                    None => difference.add_unmatched(&labels, [points, Points::new()]),
+                }
             }
+            new.insert(labels, extra);
         }
-        new.into_keys().for_each(|labels| add(&mut difference.only_new, labels));
-        let Self { only_old, only_new, points, .. } = &difference;
-        (only_old.0 + only_new.0 + points.0 > 0).then_some(difference)
+        for (labels, all) in new {
+            all.into_iter().for_each(|one| difference.add_unmatched(&labels, [Points::new(), one]));
+        }
+        (!difference.examples.is_empty()).then_some(difference)
     }
 
-    fn compare(&mut self, labels: &str, old: &Points, new: &Points, tolerance: f64) {
-        let times: std::collections::BTreeSet<&i64> = old.keys().chain(new.keys()).collect();
+    fn compare(&mut self, labels: &str, old: Points, new: &Points, tolerance: f64) {
+        let (times, before) =
+            (old.keys().chain(new.keys()).collect::<BTreeSet<_>>(), self.points.0);
         self.points.1 += times.len();
         for time in times {
             let (old, new) = (old.get(time), new.get(time));
@@ -50,39 +67,68 @@ impl Difference {
                 continue;
             }
             if self.points.0 == 0 {
-                let describe =
-                    |value: Option<&String>| value.map_or("no value", String::as_str).to_owned();
-                self.first = format!("{labels} at {time}: {} and {}", describe(old), describe(new));
+                let [old, new] =
+                    [old, new].map(|v| v.map_or("no value".to_owned(), Value::to_string));
+                self.first = format!("{labels} at {}: {old} and {new}", utc(*time));
             }
             self.points.0 += 1;
+        }
+        if self.points.0 > before {
+            self.add_example(labels, [old, new.clone()]);
+        }
+    }
+
+    fn add_unmatched(&mut self, labels: &str, points: [Points; 2]) {
+        let (count, first) =
+            if points[0].is_empty() { &mut self.only_new } else { &mut self.only_old };
+        if *count == 0 {
+            labels.clone_into(first);
+        }
+        *count += 1;
+        self.add_example(labels, points);
+    }
+
+    fn add_example(&mut self, labels: &str, points: [Points; 2]) {
+        if self.examples.len() < MAX_EXAMPLES {
+            self.examples.push((labels.to_owned(), points));
         }
     }
 }
 
-fn add(only: &mut (usize, String), labels: String) {
-    if only.0 == 0 {
-        only.1 = labels;
+fn by_labels(all: Vec<Series>, ignored: &[String]) -> BTreeMap<String, Vec<Points>> {
+    let mut grouped: BTreeMap<String, Vec<Points>> = BTreeMap::new();
+    for Series { metric, values, histograms } in all {
+        let labels = metric.iter().filter(|(name, _)| !ignored.contains(name));
+        let labels = selector(labels.map(|(name, value)| format!("{name}={value:?}")));
+        let points = values.into_iter().map(|(time, text)| (time, text.into())).chain(histograms);
+        let points = points.map(|(time, value)| ((time * 1000.0).round() as i64, value));
+        grouped.entry(labels).or_default().push(points.collect());
     }
-    only.0 += 1;
+    grouped
 }
 
-fn by_labels(series: Vec<Series>, ignored: &[String]) -> BTreeMap<String, Points> {
-    let one = |series: Series| {
-        let labels = series.metric.iter().filter(|(name, _)| !ignored.contains(name));
-        let labels: Vec<String> = labels.map(|(name, value)| format!("{name}={value:?}")).collect();
-        let histograms = series.histograms.into_iter().map(|(time, h)| (time, h.to_string()));
-        let points = series.values.into_iter().chain(histograms);
-        (format!("{{{}}}", labels.join(",")), points.map(|(t, v)| (t as i64, v)).collect())
-    };
-    series.into_iter().map(one).collect()
+/// Compares two floats, or all numbers in two histograms.
+fn is_within_tolerance(old: &Value, new: &Value, tolerance: f64) -> bool {
+    let is_close = |(old, new)| is_within_tolerance(old, new, tolerance);
+    match (old, new) {
+        _ if old == new => true,
+        (Value::Array(old), Value::Array(new)) => {
+            old.len() == new.len() && old.iter().zip(new).all(is_close)
+        }
+        (Value::Object(old), Value::Object(new)) => {
+            old.len() == new.len()
+                && old.iter().all(|(key, v)| new.get(key).is_some_and(|w| is_close((v, w))))
+        }
+        _ => number(old)
+            .zip(number(new))
+            .is_some_and(|(old, new)| (old - new).abs() <= tolerance * old.abs().max(new.abs())),
+    }
 }
 
-fn is_within_tolerance(old: &str, new: &str, tolerance: f64) -> bool {
-    if old == new {
-        return true;
-    }
-    let (Ok(old), Ok(new)) = (old.parse::<f64>(), new.parse::<f64>()) else { return false };
-    (old - new).abs() <= tolerance * old.abs().max(new.abs())
+/// Returns a float, or the number of observations in a histogram, if it is finite.
+pub(super) fn number(value: &Value) -> Option<f64> {
+    let text = value.get("count").unwrap_or(value).as_str()?;
+    text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
 impl fmt::Display for Difference {

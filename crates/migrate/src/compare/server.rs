@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use reqwest::Client;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::RequestBuilder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use varve_model::with_causes;
 
-use crate::commands::CommandError;
+use crate::Endpoint;
+use crate::endpoint::seconds;
 
 /// The time range and step of the queries, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -18,24 +18,21 @@ pub(super) struct Range {
     pub(super) step: i64,
 }
 
-/// A series in a range query response. Histograms are compared as text.
+/// A series in a query response. Times are in seconds.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(super) struct Series {
-    #[serde(default)]
     pub(super) metric: BTreeMap<String, String>,
-    #[serde(default)]
     pub(super) values: Vec<(f64, String)>,
-    #[serde(default)]
     pub(super) histograms: Vec<(f64, serde_json::Value)>,
 }
 
-/// One of the two compared servers.
+/// One of the two compared servers. Its errors name the server and the cause.
 #[derive(Debug)]
 pub(super) struct Server {
     /// The name of the server in error messages: `old` or `new`.
-    name: &'static str,
-    url: String,
-    client: Client,
+    pub(super) name: &'static str,
+    pub(super) endpoint: Endpoint,
 }
 
 #[derive(Deserialize)]
@@ -45,79 +42,57 @@ struct ApiResponse<T> {
     error: String,
 }
 
-impl Server {
-    /// Creates a client that sends `headers`, each `NAME: VALUE`, with every request.
-    pub(super) fn new(
-        name: &'static str,
-        url: &str,
-        headers: &[String],
-    ) -> Result<Self, CommandError> {
-        let mut all = HeaderMap::new();
-        for header in headers {
-            let (name, value) = header
-                .split_once(':')
-                .ok_or_else(|| format!("invalid header {header:?}: expected NAME: VALUE"))?;
-            all.insert(HeaderName::try_from(name.trim())?, HeaderValue::from_str(value.trim())?);
-        }
-        let client = varve_tls::http_client().default_headers(all).build()?;
-        Ok(Self { name, url: url.trim_end_matches('/').to_owned(), client })
-    }
+#[derive(Deserialize)]
+struct QueryData {
+    result: Vec<Series>,
+}
 
+impl Server {
     /// Runs a range query.
-    ///
-    /// # Errors
-    /// Returns a message that names the server and the cause.
     pub(super) async fn query_range(
         &self,
         query: &str,
         range: Range,
     ) -> Result<Vec<Series>, String> {
-        #[derive(Deserialize)]
-        struct Data {
-            result: Vec<Series>,
-        }
-        let seconds = |ms: i64| (ms / 1000).to_string();
-        let form = [
-            ("query", query.to_owned()),
-            ("start", seconds(range.start)),
-            ("end", seconds(range.end)),
-            ("step", seconds(range.step)),
-        ];
-        let data: Data = self.call("query_range", &form).await?;
-        Ok(data.result)
+        let [start, end, step] = [range.start, range.end, range.step].map(seconds);
+        self.evaluate("query_range", query, &[("start", start), ("end", end), ("step", step)]).await
     }
 
-    /// Returns the values of `label` among the series that match `selector`, or none if the request
-    /// fails.
+    /// Runs an instant query at `time`, in milliseconds.
+    pub(super) async fn query(&self, query: &str, time: i64) -> Result<Vec<Series>, String> {
+        self.evaluate("query", query, &[("time", seconds(time))]).await
+    }
+
+    /// Returns the values of `label` among the series that match `selector`, which may be empty.
     pub(super) async fn label_values(
         &self,
         label: &str,
         selector: &str,
         range: Range,
-    ) -> Vec<String> {
-        let mut query = vec![("start", (range.start / 1000).to_string())];
+    ) -> Result<Vec<String>, String> {
+        let mut query = vec![("start", seconds(range.start)), ("end", seconds(range.end))];
         query.extend((!selector.is_empty()).then(|| ("match[]", selector.to_owned())));
-        let url = format!("{}/api/v1/label/{label}/values", self.url);
-        let response = self.client.get(url).query(&query).send().await;
-        let Ok(response) = response else { return Vec::new() };
-        response
-            .json::<ApiResponse<Vec<String>>>()
-            .await
-            .ok()
-            .and_then(|r| r.data)
-            .unwrap_or_default()
+        let url = self.endpoint.api(&format!("label/{label}/values"));
+        self.send(self.endpoint.client.get(url).query(&query)).await
     }
 
-    async fn call<T: DeserializeOwned>(
+    async fn evaluate(
         &self,
-        path: &str,
-        form: &[(&str, String)],
-    ) -> Result<T, String> {
+        route: &str,
+        query: &str,
+        times: &[(&str, String)],
+    ) -> Result<Vec<Series>, String> {
+        // Without this parameter, Thanos omits the data of an unreachable store.
+        let common = [("query", query.to_owned()), ("partial_response", "false".to_owned())];
+        let request = self.endpoint.client.post(self.endpoint.api(route));
+        Ok(self.send::<QueryData>(request.form(&[&common, times].concat())).await?.result)
+    }
+
+    async fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, String> {
         let failed = |cause: &dyn std::fmt::Display| {
             format!("query failed on the {} server: {cause}", self.name)
         };
-        let request = self.client.post(format!("{}/api/v1/{path}", self.url)).form(form);
-        let response = request.send().await.map_err(|e| failed(&with_causes(&e)))?;
+        let response = request.send().await.map_err(|e| failed(&with_causes(&e.without_url())))?;
         let status = response.status();
         let body: ApiResponse<T> = response.json().await.map_err(|_| failed(&status))?;
         body.data.ok_or_else(|| failed(&body.error))

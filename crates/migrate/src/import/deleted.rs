@@ -32,14 +32,22 @@ impl PastDeletions {
         overlapping.map(|deletion| deletion.version).max()
     }
 
+    /// Returns the deleted time ranges of a series.
+    pub(super) fn times(&self, labels: &Labels) -> TimeRanges {
+        let matching = self.0.iter().filter(|deletion| deletion.matches(labels));
+        matching.map(|deletion| deletion.range).collect()
+    }
+
     /// Returns the samples of a series that no deletion covers.
     pub(super) fn filter(
         &self,
         labels: &Labels,
         (floats, histograms): (FloatSamples, HistogramSamples),
     ) -> (FloatSamples, HistogramSamples) {
-        let matching = self.0.iter().filter(|deletion| deletion.matches(labels));
-        let deleted: TimeRanges = matching.map(|deletion| deletion.range).collect();
+        let deleted = self.times(labels);
+        if deleted.is_empty() {
+            return (floats, histograms);
+        }
         let is_kept = |time: i64| !deleted.contains(time);
         (floats.filter_times(is_kept), histograms.filter_times(is_kept))
     }

@@ -1,103 +1,69 @@
-//! Reconstructs samples from Thanos' downsampled blocks, for time ranges without raw samples.
+//! Converts the downsampled blocks of a job to one imported rollup (decision 88).
 //!
-//! The result is an approximation with one sample per window:
-//!
-//! - Counter: the last value, adjusted for counter resets.
-//! - Other float: the average, as Thanos returns it.
-//! - Native histogram: the last value.
-//!
-//! Counters are recognized by their name, as in PromQL's annotations.
+//! Stored data is not read. Queries use an imported window only where its series has no other data.
 
-use varve_model::{FloatSamples, HistogramSamples, Labels};
-use varve_tsdb::block::{BlockError, BlockSeries};
-use varve_tsdb::{Aggregates, Chunk, ChunkError, DecodedChunk};
+use std::path::Path;
 
-/// Name suffixes that identify a counter.
-const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_sum", "_count", "_bucket"];
+use varve_block::{BlockSpec, BlockWriter, FinishedBlock};
+use varve_model::rollup::Rollup;
+use varve_model::{Column, Series, TimeRanges};
+use varve_tsdb::block::BlockError;
+use varve_tsdb::downsampled::{Density, DownsampledChunk, fill};
+use varve_tsdb::{Chunk, ChunkError};
 
-/// Formats a resolution as the value of the downsampling label, such as `5m` or `1h`.
-pub(super) fn resolution(ms: i64) -> String {
-    match ms / 60_000 {
-        minutes if minutes % 60 == 0 => format!("{}h", minutes / 60),
-        minutes => format!("{minutes}m"),
-    }
-}
+use super::deleted::PastDeletions;
+use super::progress::JobProgress;
+use super::read::JobData;
+use super::{Counts, Import, Job};
+use crate::error::Result;
+use crate::sorter::Fragment;
 
-/// Returns the approximated samples of a downsampled series.
-pub(super) fn samples(
-    series: &BlockSeries,
-) -> Result<(FloatSamples, HistogramSamples), BlockError> {
-    read(series).map_err(|source| BlockError::Chunk { labels: series.labels.clone(), source })
-}
-
-fn read(series: &BlockSeries) -> Result<(FloatSamples, HistogramSamples), ChunkError> {
-    let (mut floats, mut histograms) = (FloatSamples::default(), HistogramSamples::default());
-    let mut counter = CounterJoiner::default();
-    for chunk in &series.chunks {
-        let aggregates = Aggregates::parse(chunk)?;
-        match &aggregates.counter {
-            Some(last) if last.encoding.is_histogram() => {
-                if let DecodedChunk::Histograms(part) = last.decode()? {
-                    (0..part.len())
-                        .for_each(|i| histograms.push(part.times[i], part.values[i].clone(), 0));
-                }
+impl Import {
+    /// Writes the undeleted windows of a job to `dir`. Returns no block for a dry run, or if there
+    /// are no windows. Blocks the calling thread.
+    pub(super) fn write_rollup(
+        &self,
+        (job, read): (&Job, JobData),
+        (spec, dir): (BlockSpec, &Path),
+        deletions: &PastDeletions,
+        progress: &mut JobProgress<'_>,
+    ) -> Result<(Option<FinishedBlock>, Counts)> {
+        let (mut writer, mut counts) = (BlockWriter::create(dir, spec)?, Counts::default());
+        let mut sorted = read.fragments.sorted()?;
+        while let Some(mut fragments) = sorted.series(0)? {
+            progress.add_chunks(fragments.iter().map(|fragment| fragment.chunks.len()).sum());
+            // Sort by name, so that every job prefers the same replica.
+            fragments.sort_by_key(|fragment| &read.replicas[fragment.replica as usize]);
+            let labels = &fragments[0].labels;
+            let Rollup { floats, histograms, mut windows } = convert(job, &fragments)
+                .map_err(|source| BlockError::Chunk { labels: labels.clone(), source })?;
+            let (all, deleted) = (windows.len(), deletions.times(labels));
+            let kept = windows.ranges.iter().copied().filter(|window| !deleted.overlaps(*window));
+            let kept: TimeRanges = kept.collect();
+            windows.keep(&kept);
+            counts.windows += windows.len() as u64;
+            counts.deleted += (all - windows.len()) as u64;
+            if !self.options.dry_run {
+                let (floats, histograms) = (floats.within(&kept), histograms.within(&kept));
+                writer.push_rollup(labels, Rollup { floats, histograms, windows }, Vec::new())?;
             }
-            _ if is_counter(&series.labels) => counter.add(&aggregates, &mut floats)?,
-            _ => averages(&aggregates, &mut floats)?,
         }
-    }
-    let increase = |times: &[i64]| times.is_sorted_by(|a, b| a < b);
-    match increase(&floats.times) && increase(&histograms.times) {
-        true => Ok((floats, histograms)),
-        false => Err(ChunkError::Times),
+        let is_written = counts.windows > 0 && !self.options.dry_run;
+        Ok((is_written.then(|| writer.finish()).transpose()?, counts))
     }
 }
 
-fn is_counter(labels: &Labels) -> bool {
-    COUNTER_SUFFIXES.iter().any(|end| labels.metric_name().ends_with(end))
-}
-
-fn column(chunk: &Option<Chunk>) -> Result<FloatSamples, ChunkError> {
-    match chunk.as_ref().map(Chunk::decode).transpose()? {
-        Some(DecodedChunk::Floats(floats)) => Ok(floats),
-        _ => Ok(FloatSamples::default()),
-    }
-}
-
-fn averages(aggregates: &Aggregates, out: &mut FloatSamples) -> Result<(), ChunkError> {
-    let (count, sum) = (column(&aggregates.count)?, column(&aggregates.sum)?);
-    for ((time, sum), count) in sum.times.iter().zip(&sum.values).zip(&count.values) {
-        out.push(*time, sum / count, 0);
-    }
-    Ok(())
-}
-
-/// Joins the counter aggregates of consecutive chunks into one counter. Each chunk is adjusted only
-/// for the counter resets within it, so the adjustments must be carried over.
-#[derive(Default)]
-struct CounterJoiner {
-    /// The total reset adjustment of the previous chunks.
-    adjustment: f64,
-    /// The last raw value of the previous chunk.
-    last: Option<f64>,
-}
-
-impl CounterJoiner {
-    fn add(&mut self, aggregates: &Aggregates, out: &mut FloatSamples) -> Result<(), ChunkError> {
-        let counter = aggregates.counter()?;
-        let (Some((_, first)), Some((_, end))) = (counter.samples.first(), counter.samples.last())
-        else {
-            return Ok(());
-        };
-        if let Some(last) = self.last.filter(|last| first < last) {
-            // The counter was reset between the chunks.
-            self.adjustment += last;
-        }
-        for (time, value) in &counter.samples {
-            out.push(*time, value + self.adjustment, 0);
-        }
-        self.adjustment += end - counter.last;
-        self.last = Some(counter.last);
-        Ok(())
-    }
+/// Returns the windows of one series in the job's time range. `fragments` is sorted by replica.
+fn convert(job: &Job, fragments: &[Fragment<Chunk>]) -> Result<Rollup, ChunkError> {
+    let parse = |replica: &[Fragment<Chunk>]| {
+        let chunks = replica.iter().flat_map(|fragment| &fragment.chunks);
+        chunks.map(|chunk| DownsampledChunk::parse(chunk, job.resolution)).collect()
+    };
+    let replicas = fragments.chunk_by(|a, b| a.replica == b.replica).map(parse);
+    let replicas: Vec<Vec<DownsampledChunk>> = replicas.collect::<Result<_, _>>()?;
+    let (mut series, replicas) = (Series::default(), replicas.iter().map(Vec::as_slice));
+    let mut windows = fill(&mut series, replicas, job.range, Density::Sparse)?;
+    // Thanos does not count changes, so only the changes between kept samples are known.
+    windows.changes = vec![0; windows.len()];
+    Ok(Rollup { floats: series.floats, histograms: series.histograms, windows })
 }

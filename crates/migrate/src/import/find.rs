@@ -5,10 +5,9 @@
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
-use varve_model::TenantId;
+use varve_model::{TenantId, TimeRange};
 use varve_tsdb::block::{BlockMeta, META_JSON};
 
-use super::SkippedBlock;
 use crate::error::Result;
 use crate::{Location, MigrateError};
 
@@ -20,32 +19,48 @@ const DELETION_MARK: &str = "deletion-mark.json";
 /// A block in the import source.
 #[derive(Clone, Debug)]
 pub struct SourceBlock {
-    /// The tenant into which the block is imported.
-    pub tenant: TenantId,
     /// The block's directory, relative to the source.
     pub path: String,
     /// The contents of the block's `meta.json`.
     pub meta: BlockMeta,
+    /// Whether the source is about to delete the block.
+    pub(super) is_marked: bool,
 }
 
-/// Returns each block in path order, or the reason why it is skipped.
-pub(super) async fn find(
-    source: &Location,
-    tenant: Option<&TenantId>,
-) -> Result<Vec<Result<SourceBlock, SkippedBlock>>> {
-    let root = blocks(source, "").await?;
-    let mut dirs = Vec::new();
-    if root.is_empty() {
-        let mut tenants = source.dirs("").await?;
-        tenants.retain(|name| tenant.is_none_or(|tenant| tenant.as_str() == name));
-        for name in tenants {
-            let Ok(tenant) = TenantId::new(&name) else { continue };
-            let blocks = blocks(source, &name).await?;
-            dirs.extend(blocks.into_iter().map(|id| (tenant.clone(), format!("{name}/{id}"))));
-        }
-    } else {
-        let tenant = tenant.cloned().unwrap_or_else(TenantId::anonymous);
-        dirs.extend(root.into_iter().map(|id| (tenant.clone(), id)));
+impl SourceBlock {
+    /// Returns the time range that contains all samples.
+    pub(super) fn range(&self) -> TimeRange {
+        TimeRange::new(self.meta.min_time.saturating_sub(1), self.meta.max_time.saturating_sub(1))
+    }
+
+    /// Returns the name of the tenant directory that contains the block, if any.
+    pub(super) fn directory(&self) -> Option<&str> {
+        self.path.split_once('/').map(|(directory, _)| directory)
+    }
+
+    /// Returns the value of an external label, or an empty string.
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.meta.external_labels().find(|(other, _)| *other == name).map_or("", |(_, value)| value)
+    }
+}
+
+/// The content of a directory that is named like a block.
+pub(super) enum BlockDir {
+    Complete(Box<SourceBlock>),
+    /// A directory without `meta.json`, by its path.
+    Incomplete(String),
+    /// A directory with an invalid `meta.json`, by its path and the error.
+    Invalid(String, String),
+}
+
+/// Returns the block directories in path order. If the source has tenant directories, `tenant`
+/// selects one of them.
+pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result<Vec<BlockDir>> {
+    let mut dirs = blocks(source, "").await?;
+    let mut tenants = if dirs.is_empty() { source.dirs("").await? } else { Vec::new() };
+    tenants.retain(|name| tenant.is_none_or(|tenant| tenant.as_str() == name));
+    for name in tenants {
+        dirs.extend(blocks(source, &name).await?.into_iter().map(|id| format!("{name}/{id}")));
     }
     if dirs.is_empty() {
         let detail =
@@ -54,7 +69,7 @@ pub(super) async fn find(
                 .to_owned();
         return Err(MigrateError::Location { location: source.to_string(), detail });
     }
-    let read_meta = |(tenant, path)| read_meta(source, tenant, path);
+    let read_meta = |path| read_meta(source, path);
     stream::iter(dirs).map(read_meta).buffered(META_CONCURRENCY).try_collect().await
 }
 
@@ -65,23 +80,13 @@ async fn blocks(source: &Location, path: &str) -> Result<Vec<String>> {
     Ok(dirs)
 }
 
-async fn read_meta(
-    source: &Location,
-    tenant: TenantId,
-    path: String,
-) -> Result<Result<SourceBlock, SkippedBlock>> {
-    let skipped = |path, reason: &str| Ok(Err(SkippedBlock { path, reason: reason.to_owned() }));
+async fn read_meta(source: &Location, path: String) -> Result<BlockDir> {
     let Some(meta) = source.get(&format!("{path}/{META_JSON}")).await? else {
-        return skipped(
-            path,
-            "meta.json is missing: the block's upload or deletion did not finish",
-        );
+        return Ok(BlockDir::Incomplete(path));
     };
-    if source.get(&format!("{path}/{DELETION_MARK}")).await?.is_some() {
-        return skipped(path, "marked for deletion: another block contains its samples");
-    }
-    match BlockMeta::from_json(&meta) {
-        Ok(meta) => Ok(Ok(SourceBlock { tenant, path, meta })),
-        Err(error) => skipped(path, &error.to_string()),
-    }
+    let is_marked = source.get(&format!("{path}/{DELETION_MARK}")).await?.is_some();
+    Ok(match BlockMeta::from_json(&meta) {
+        Ok(meta) => BlockDir::Complete(Box::new(SourceBlock { path, meta, is_marked })),
+        Err(error) => BlockDir::Invalid(path, error.to_string()),
+    })
 }

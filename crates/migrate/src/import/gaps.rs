@@ -9,8 +9,10 @@ use std::sync::Arc;
 use varve_block::ha::{Point, fill_gaps};
 use varve_block::merge::merge_chunks;
 use varve_model::{
-    FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, WINDOW_MS, is_stale,
+    Column, FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, WINDOW_MS, is_stale,
 };
+use varve_tsdb::Chunk;
+use varve_tsdb::block::BlockSeries;
 
 use crate::error::Result;
 use crate::sorter::Fragment;
@@ -33,13 +35,11 @@ enum Position {
 /// `context` are ignored.
 pub(super) fn new_samples(
     stored: &[Fragment],
-    imported: &[Fragment],
+    imported: Vec<Fragment<Chunk>>,
     context: TimeRange,
 ) -> Result<Columns> {
-    let replicas = imported.chunk_by(|a, b| a.replica == b.replica);
-    let replicas = replicas.map(|fragments| decode(fragments, TimeRange::ALL));
-    let mut replicas = replicas.collect::<Result<Vec<Columns>>>()?;
-    let stored = points(&decode(stored, context)?);
+    let mut replicas = decode_replicas(imported)?;
+    let stored = points(&merge_chunks(stored.iter().flat_map(|one| &one.chunks), context)?);
     if stored.is_empty() && replicas.len() == 1 {
         return Ok(replicas.swap_remove(0));
     }
@@ -61,8 +61,20 @@ pub(super) fn new_samples(
     Ok(gather(&replicas, &selected))
 }
 
-fn decode(fragments: &[Fragment], range: TimeRange) -> Result<Columns> {
-    Ok(merge_chunks(fragments.iter().flat_map(|fragment| &fragment.chunks), range)?)
+/// Returns the samples of each replica. The fragments of one replica may overlap.
+fn decode_replicas(fragments: Vec<Fragment<Chunk>>) -> Result<Vec<Columns>> {
+    let (mut replicas, mut previous) = (Vec::<Columns>::new(), None);
+    for Fragment { labels, replica, chunks, .. } in fragments {
+        let series = BlockSeries { labels, chunks, deleted: Vec::new() };
+        let mut samples = series.decode(TimeRange::ALL)?;
+        if previous.replace(replica) == Some(replica)
+            && let Some((floats, histograms)) = replicas.pop()
+        {
+            samples = (floats.merge(samples.0), histograms.merge(samples.1));
+        }
+        replicas.push(samples);
+    }
+    Ok(replicas)
 }
 
 /// Returns the samples of both columns in time order.
@@ -107,9 +119,10 @@ fn gather(replicas: &[Columns], selected: &[(i64, usize, Position)]) -> Columns 
 #[cfg(test)]
 mod tests {
     use varve_block::EncodedSeries;
-    use varve_model::{Labels, stale_nan};
+    use varve_model::{Labels, Series, stale_nan};
 
     use super::*;
+    use crate::import::server::encode;
 
     fn fragment(replica: u32, samples: impl IntoIterator<Item = (i64, f64)>) -> Fragment {
         let mut floats = FloatSamples::default();
@@ -119,6 +132,17 @@ mod tests {
     }
 
     fn new_floats(stored: &[Fragment], imported: &[Fragment]) -> FloatSamples {
+        let recode = |Fragment { part, labels, replica, chunks }: Fragment| {
+            let (floats, histograms) = merge_chunks(&chunks, TimeRange::ALL).expect("valid chunks");
+            let series = Series { labels: labels.clone(), floats, histograms };
+            Fragment {
+                part,
+                labels,
+                replica,
+                chunks: encode(series).expect("valid samples").chunks,
+            }
+        };
+        let imported = imported.iter().cloned().map(recode).collect();
         new_samples(stored, imported, TimeRange::ALL).expect("valid chunks").0
     }
 

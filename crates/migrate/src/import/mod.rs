@@ -1,10 +1,13 @@
-//! Imports Prometheus, Thanos, Mimir and Cortex blocks into Varve's bucket.
+//! Imports Prometheus, Thanos, Mimir and Cortex blocks, or the data of a running server, into
+//! Varve's bucket.
 //!
 //! ```text
 //! find ─▶ plan ─▶ for each job:  read ─▶ sort ─▶ fill gaps ─▶ one block per day ─▶ commit
 //!                                                    ▲
 //!                                    stored samples, from ingesters and blocks
 //! ```
+//!
+//! Downsampled blocks become one imported rollup per job instead (`downsampled.rs`).
 //!
 //! A job is one source block, or the blocks of several replicas that cover the same days. Each job
 //! is committed atomically under a unique key, in the same way as a cut that an ingester ships. The
@@ -17,89 +20,82 @@ mod deleted;
 mod downsampled;
 mod find;
 mod gaps;
+mod job;
 mod label_sample;
+mod merges;
+mod options;
+mod periods;
 mod plan;
+mod progress;
 mod read;
 mod relabel;
+mod server;
+mod source;
 mod stored;
+mod streams;
 pub(crate) mod undo;
 mod uploads;
+mod victoria;
 mod warnings;
 mod write;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::runtime::Handle;
 use ulid::Ulid;
 use varve_bucket::Catalog;
-use varve_model::{Error, TenantId};
+use varve_model::{Error, TenantId, TimeRange, TimeRanges};
 use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
 use self::deleted::PastDeletions;
 pub use self::find::SourceBlock;
-use self::plan::Destination;
-pub use self::plan::{Job, Plan, SkippedBlock};
+use self::job::Destination;
+pub use self::job::Job;
+pub use self::options::{ImportOptions, JOB_MEMORY};
+pub use self::plan::{Plan, PlannedStream, SkippedBlock};
+use self::progress::Progress;
+use self::read::MAX_TIME;
 use self::relabel::Relabeling;
+pub use self::server::Server;
+pub use self::source::Source;
 use crate::error::Result;
-use crate::{Ingesters, Location, MigrateError, Scratch};
+use crate::{Ingesters, MigrateError, Scratch};
 
 /// A function that fails if samples must not be imported into a tenant.
 pub type TenantCheck = Box<dyn Fn(TenantId) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
 
-/// Options for an [`Import`].
-#[derive(Clone, Debug, Default)]
-pub struct ImportOptions {
-    /// If the source has one directory per tenant, only this tenant is imported. Otherwise, all
-    /// blocks are imported into this tenant, which defaults to `anonymous`.
-    pub tenant: Option<TenantId>,
-    /// Labels to add to each series that lacks them, like `external_labels` in Prometheus. They
-    /// replace the blocks' external labels of the same name.
-    pub external_labels: BTreeMap<String, String>,
-    /// Labels that distinguish the replicas of an HA pair, in addition to the tenant's replica
-    /// labels. They are dropped, and the replicas' samples are deduplicated into one series.
-    pub replica_labels: Vec<String>,
-    /// The label that marks series from Thanos' downsampled blocks, with the value `5m` or `1h`. If
-    /// set, downsampled blocks are imported for time ranges that have no finer block. Their values
-    /// are approximations.
-    pub downsampled_label: Option<String>,
-    /// Whether samples that were deleted from Varve are imported.
-    pub restore_deleted: bool,
-    /// Number of concurrent jobs; 0 is treated as 1. Each needs up to about 350 MiB of memory plus
-    /// the symbol tables of its blocks.
-    pub jobs: usize,
-    /// Whether to count the samples that would be imported, without writing to the bucket.
-    pub dry_run: bool,
-}
-
 /// An import. It writes directly to the bucket and is safe to run whether or not Varve is running.
 pub struct Import {
     id: Ulid,
-    source: Location,
+    source: Source,
     catalog: Catalog,
     ingesters: Ingesters,
     check_tenant: TenantCheck,
     scratch: Scratch,
     options: ImportOptions,
-    /// Number of series read so far, over all jobs.
-    series: AtomicU64,
+    progress: Progress,
+}
+
+/// The amount of data in a job.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    /// Number of new raw samples.
+    pub samples: u64,
+    /// Number of new downsampled windows.
+    pub windows: u64,
+    /// Number of samples that were dropped, because Varve or another replica has their scrape.
+    pub duplicates: u64,
+    /// Number of samples and windows that were dropped, because a deletion covers them.
+    pub deleted: u64,
 }
 
 /// The outcome of a job.
 #[derive(Debug)]
 pub enum Outcome {
     /// The job's new samples were committed to the catalog, or counted in a dry run.
-    Imported {
-        /// Number of new samples.
-        samples: u64,
-        /// Number of samples that were dropped, because Varve or another replica has their scrape.
-        duplicates: u64,
-        /// Number of samples that were dropped, because a deletion covers them.
-        deleted: u64,
-    },
+    Imported(Counts),
     /// The job had already been imported.
     AlreadyImported,
     /// The job failed, and none of its samples were committed.
@@ -110,16 +106,19 @@ impl Import {
     /// Creates an import from `source` into the bucket of `catalog`. Each job calls `check_tenant`
     /// when it starts and before it commits.
     pub fn new(
-        source: Location,
+        source: Source,
         catalog: Catalog,
         ingesters: Ingesters,
         check_tenant: TenantCheck,
         clock: &dyn Clock,
         scratch: Scratch,
-        options: ImportOptions,
+        mut options: ImportOptions,
     ) -> Self {
-        let (id, series) = (new_id(clock.now_ms()), AtomicU64::new(0));
-        Self { id, source, catalog, ingesters, check_tenant, scratch, options, series }
+        let TimeRange { start, end } = options.range;
+        // Leave space for window arithmetic. Samples beyond `MAX_TIME` still cause an error.
+        options.range = TimeRange::new(start.max(-2 * MAX_TIME), end.min(2 * MAX_TIME));
+        let (id, progress) = (new_id(clock.now_ms()), Progress::default());
+        Self { id, source, catalog, ingesters, check_tenant, scratch, options, progress }
     }
 
     /// Returns the ID with which this import can be undone.
@@ -133,20 +132,43 @@ impl Import {
     /// # Errors
     /// Fails if the source cannot be read or contains no blocks, or if the bucket is unavailable.
     pub async fn plan(&self, replica_labels: impl Fn(&TenantId) -> Vec<String>) -> Result<Plan> {
-        let blocks = find::find(&self.source, self.options.tenant.as_ref()).await?;
+        let (dirs, mut plan) =
+            (self.source.blocks(self.options.tenant.as_ref()).await?, Plan::default());
+        let streams = streams::select(dirs, &self.options, &mut plan);
         let mut destinations = HashMap::new();
-        for SourceBlock { tenant, .. } in blocks.iter().flatten() {
+        for tenant in streams.iter().map(|stream| &stream.tenant) {
             if !destinations.contains_key(tenant) {
-                let relabeling = Arc::new(Relabeling::new(&self.options, replica_labels(tenant)));
-                let undone = undo::markers(&self.catalog, tenant).await?;
-                let restored = match self.options.restore_deleted {
-                    true => PastDeletions::read(&self.catalog, tenant).await?,
-                    false => PastDeletions::default(),
-                };
-                destinations.insert(tenant.clone(), Destination { relabeling, undone, restored });
+                let destination = self.destination(tenant, replica_labels(tenant)).await?;
+                destinations.insert(tenant.clone(), destination);
             }
         }
-        Ok(Plan::new(blocks, &self.options, &destinations))
+        plan.add_streams(&streams, &self.options, &destinations);
+        Ok(plan)
+    }
+
+    async fn destination(
+        &self,
+        tenant: &TenantId,
+        replica_labels: Vec<String>,
+    ) -> Result<Destination> {
+        let mut rollups: HashMap<u64, TimeRanges> = HashMap::new();
+        for block in self.catalog.refresh(tenant).await?.all_blocks().await? {
+            if let Some(times) =
+                block.provenance.source_hash().map(|hash| rollups.entry(hash).or_default())
+            {
+                *times = times.union(&block.range.into());
+            }
+        }
+        Ok(Destination {
+            tenant: tenant.clone(),
+            relabeling: Arc::new(Relabeling::new(&self.options, replica_labels)),
+            undone: undo::markers(&self.catalog, tenant).await?,
+            restored: match self.options.restore_deleted {
+                true => PastDeletions::read(&self.catalog, tenant).await?,
+                false => PastDeletions::default(),
+            },
+            rollups,
+        })
     }
 
     /// Runs `jobs` and calls `on_finished` as each one ends. A failed job does not affect the
@@ -159,6 +181,7 @@ impl Import {
         // Start at a random job, so that concurrent imports rarely work on the same one.
         let begin = (jobs.len() as f64 * random_fraction()) as usize % jobs.len().max(1);
         jobs.rotate_left(begin);
+        jobs.iter().for_each(|job| self.progress.plan(job));
         let mut pending: Vec<&Job> = jobs.iter().collect();
         let (mut running, mut results) = (Vec::<&Job>::new(), FuturesUnordered::new());
         loop {
@@ -177,21 +200,31 @@ impl Import {
         }
     }
 
-    /// Returns the number of series read so far.
-    pub fn series_read(&self) -> u64 {
-        self.series.load(Ordering::Relaxed)
+    /// Returns the estimated share of the work that is done, from 0 to 1.
+    pub fn progress(&self) -> f64 {
+        self.progress.share()
+    }
+
+    /// Returns warnings about the data that the jobs have read.
+    pub fn source_warnings(&self) -> Vec<String> {
+        match &self.source {
+            Source::Blocks(_) => Vec::new(),
+            Source::Server(server) => server.warnings(),
+        }
     }
 
     async fn import(self: Arc<Self>, job: &Job) -> Result<Outcome> {
         (self.check_tenant)(job.tenant.clone()).await.map_err(MigrateError::Tenant)?;
         if self.catalog.refresh(&job.tenant).await?.has_cut(job.cut).await? {
+            self.progress.cancel(job);
             return Ok(Outcome::AlreadyImported);
         }
-        let (job, runtime) = (job.clone(), Handle::current());
+        let job = job.clone();
         spawn_blocking(move || {
             let dir = self.scratch.create_dir()?;
-            let read = self.read(&job, dir.path())?;
-            self.write(&job, read, &runtime)
+            let mut progress = self.progress.start(&job);
+            let read = self.read(&job, dir.path(), &mut progress)?;
+            self.write(&job, read, &mut progress)
         })
         .await?
     }

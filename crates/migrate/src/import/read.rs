@@ -1,31 +1,34 @@
-//! Reads the blocks of a job into a sorter, split by day.
+//! Reads the blocks of a job into a sorter. Most chunks pass through it without being decoded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use varve_block::{EncodedChunk, block_order};
-use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
-use varve_tsdb::block::BlockReader;
+use varve_block::block_order;
+use varve_model::rollup::Resolution;
+use varve_model::{Column, DAY_MS, Labels, Series, TimeRange, TimeRanges};
+use varve_tsdb::Chunk;
+use varve_tsdb::block::BlockSeries;
 
-use super::plan::day_end;
-use super::{Import, Job, SourceBlock, downsampled};
+use super::job::day_end;
+use super::progress::JobProgress;
+use super::server::encode;
+use super::{Import, Job};
 use crate::MigrateError;
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorter};
 
 /// Maximum distance of a sample from the epoch, about 35 million years. Window arithmetic would
 /// overflow near the limits of `i64`.
-const MAX_TIME: i64 = 1 << 60;
-/// Maximum number of samples per chunk in the sorter.
-const CHUNK_SAMPLES: usize = 1 << 16;
+pub(super) const MAX_TIME: i64 = 1 << 60;
 
-/// The samples of a job, ready to be sorted.
+/// The chunks of a job, ready to be sorted. The part of a raw fragment is the end of its day. All
+/// downsampled fragments have the part 0.
 pub(super) struct JobData {
-    pub(super) fragments: Sorter,
-    /// The first and last sample time of each day, keyed by the end of the day.
+    pub(super) fragments: Sorter<Chunk>,
+    /// The first and last raw sample time of each day, keyed by the end of the day.
     pub(super) days: BTreeMap<i64, (i64, i64)>,
+    /// Number of raw samples.
     pub(super) samples: u64,
     /// Replica names, indexed by replica number.
     pub(super) replicas: Vec<String>,
@@ -45,7 +48,12 @@ pub(super) struct SeriesSet {
 
 impl Import {
     /// Reads all blocks of a job. Blocks the calling thread.
-    pub(super) fn read(&self, job: &Job, dir: &Path) -> Result<JobData> {
+    pub(super) fn read(
+        &self,
+        job: &Job,
+        dir: &Path,
+        progress: &mut JobProgress<'_>,
+    ) -> Result<JobData> {
         let mut read = JobData {
             fragments: Sorter::new(dir, block_order),
             days: BTreeMap::new(),
@@ -54,30 +62,28 @@ impl Import {
             hashes: BTreeSet::new(),
             names: BTreeSet::new(),
         };
+        let matchers = self.source.unapplied(&self.options.series_matchers);
         for block in &job.blocks {
-            self.read_block(job, block, &mut read).map_err(|error| match job.blocks.len() {
-                1 => error,
-                _ => MigrateError::AtPath { path: block.path.clone(), source: Box::new(error) },
+            let mut add = |series: BlockSeries| {
+                progress.add_chunks(series.chunks.len());
+                let (labels, replica) = job.relabeling.apply(&series.labels, &block.meta);
+                if !matchers.iter().all(|m| m.matches(labels.get(m.name()))) {
+                    return Ok(());
+                }
+                let (replica, series) = (read.replica(replica), BlockSeries { labels, ..series });
+                match job.resolution {
+                    Resolution::Raw => read.add_raw(series, replica, self.options.range),
+                    _ => read.add_downsampled(series, replica),
+                }
+            };
+            self.source.read(block, job.range, &mut add).map_err(|error| {
+                match job.blocks.len() {
+                    1 => error,
+                    _ => MigrateError::AtPath { path: block.path.clone(), source: Box::new(error) },
+                }
             })?;
         }
         Ok(read)
-    }
-
-    fn read_block(&self, job: &Job, block: &SourceBlock, read: &mut JobData) -> Result<()> {
-        let files = self.source.block(&block.path);
-        let reader = BlockReader::open(&*files)?;
-        for series in reader.series()? {
-            let series = series?;
-            let (floats, histograms) = match block.meta.resolution() {
-                0 => series.decode(TimeRange::ALL)?,
-                _ => downsampled::samples(&series)?,
-            };
-            let (labels, replica) = job.relabeling.apply(&series.labels, &block.meta);
-            let replica = read.replica(replica);
-            read.add(&labels, replica, &floats, &histograms)?;
-            self.series.fetch_add(1, Ordering::Relaxed);
-        }
-        Ok(())
     }
 }
 
@@ -100,65 +106,74 @@ impl JobData {
         number as u32
     }
 
-    fn add(
-        &mut self,
-        labels: &Labels,
-        replica: u32,
-        floats: &FloatSamples,
-        histograms: &HistogramSamples,
-    ) -> Result<()> {
-        for times in [&floats.times, &histograms.times] {
-            let mut ends = times.first().into_iter().chain(times.last());
-            if let Some(&time) = ends.find(|time| time.unsigned_abs() > MAX_TIME as u64) {
-                let (labels, max) = (labels.clone(), MAX_TIME);
-                return Err(MigrateError::Time { labels, time, max });
+    fn add_downsampled(&mut self, series: BlockSeries, replica: u32) -> Result<()> {
+        let BlockSeries { labels, chunks, .. } = series;
+        check_times(&labels, chunks.iter().flat_map(|chunk| [chunk.min_time, chunk.max_time]))?;
+        self.fragments.push(Fragment { part: 0, labels, replica, chunks })
+    }
+
+    /// Adds the undeleted samples of `series` in `range`.
+    fn add_raw(&mut self, series: BlockSeries, replica: u32, range: TimeRange) -> Result<()> {
+        let BlockSeries { labels, chunks, deleted } = series;
+        let mut days: BTreeMap<i64, Vec<Chunk>> = BTreeMap::new();
+        for chunk in chunks {
+            let (first, last) = (chunk.min_time, chunk.max_time);
+            if !range.overlaps(&TimeRange::between(first, last)) {
+                continue;
+            }
+            let is_whole = deleted.is_empty()
+                && [first, last].iter().all(|t| range.contains(*t) && is_supported(*t))
+                && day_end(first) == day_end(last);
+            let parts = match is_whole {
+                true => vec![chunk],
+                false => split_by_day(&labels, chunk, &deleted, range)?,
+            };
+            for chunk in parts {
+                let (first, last, day) = (chunk.min_time, chunk.max_time, day_end(chunk.max_time));
+                let bounds = self.days.entry(day).or_insert((first, last));
+                *bounds = (bounds.0.min(first), bounds.1.max(last));
+                self.samples += u64::from(chunk.samples());
+                days.entry(day).or_default().push(chunk);
             }
         }
         self.hashes.insert(labels.hash64());
         if !self.names.contains(labels.metric_name()) {
             self.names.insert(labels.metric_name().to_owned());
         }
-        let mut days: BTreeMap<i64, Vec<EncodedChunk>> = BTreeMap::new();
-        let mut add = |times: &[i64], chunk: Option<EncodedChunk>| {
-            let (Some(first), Some(last)) = (times.first(), times.last()) else { return };
-            let day = day_end(*first);
-            let bounds = self.days.entry(day).or_insert((*first, *last));
-            *bounds = (bounds.0.min(*first), bounds.1.max(*last));
-            days.entry(day).or_default().extend(chunk);
-            self.samples += times.len() as u64;
-        };
-        for at in split_by_day(&floats.times) {
-            let part = FloatSamples {
-                times: floats.times[at.clone()].to_vec(),
-                values: floats.values[at.clone()].to_vec(),
-                starts: floats.starts.get(at).unwrap_or(&[]).to_vec(),
-            };
-            add(&part.times, EncodedChunk::from_floats(&part));
-        }
-        for at in split_by_day(&histograms.times) {
-            let part = HistogramSamples {
-                times: histograms.times[at.clone()].to_vec(),
-                values: histograms.values[at.clone()].to_vec(),
-                starts: histograms.starts.get(at).unwrap_or(&[]).to_vec(),
-            };
-            add(&part.times, EncodedChunk::from_histograms(&part));
-        }
-        for (part, chunks) in days {
-            self.fragments.push(Fragment { part, labels: labels.clone(), replica, chunks })?;
-        }
-        Ok(())
+        days.into_iter().try_for_each(|(part, chunks)| {
+            self.fragments.push(Fragment { part, labels: labels.clone(), replica, chunks })
+        })
     }
 }
 
-/// Splits `times` into index ranges that each lie within one day and fit into a chunk.
-fn split_by_day(times: &[i64]) -> impl Iterator<Item = std::ops::Range<usize>> {
-    let mut from = 0;
-    std::iter::from_fn(move || {
-        let rest = times.get(from..).filter(|rest| !rest.is_empty())?;
-        let day = day_end(rest[0]);
-        let len = rest.partition_point(|t| *t <= day).min(CHUNK_SAMPLES);
-        let part = from..from + len;
-        from = part.end;
-        Some(part)
-    })
+/// Encodes the undeleted samples of `chunk` in `range` as chunks that each lie within one day.
+fn split_by_day(
+    labels: &Labels,
+    chunk: Chunk,
+    deleted: &[(i64, i64)],
+    range: TimeRange,
+) -> Result<Vec<Chunk>> {
+    let series =
+        BlockSeries { labels: labels.clone(), chunks: vec![chunk], deleted: deleted.into() };
+    let (floats, histograms) = series.decode(range)?;
+    let times = || floats.times.iter().chain(&histograms.times).copied();
+    check_times(labels, times())?;
+    let mut chunks = Vec::new();
+    for end in times().map(day_end).collect::<BTreeSet<i64>>() {
+        let day = TimeRanges::from(TimeRange::new(end - DAY_MS, end));
+        let (floats, histograms) = (floats.clone().within(&day), histograms.clone().within(&day));
+        chunks.extend(encode(Series { labels: labels.clone(), floats, histograms })?.chunks);
+    }
+    Ok(chunks)
+}
+
+fn is_supported(time: i64) -> bool {
+    time.unsigned_abs() <= MAX_TIME as u64
+}
+
+fn check_times(labels: &Labels, mut times: impl Iterator<Item = i64>) -> Result<()> {
+    match times.find(|time| !is_supported(*time)) {
+        Some(time) => Err(MigrateError::Time { labels: labels.clone(), time, max: MAX_TIME }),
+        None => Ok(()),
+    }
 }

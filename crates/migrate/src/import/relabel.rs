@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use varve_model::Labels;
 use varve_tsdb::block::BlockMeta;
 
-use super::{ImportOptions, downsampled};
+use super::ImportOptions;
 
 /// The label changes for the series of one tenant.
 #[derive(Clone, Debug)]
@@ -14,29 +14,26 @@ pub(super) struct Relabeling {
     /// The external labels from the options.
     external_labels: BTreeMap<String, String>,
     replica_labels: Vec<String>,
-    downsampled_label: Option<String>,
 }
 
 impl Relabeling {
     /// Combines the options with the tenant's `ha_replica_labels`.
     pub(super) fn new(options: &ImportOptions, mut replica_labels: Vec<String>) -> Self {
         replica_labels.extend(options.replica_labels.iter().cloned());
-        let (external_labels, downsampled_label) =
-            (options.external_labels.clone(), options.downsampled_label.clone());
-        Self { external_labels, replica_labels, downsampled_label }
+        Self { external_labels: options.external_labels.clone(), replica_labels }
     }
 
     /// Returns the external labels of a block's series, without replica labels.
     pub(super) fn external_labels(&self, block: &BlockMeta) -> BTreeMap<String, String> {
         let configured = self.external_labels.iter().map(|(n, v)| (n.as_str(), v.as_str()));
         let all = public_labels(block).chain(configured);
-        let kept = all.filter(|(name, _)| !self.is_replica_label(name));
+        let kept = all.filter(|(name, _)| !self.drops(name));
         kept.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Returns whether a block has a replica label among its own external labels.
     pub(super) fn is_replica(&self, block: &BlockMeta) -> bool {
-        block.external_labels().any(|(name, _)| self.is_replica_label(name))
+        block.external_labels().any(|(name, _)| self.drops(name))
     }
 
     /// Returns the labels of an imported series, and the name of its replica. The name is empty if
@@ -47,7 +44,7 @@ impl Relabeling {
     pub(super) fn apply(&self, labels: &Labels, block: &BlockMeta) -> (Labels, String) {
         let mut builder = labels.builder();
         for (name, value) in block.external_labels() {
-            let is_used = is_public(name) || self.is_replica_label(name);
+            let is_used = is_public(name) || self.drops(name);
             if is_used && !self.external_labels.contains_key(name) {
                 builder.set(name, value);
             }
@@ -64,13 +61,11 @@ impl Relabeling {
                 builder.remove(name);
             }
         }
-        if let Some(name) = self.downsampled_label.as_ref().filter(|_| block.resolution() > 0) {
-            builder.set(name, &downsampled::resolution(block.resolution()));
-        }
         (builder.build(), replica)
     }
 
-    fn is_replica_label(&self, name: &str) -> bool {
+    /// Returns whether `name` is a replica label, which imported series lose.
+    pub(super) fn drops(&self, name: &str) -> bool {
         self.replica_labels.iter().any(|label| label == name)
     }
 }
@@ -80,7 +75,8 @@ pub(super) fn public_labels(block: &BlockMeta) -> impl Iterator<Item = (&str, &s
     block.external_labels().filter(|(name, _)| is_public(name))
 }
 
-fn is_public(name: &str) -> bool {
+/// Returns whether an external label becomes a label of the series.
+pub(super) fn is_public(name: &str) -> bool {
     !name.starts_with("__")
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn imported_blocks(
         .collect();
     let is_removable = |block: &BlockEntry| {
         block.provenance.is_only_from(imports)
-            || (block.resolution != 0 && !without_raw.overlaps(block.range))
+            || (block.is_derived_rollup() && !without_raw.overlaps(block.range))
     };
     blocks.retain(|block| imports.iter().any(|id| block.provenance.imports().contains(id)));
     match blocks.iter().find(|block| !is_removable(block)) {

@@ -9,12 +9,15 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use varve_model::{Labels, TimeRange, WINDOW_MS};
 use varve_runtime::spawn_blocking;
-use varve_tsdb::block::BlockReader;
+use varve_tsdb::block::{BlockReader, BlockSeries};
 
 use super::label_sample::LabelSample;
 use super::stored::{is_readable_raw, name_matcher};
-use super::{Import, Job};
+use super::{Import, Job, Source};
 use crate::error::Result;
+
+/// Length of the period whose series are sampled from a running server.
+const SAMPLED_MS: i64 = 5 * 60_000;
 
 impl Import {
     /// Returns warnings about unreachable ingesters, series that differ from live series only by
@@ -33,7 +36,13 @@ impl Import {
         let mut unmatched: BTreeSet<&String> = self.options.replica_labels.iter().collect();
         unmatched.retain(|name| !external.contains(name.as_str()));
 
-        for job in jobs.chunk_by(|a, b| a.group == b.group).filter_map(|group| group.last()) {
+        // The groups of one stream differ only in their resolution, and the finest comes first.
+        let newest = jobs.chunk_by(|a, b| a.group == b.group).filter_map(|group| group.last());
+        let mut newest: Vec<&Job> = newest.collect();
+        newest.dedup_by_key(|job| {
+            (job.tenant.clone(), job.relabeling.external_labels(&job.blocks[0].meta))
+        });
+        for job in newest {
             let warning = self.check_labels(job, &mut unmatched).await.unwrap_or_else(|error| {
                 Some(format!(
                     "failed to compare the labels of {} with live series: {error}",
@@ -75,7 +84,7 @@ impl Import {
         blocks.retain(|block| is_readable_raw(block) && !block.provenance.is_only_imported());
         let newest = blocks.iter().map(|block| block.max_time).max().unwrap_or_default();
         blocks.retain(|block| {
-            block.overlaps(&job.range()) || block.max_time > newest.saturating_sub(WINDOW_MS)
+            block.overlaps(&job.range) || block.max_time > newest.saturating_sub(WINDOW_MS)
         });
         for block in blocks {
             let mut batches = self.reader(&snapshot, block).series(vec![matcher.clone()], 0);
@@ -92,15 +101,19 @@ impl Import {
         let external = job.blocks.last().map(|block| job.relabeling.external_labels(&block.meta));
         let external = external.into_iter().flat_map(BTreeMap::into_keys).collect();
         let (mut sample, mut matched) = (LabelSample::new(external), BTreeSet::new());
-        if let Some(block) = job.blocks.last() {
-            let files = self.source.block(&block.path);
-            let reader = BlockReader::open(&*files)?;
-            for labels in reader.label_sets()? {
-                let labels = labels?;
-                let names = self.options.replica_labels.iter();
-                matched.extend(names.filter(|name| !labels.get(name).is_empty()).cloned());
-                sample.add(job.relabeling.apply(&labels, &block.meta).0);
-            }
+        let Some(block) = job.blocks.last() else { return Ok((sample, matched)) };
+        let mut add = |labels: &Labels| {
+            let names = self.options.replica_labels.iter();
+            matched.extend(names.filter(|name| !labels.get(name).is_empty()).cloned());
+            sample.add(job.relabeling.apply(labels, &block.meta).0);
+            Ok(())
+        };
+        if let Source::Blocks(location) = &self.source {
+            let files = location.block(&block.path);
+            BlockReader::open(&*files)?.label_sets()?.try_for_each(|labels| add(&labels?))?;
+        } else {
+            let recent = TimeRange::new(job.range.end - SAMPLED_MS, job.range.end);
+            self.source.read(block, recent, &mut |series: BlockSeries| add(&series.labels))?;
         }
         Ok((sample, matched))
     }

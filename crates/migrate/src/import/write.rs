@@ -1,23 +1,31 @@
-//! Writes the new samples of a job as one block per day and commits the blocks together.
+//! Writes the new data of a job and commits its blocks together. Raw samples become one block per
+//! day.
 
 use tokio::runtime::Handle;
 use varve_block::{BlockSpec, BlockWriter, Provenance};
 use varve_bucket::{Change, CommitOutcome, Snapshot};
 use varve_model::TimeRange;
+use varve_model::rollup::Resolution;
 
 use super::deleted::PastDeletions;
 use super::gaps::{CONTEXT_MS, new_samples};
+use super::progress::JobProgress;
 use super::read::JobData;
 use super::uploads::Uploads;
-use super::{Import, Job, Outcome};
+use super::{Counts, Import, Job, Outcome};
 use crate::MigrateError;
 use crate::error::Result;
 
 impl Import {
-    /// Writes, uploads and commits the samples of a job that fill gaps in the stored series. A dry
-    /// run only counts these samples. Blocks the calling thread.
-    pub(super) fn write(&self, job: &Job, read: JobData, runtime: &Handle) -> Result<Outcome> {
-        let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
+    /// Writes, uploads and commits the data of a job. A dry run only counts the data. Blocks the
+    /// calling thread.
+    pub(super) fn write(
+        &self,
+        job: &Job,
+        read: JobData,
+        progress: &mut JobProgress<'_>,
+    ) -> Result<Outcome> {
+        let runtime = Handle::current();
         let base = runtime.block_on(self.catalog.refresh(&job.tenant))?;
         // Readers apply the deletions that follow `base` to the new blocks.
         let deletions = match self.options.restore_deleted {
@@ -25,33 +33,23 @@ impl Import {
             false => runtime.block_on(PastDeletions::read(&self.catalog, &job.tenant))?,
         };
         let scratch = self.scratch.path().to_owned();
-        let uploads = Uploads::start(self.catalog.clone(), job.tenant.clone(), scratch, runtime);
-        let (mut missing, mut samples) = (0, 0);
-        for (day, (first, last)) in read.days {
-            let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
-            let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
-            let stored = self.stored((job, &series), context, &uploads, stored_dir.path());
-            let mut stored = runtime.block_on(stored)?;
-
-            let spec = self.block_spec(job, &base, TimeRange::between(first, last));
-            let (mut writer, samples_before) =
-                (BlockWriter::create(block_dir.path(), spec)?, samples);
-            while let Some(mut fragments) = sorted.series(day)? {
-                // Sort by name, so that every job prefers the same replica.
-                fragments.sort_by_key(|fragment| &read.replicas[fragment.replica as usize]);
-                let labels = &fragments[0].labels;
-                let new = new_samples(&stored.seek(labels)?, &fragments, context)?;
-                missing += (new.0.len() + new.1.len()) as u64;
-                let (floats, histograms) = deletions.filter(labels, new);
-                samples += (floats.len() + histograms.len()) as u64;
-                if !self.options.dry_run {
-                    writer.push(labels, floats, histograms, &[])?;
-                }
-            }
-            if samples > samples_before && !self.options.dry_run {
-                runtime.block_on(uploads.upload(writer.finish()?))?;
-            }
-        }
+        let uploads = Uploads::start(self.catalog.clone(), job.tenant.clone(), scratch, &runtime);
+        let counts = if job.resolution == Resolution::Raw {
+            self.write_days((job, read), (&base, &uploads), &deletions, progress)?
+        } else {
+            let dir = self.scratch.create_dir()?;
+            let spec = BlockSpec {
+                range: job.range,
+                resolution: job.resolution,
+                lacks_moments: job.resolution == Resolution::Hour,
+                provenance: Provenance::imported_rollup(self.id, job.source_hash),
+                ..self.block_spec(job, &base, job.range)
+            };
+            let (block, counts) =
+                self.write_rollup((job, read), (spec, dir.path()), &deletions, progress)?;
+            block.map(|block| runtime.block_on(uploads.upload(block))).transpose()?;
+            counts
+        };
         let blocks = runtime.block_on(uploads.finish())?;
         if !blocks.is_empty() {
             runtime
@@ -64,11 +62,47 @@ impl Import {
                 return Ok(Outcome::AlreadyImported);
             }
         }
-        Ok(Outcome::Imported {
-            samples,
-            duplicates: read.samples - missing,
-            deleted: missing - samples,
-        })
+        Ok(Outcome::Imported(counts))
+    }
+
+    /// Uploads the raw samples that fill gaps in the stored series.
+    fn write_days(
+        &self,
+        (job, read): (&Job, JobData),
+        (base, uploads): (&Snapshot, &Uploads),
+        deletions: &PastDeletions,
+        progress: &mut JobProgress<'_>,
+    ) -> Result<Counts> {
+        let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
+        let (runtime, mut missing, mut samples) = (Handle::current(), 0, 0);
+        for (day, (first, last)) in read.days {
+            let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
+            let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
+            let stored = self.stored((job, &series), context, uploads, stored_dir.path());
+            let mut stored = runtime.block_on(stored)?;
+
+            let spec = self.block_spec(job, base, TimeRange::between(first, last));
+            let (mut writer, samples_before) =
+                (BlockWriter::create(block_dir.path(), spec)?, samples);
+            while let Some(mut fragments) = sorted.series(day)? {
+                progress.add_chunks(fragments.iter().map(|fragment| fragment.chunks.len()).sum());
+                // Sort by name, so that every job prefers the same replica.
+                fragments.sort_by_key(|fragment| &read.replicas[fragment.replica as usize]);
+                let labels = fragments[0].labels.clone();
+                let new = new_samples(&stored.seek(&labels)?, fragments, context)?;
+                missing += (new.0.len() + new.1.len()) as u64;
+                let (floats, histograms) = deletions.filter(&labels, new);
+                samples += (floats.len() + histograms.len()) as u64;
+                if !self.options.dry_run {
+                    writer.push(&labels, floats, histograms, &[])?;
+                }
+            }
+            if samples > samples_before && !self.options.dry_run {
+                runtime.block_on(uploads.upload(writer.finish()?))?;
+            }
+        }
+        let (duplicates, deleted) = (read.samples.saturating_sub(missing), missing - samples);
+        Ok(Counts { samples, windows: 0, duplicates, deleted })
     }
 
     fn block_spec(&self, job: &Job, base: &Snapshot, span: TimeRange) -> BlockSpec {

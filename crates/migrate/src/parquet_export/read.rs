@@ -60,7 +60,8 @@ impl ParquetExport {
         raw_horizon: i64,
     ) -> Result<Vec<BlockEntry>, Resolution> {
         let expired = expired_part(range, raw_horizon);
-        blocks.retain(|b| b.resolution == 0 || (!expired.is_empty() && b.overlaps(&expired)));
+        let is_needed = |b: &BlockEntry| !expired.is_empty() && b.overlaps(&expired);
+        blocks.retain(|b| b.resolution == 0 || (b.is_derived_rollup() && is_needed(b)));
         let source = match self.options.resolution {
             // The oldest raw day starts with an expired sample at midnight. That sample is the last
             // of its window, so the rollup has kept it.

@@ -88,6 +88,7 @@ impl Windows {
         self.floats.append(&mut other.floats);
         self.histograms.append(&mut other.histograms);
         self.ranges.append(&mut other.ranges);
+        self.is_imported |= other.is_imported;
         let histogram_sums = &other.histogram_sums;
         for (i, h) in histogram_sums.values.iter().enumerate() {
             self.histogram_sums.push(histogram_sums.times[i], h.clone(), histogram_sums.start(i));

@@ -93,6 +93,9 @@ pub struct Windows {
     /// Present in both resolutions. The sums have float counts, no start timestamps, and no reset
     /// hints other than the gauge hint.
     pub histogram_sums: HistogramSamples,
+    /// Whether some windows were imported from Thanos' downsampled blocks. Their kept samples are
+    /// estimates, so every result is approximate.
+    pub is_imported: bool,
 }
 
 /// The parts of a rollup that a reader requests. Window ranges and sample counts are always

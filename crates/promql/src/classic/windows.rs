@@ -40,7 +40,8 @@ impl NativeRollup<'_> {
     /// Returns the windows of a classic series, and whether their sample counts are exact. `kept`
     /// holds its kept samples, and `sums` holds the sums of its runs of omitted samples.
     pub(super) fn convert(&self, kept: &FloatSamples, sums: &FloatSamples) -> (Windows, bool) {
-        let (mut out, mut is_exact) = (Windows::default(), true);
+        let mut out = Windows { is_imported: self.windows.is_imported, ..Windows::default() };
+        let mut is_exact = true;
         for (range, total) in self.windows.ranges.iter().zip(&self.windows.histograms) {
             let values = &kept.values[within(&kept.times, *range)];
             if values.is_empty() {

@@ -79,6 +79,9 @@ pub(super) fn evaluate<'a>(
             // The splits hold the reservation for the estimated samples.
             let splits;
             if let Some(windows) = &mut series.windows {
+                if windows.is_imported {
+                    ctx.annotate(Annotation::imported_rollups(node.span));
+                }
                 splits =
                     estimator.insert(ctx, (&mut series.floats, &mut series.histograms), windows)?;
                 if splits.is_approximate() {

@@ -34,8 +34,10 @@ impl Coverage {
         resolution: Resolution,
         expired: &TimeRanges,
     ) -> Self {
-        let of: Vec<&BlockEntry> =
-            blocks.iter().filter(|b| b.resolution == resolution.ms()).collect();
+        let of: Vec<&BlockEntry> = blocks
+            .iter()
+            .filter(|b| b.is_derived_rollup() && b.resolution == resolution.ms())
+            .collect();
         let mut bounds: Vec<i64> = of.iter().flat_map(|b| [b.range.start, b.range.end]).collect();
         bounds.sort_unstable();
         bounds.dedup();

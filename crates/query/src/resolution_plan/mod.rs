@@ -19,6 +19,8 @@
 //! `source_version`. The series in such a block are read from raw blocks (see the `late` module).
 //! Compaction can merge the late samples into a block that contains all series. All series are then
 //! read from raw blocks until the rollup is rebuilt.
+//!
+//! Imported rollups have no raw samples, so they are always read and do not affect the choice.
 
 mod coverage;
 
@@ -37,6 +39,8 @@ const ROLLUPS: [Resolution; 2] = [Resolution::Hour, Resolution::FiveMinutes];
 pub(crate) struct ResolutionPlan {
     hour: TimeRanges,
     five_minutes: TimeRanges,
+    /// The time ranges in which imported rollups are read.
+    pub(crate) imported: TimeRanges,
     /// The ranges in which rollups are used although raw samples still exist.
     pub(crate) replaced: TimeRanges,
     /// The time ranges of the chosen rollups, each with the catalog version that its rollups were
@@ -77,8 +81,15 @@ impl ResolutionPlan {
         range: TimeRange,
         allowed: &Rollups,
     ) -> Self {
-        let mut plan = Self { needs: allowed.needs, ..Self::default() };
-        let rollups = || blocks.iter().filter(|b| b.resolution != 0);
+        let imported = blocks.iter().filter(|b| b.is_imported_rollup());
+        let rows = |b: &BlockEntry| {
+            TimeRange::new(range.start.max(b.range.start), range.end.min(b.range.end))
+        };
+        let imported = imported.map(rows).filter(|time| !time.is_empty()).map(whole_rows).collect();
+        let mut plan = Self { needs: allowed.needs, imported, ..Self::default() };
+        // The kept samples show where other data takes precedence over imported windows.
+        plan.needs.samples |= !plan.imported.is_empty();
+        let rollups = || blocks.iter().filter(|b| b.is_derived_rollup());
         let (Some(start), Some(end)) =
             (rollups().map(|b| b.range.start).min(), rollups().map(|b| b.range.end).max())
         else {
@@ -187,7 +198,7 @@ impl ResolutionPlan {
 
     /// Returns whether the plan reads only raw samples.
     pub(crate) fn is_raw(&self) -> bool {
-        self.hour.is_empty() && self.five_minutes.is_empty()
+        self.hour.is_empty() && self.five_minutes.is_empty() && self.imported.is_empty()
     }
 
     /// Returns the time ranges to read from `block` when a selector requests `range`.
@@ -200,6 +211,7 @@ impl ResolutionPlan {
             Some(Resolution::Raw) => span.intersection(&range.into()).without(&self.replaced),
             // Do not clip to `range`, because a rollup window that overlaps either end of `range`
             // is read whole.
+            Some(_) if block.is_imported_rollup() => span.intersection(&self.imported),
             Some(resolution) => span.intersection(self.of(resolution)),
         }
     }

@@ -9,7 +9,7 @@ use varve_model::{
 use varve_promql::source::Reservation;
 
 use super::reader::SAMPLE_BYTES;
-use super::{Location, decode_cost, yield_point};
+use super::{Location, decode_cost, imported, yield_point};
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;
 
@@ -34,6 +34,8 @@ pub(super) struct RollupSeries {
     /// The locations in `parts`, by rank.
     locations: Lists<Location>,
     times: Vec<ResolutionTimes>,
+    /// The selected time range, and the handling of windows at its ends.
+    selected: (TimeRange, Extent),
     late: LateSeries,
 }
 
@@ -61,7 +63,7 @@ impl RollupSeries {
             (!times.is_empty()).then_some(ResolutionTimes { resolution, times })
         };
         let times = Resolution::ALL.into_iter().filter_map(times_of).collect();
-        Self { parts, locations, times, late }
+        Self { parts, locations, times, selected: (range, extent), late }
     }
 
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
@@ -91,7 +93,8 @@ impl RollupSeries {
                 continue;
             };
             let hull = TimeRange::new(first.start, last.end);
-            for one in self.of(rank).filter(|one| one.resolution == *resolution) {
+            for one in self.of(rank).filter(|one| !one.is_imported && one.resolution == *resolution)
+            {
                 if remaining.is_some() && is_outside(one, times) {
                     continue;
                 }
@@ -115,7 +118,19 @@ impl RollupSeries {
         let (floats, histograms) = std::mem::take(raw);
         *raw =
             (kept.0.merge(outside(floats, &windows)), kept.1.merge(outside(histograms, &windows)));
-        Ok(windows)
+        let (range, extent) = self.selected;
+        let mut parts = Vec::new();
+        for one in self.of(rank).filter(|one| one.is_imported) {
+            reserved.grow(decoded_bytes(one))?;
+            let mut part = one.decode_with(merger, range)?;
+            reserved.grow(part.histograms.memory() + part.windows.histogram_sums.memory())?;
+            if extent == Extent::Range {
+                part.floats = part.floats.within(&range.into());
+                part.histograms = part.histograms.within(&range.into());
+            }
+            parts.push(part);
+        }
+        Ok(if parts.is_empty() { windows } else { imported::fill_gaps(raw, windows, parts) })
     }
 }
 

@@ -119,7 +119,9 @@ impl Compactor {
         let newest = self.catalog.refresh(tenant).await?;
         let blocks = newest.blocks(TimeRange::new(i64::MIN, ago(shortest_retention))).await?;
         let hour_ranges = |is_quarantined: bool| -> TimeRanges {
-            let hours = blocks.iter().filter(|b| b.resolution == Resolution::Hour.ms());
+            let hours = blocks
+                .iter()
+                .filter(|b| b.is_derived_rollup() && b.resolution == Resolution::Hour.ms());
             let hours = hours.filter(|b| b.quarantine_reason.is_some() == is_quarantined);
             hours.map(|b| whole_days(b.range)).collect()
         };
@@ -129,7 +131,7 @@ impl Compactor {
         // The time range that has no raw samples and must be covered by 1-hour rollups.
         let needed = TimeRanges::from(TimeRange::new(hours_from, newest.raw_horizon()));
         let is_past = |block: &BlockEntry| {
-            let resolution = Resolution::from_ms(block.resolution).filter(|r| ROLLUPS.contains(r));
+            let resolution = Retention::class_of(block).filter(|r| ROLLUPS.contains(r));
             let keep = resolution.and_then(|resolution| retention.of_rollups(resolution));
             let days = TimeRanges::from(whole_days(block.range));
             keep.is_some_and(|keep| day_end(block.range.end) <= ago(keep))

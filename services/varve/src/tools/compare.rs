@@ -3,10 +3,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use varve_migrate::Endpoint;
 use varve_migrate::commands::{CompareOptions, compare};
 use varve_runtime::config::HumanDuration;
+use varve_runtime::{Clock, SystemClock};
 
+use super::parse_time;
 use crate::cli::{Failure, print};
+
+/// Time between the default end of the compared range and now, which lets both servers receive all
+/// samples in the range.
+const INGESTION_DELAY_MS: i64 = 5 * 60_000;
 
 /// Flags of `varve tools compare`.
 #[derive(Debug, Args)]
@@ -16,10 +23,24 @@ pub(crate) struct CompareFlags {
     /// URL of the server to check, such as http://varve:9009.
     new: String,
     /// Directory with Grafana dashboards in JSON. Subdirectories are included.
+    #[arg(long, required_unless_present = "samples")]
+    dashboards: Option<PathBuf>,
+    /// Value of a dashboard variable, such as cluster=eks-01. Can be repeated [default: the value
+    /// that Grafana selects when the dashboard opens].
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
+    variables: Vec<(String, String)>,
+    /// Selector of the series whose raw samples are compared, for servers with different query
+    /// dialects. Can be repeated.
+    #[arg(long, value_name = "SELECTOR")]
+    samples: Vec<String>,
+    /// Path of an HTML report with the graphs of the differing series.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    /// End of the compared time range, as a UTC date, in RFC 3339 or in seconds since the epoch
+    /// [default: five minutes ago].
     #[arg(long)]
-    dashboards: PathBuf,
-    /// Length of the queried time range. The range ends five minutes ago, so that both servers
-    /// have received all samples.
+    end: Option<String>,
+    /// Length of the compared time range.
     #[arg(long, default_value = "1h")]
     range: HumanDuration,
     /// Query resolution step.
@@ -38,15 +59,32 @@ pub(crate) struct CompareFlags {
     /// Header to send to the new server, such as 'X-Scope-OrgID: team-a'. Can be repeated.
     #[arg(long = "new-header")]
     new_headers: Vec<String>,
+    /// PEM file with additional CA certificates for both servers.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// PEM file with the client certificate and key for both servers.
+    #[arg(long, value_name = "FILE")]
+    identity_file: Option<PathBuf>,
+}
+
+fn parse_variable(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
+    let endpoint = |url, headers| {
+        Endpoint::new(url, headers, flags.ca_file.clone(), flags.identity_file.clone())
+    };
+    let end = flags.end.as_ref().map(|end| parse_time("--end", end)).transpose()?;
     let options = CompareOptions {
-        old_url: flags.old,
-        old_headers: flags.old_headers,
-        new_url: flags.new,
-        new_headers: flags.new_headers,
+        old: endpoint(&flags.old, &flags.old_headers)?,
+        new: endpoint(&flags.new, &flags.new_headers)?,
         dashboards: flags.dashboards,
+        variables: flags.variables.into_iter().collect(),
+        sample_selectors: flags.samples,
+        report: flags.report,
+        end_ms: end.unwrap_or_else(|| SystemClock.now_ms() - INGESTION_DELAY_MS),
         range_ms: flags.range.as_ms(),
         step_ms: flags.step.as_ms(),
         tolerance: flags.tolerance,

@@ -3,42 +3,75 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use varve_migrate::commands::{ImportSource, RemoteRead, TenantLimits, import};
-use varve_migrate::import::{ImportOptions, TenantCheck};
-use varve_model::{METRIC_NAME, TenantId};
-use varve_runtime::Files;
+use varve_migrate::Endpoint;
+use varve_migrate::commands::{ImportSource, TenantLimits, import};
+use varve_migrate::import::{ImportOptions, JOB_MEMORY, TenantCheck};
+use varve_model::{METRIC_NAME, Matcher, TenantId, TimeRange, format};
+use varve_promql::parse::{Options, parse_metric_selector};
+use varve_runtime::config::ByteSize;
+use varve_runtime::{Clock, Files, SystemClock, memory};
 
 use super::{
-    context, ingesters, other_bucket, parse_external_labels, parse_selector, writing_context,
+    cluster_format, context, ingesters, other_bucket, parse_external_labels, parse_selector,
+    parse_time, writing_context,
 };
-use crate::cli::{Failure, RunFlags};
+use crate::cli::{Failure, RunFlags, print_warning};
+
+/// Default number of concurrent requests to a running server.
+const SERVER_JOBS: usize = 2;
 
 /// Flags of `varve tools import`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportFlags {
     /// A Prometheus data directory, any directory of blocks, the URL of a Thanos,
-    /// Mimir or Cortex bucket, or the URL of a running Prometheus server.
+    /// Mimir or Cortex bucket, or the URL of a running Prometheus or VictoriaMetrics server.
     #[arg(required_unless_present = "source_objstore_config_file")]
     source: Option<String>,
     /// Path of a Thanos objstore.yml that describes the source and its credentials.
     #[arg(long, conflicts_with = "source")]
     source_objstore_config_file: Option<PathBuf>,
-    /// Start of the time range (inclusive) to read from a Prometheus server, in
-    /// RFC 3339 or seconds since the epoch.
+    /// Header to send to a source server, such as 'Authorization: Bearer …'. Can be repeated.
+    #[arg(long, value_name = "HEADER")]
+    source_header: Vec<String>,
+    /// PEM file with additional CA certificates for a source server.
+    #[arg(long, value_name = "FILE")]
+    source_ca_file: Option<PathBuf>,
+    /// PEM file with the client certificate and key for a source server.
+    #[arg(long, value_name = "FILE")]
+    source_identity_file: Option<PathBuf>,
+    /// Start of the time range (inclusive), as a UTC date, in RFC 3339 or in seconds since the
+    /// epoch. Required for a server.
     #[arg(long)]
     start: Option<String>,
-    /// End of the time range (exclusive) to read from a Prometheus server.
+    /// End of the time range (exclusive) [default for a server: now].
     #[arg(long)]
     end: Option<String>,
-    /// Selector of the series to read from a Prometheus server, such as
-    /// '{namespace="shop"}' [default: all series].
+    /// Selector of the blocks to import, by their external labels, such as '{cluster="eks-01"}'
+    /// [default: all blocks].
+    #[arg(long, value_name = "SELECTOR")]
+    select: Option<String>,
+    /// Selector of the series to import, such as '{namespace="shop"}' [default: all series].
     #[arg(long = "match")]
     selector: Option<String>,
-    /// Tenant to import into [default: anonymous]. If the source has a directory
-    /// for each tenant, only this tenant is imported.
+    /// ID of a block to omit. Can be repeated.
+    #[arg(long, value_name = "ULID")]
+    skip_block: Vec<String>,
+    /// Omit the periods that Thanos holds only downsampled.
+    #[arg(long)]
+    raw_only: bool,
+    /// Tenant to import into [default: anonymous]. If the source has tenants, only this tenant is
+    /// imported [default: each tenant under its own name].
     #[arg(long)]
     tenant: Option<String>,
-    /// Label to add to each series that lacks it, such as cluster=eu1. A Prometheus
+    /// Tenant that receives the selected tenant of the source under another name.
+    #[arg(long, value_name = "TENANT")]
+    destination_tenant: Option<String>,
+    /// External label whose value is the tenant of a block, as in a bucket of Thanos Receive. The
+    /// label is dropped.
+    #[arg(long, value_name = "LABEL", default_value = "tenant_id")]
+    tenant_label: String,
+    /// Label to add to each series that lacks it, such as cluster=eu1. It replaces a
+    /// block's external label of that name, unless that would merge clusters. A Prometheus
     /// data directory does not contain the server's external_labels, so repeat this
     /// flag for each of them.
     #[arg(long, value_name = "NAME=VALUE")]
@@ -48,19 +81,20 @@ pub(crate) struct ImportFlags {
     /// tenant's ha_replica_labels always apply.
     #[arg(long)]
     replica_label: Vec<String>,
-    /// Also import Thanos' downsampled blocks for time ranges without raw samples.
-    /// Their values are approximations, so their series get this label, with the
-    /// value 5m or 1h.
-    #[arg(long)]
+    #[arg(long, hide = true)]
     downsampled_label: Option<String>,
     /// Also import the samples that an earlier deletion covers, such as corrected
     /// samples. By default, these samples are omitted.
     #[arg(long)]
     restore_deleted: bool,
-    /// Number of blocks to import concurrently.
-    #[arg(long, default_value_t = 2)]
-    jobs: usize,
-    /// Read the source and report the destination, warnings and sample counts,
+    /// Number of concurrent jobs [default: the number of cores, or 2 for a server].
+    #[arg(long)]
+    jobs: Option<usize>,
+    /// Memory that limits the number of concurrent jobs, at 350 MiB each [default: half of the
+    /// memory of the machine or container].
+    #[arg(long, conflicts_with = "jobs")]
+    max_memory: Option<ByteSize>,
+    /// Read the source and report the plan, warnings and sample counts,
     /// without changing the bucket.
     #[arg(long)]
     dry_run: bool,
@@ -70,33 +104,29 @@ pub(crate) struct ImportFlags {
 
 pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let config = flags.flags.config()?;
-    let overrides = config.overrides(&mut Files::default(), crate::cli::print_warning)?;
-    let tenant = flags.tenant.as_deref().map(TenantId::new).transpose()?;
+    let overrides = config.overrides(&mut Files::default(), print_warning)?;
+    if flags.downsampled_label.is_some() {
+        print_warning(
+            "--downsampled-label is deprecated and adds no label; downsampled blocks are imported \
+             by default",
+        );
+    }
     let file = flags.source_objstore_config_file.as_deref();
     let (url, client) = file.map(|path| other_bucket(path, &config)).transpose()?.unzip();
-    let source = source(url.or(flags.source.clone()).unwrap_or_default(), &flags)?;
-    if flags.replica_label.iter().any(|name| name == METRIC_NAME) {
-        return Err("invalid --replica-label: the metric name cannot be a replica label".into());
-    }
-    let options = ImportOptions {
-        tenant,
-        external_labels: parse_external_labels(&flags.external_label)?,
-        replica_labels: flags.replica_label,
-        downsampled_label: flags.downsampled_label,
-        restore_deleted: flags.restore_deleted,
-        jobs: flags.jobs,
-        dry_run: flags.dry_run,
-    };
+    let source = flags.source(url.or(flags.source.clone()).unwrap_or_default())?;
+    let mut options = flags.options(matches!(source, ImportSource::Server(_)))?;
     let limits = |tenant: &TenantId| {
         let limits = overrides.tenant(tenant);
         TenantLimits {
             retention: limits.retention,
             raw_retention: limits.raw_retention,
+            rollup_retention: limits.rollup_1h_retention,
             ha_replica_labels: limits.ha_replica_labels.clone(),
         }
     };
     let mut context =
         if flags.dry_run { context(&config)? } else { writing_context(&config).await? };
+    options.supports_rollups = cluster_format(&context).await? >= format::IMPORTED_ROLLUPS;
     if let Some(client) = client {
         context.bucket_client = client;
     }
@@ -109,26 +139,71 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     import(context, source, ingesters, check_tenant, options, &limits).await
 }
 
-fn source(source: String, flags: &ImportFlags) -> Result<ImportSource, Failure> {
-    let ImportFlags { start, end, selector, .. } = flags;
-    if !source.starts_with("http://") && !source.starts_with("https://") {
-        if start.is_some() || end.is_some() || selector.is_some() {
-            return Err(
-                "--start, --end and --match apply only to a Prometheus server (http://…); \
-                        blocks are imported whole"
-                    .into(),
-            );
+impl ImportFlags {
+    fn source(&self, source: String) -> Result<ImportSource, Failure> {
+        let (ca, identity) = (self.source_ca_file.clone(), self.source_identity_file.clone());
+        if !source.starts_with("http://") && !source.starts_with("https://") {
+            if !self.source_header.is_empty() || ca.is_some() || identity.is_some() {
+                return Err("--source-header, --source-ca-file and --source-identity-file apply \
+                            only to a server; for a bucket, use --source-objstore-config-file"
+                    .into());
+            }
+            return Ok(ImportSource::Blocks(source));
         }
-        return Ok(ImportSource::Blocks(source));
+        if self.start.is_none() {
+            return Err("importing from a server requires --start".into());
+        }
+        if self.select.is_some() || !self.skip_block.is_empty() {
+            return Err("--select and --skip-block apply only to blocks; use --match".into());
+        }
+        let endpoint = Endpoint::new(&source, &self.source_header, ca, identity)?;
+        Ok(ImportSource::Server(Box::new(endpoint)))
     }
-    let (Some(start), Some(end)) = (start, end) else {
-        return Err("importing from a Prometheus server requires --start and --end".into());
-    };
-    let (start, end) = (varve_api::parse_time(start)?, varve_api::parse_time(end)?);
-    if start >= end {
-        return Err("--start must be before --end".into());
+
+    fn options(&self, is_server: bool) -> Result<ImportOptions, Failure> {
+        if self.replica_label.iter().any(|name| name == METRIC_NAME) {
+            return Err("invalid --replica-label: the metric name cannot be a replica label".into());
+        }
+        let time =
+            |flag, text: &Option<String>| text.as_ref().map(|t| parse_time(flag, t)).transpose();
+        let start = time("--start", &self.start)?.unwrap_or(i64::MIN);
+        let end = time("--end", &self.end)?.or(is_server.then(|| SystemClock.now_ms()));
+        let end = end.unwrap_or(i64::MAX);
+        if start >= end {
+            return Err("--start must be before --end".into());
+        }
+        let tenant = |name: &Option<String>| name.as_deref().map(TenantId::new).transpose();
+        Ok(ImportOptions {
+            tenant: tenant(&self.tenant)?,
+            destination_tenant: tenant(&self.destination_tenant)?,
+            tenant_label: self.tenant_label.clone(),
+            stream_matchers: self.select.as_deref().map_or(Ok(Vec::new()), parse_select)?,
+            series_matchers: self.selector.as_deref().map_or(Ok(Vec::new()), parse_selector)?,
+            range: TimeRange::new(start.saturating_sub(1), end - 1),
+            skipped_blocks: self.skip_block.clone(),
+            raw_only: self.raw_only,
+            external_labels: parse_external_labels(&self.external_label)?,
+            replica_labels: self.replica_label.clone(),
+            restore_deleted: self.restore_deleted,
+            jobs: self.jobs(is_server)?,
+            dry_run: self.dry_run,
+            ..ImportOptions::default()
+        })
     }
-    // Remote read requires a matcher, so the default is one that matches every series.
-    let matchers = parse_selector(selector.as_deref().unwrap_or(r#"{__name__=~".+"}"#))?;
-    Ok(ImportSource::Server(RemoteRead { url: source, start, end, matchers }))
+
+    fn jobs(&self, is_server: bool) -> Result<usize, Failure> {
+        if self.max_memory.is_some_and(|size| size.0 < JOB_MEMORY) {
+            return Err(format!("--max-memory must be at least {}", ByteSize(JOB_MEMORY)).into());
+        }
+        let memory = self.max_memory.map_or_else(|| memory::memory_limit() / 2, |size| size.0);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let wanted = if is_server { SERVER_JOBS } else { cores };
+        Ok(self.jobs.unwrap_or(wanted.min((memory / JOB_MEMORY) as usize)))
+    }
+}
+
+/// Parses the value of `--select`.
+fn parse_select(selector: &str) -> Result<Vec<Matcher>, Failure> {
+    let matchers = parse_metric_selector(selector, &Options::default());
+    matchers.map_err(|error| format!("invalid --select {selector:?}: {error}").into())
 }

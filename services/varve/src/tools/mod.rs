@@ -16,7 +16,7 @@ use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
 use varve_cluster::{LocalNetwork, Pool, activate_stored_format};
 use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
-use varve_model::{METRIC_NAME, Matcher};
+use varve_model::{METRIC_NAME, Matcher, format};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
 use varve_runtime::config::Settings;
@@ -29,16 +29,16 @@ use crate::run::BucketTableStore;
 #[derive(Debug, Subcommand)]
 pub(crate) enum ToolsCommand {
     /// Import data from Prometheus, Thanos, Mimir or Cortex blocks, or from a running
-    /// Prometheus server. An import only fills gaps in the stored series. An interrupted
-    /// import resumes when it is run again, and `undo-import` reverts it.
-    Import(import::ImportFlags),
+    /// Prometheus or VictoriaMetrics server. An import only fills gaps in the stored series. An
+    /// interrupted import resumes when it is run again, and `undo-import` reverts it.
+    Import(Box<import::ImportFlags>),
     /// Remove the samples that an import has added, unless compaction has merged them with
     /// other data.
     UndoImport(undo_import::UndoImportFlags),
     /// Export data as TSDB blocks for Prometheus and Thanos, or as plain Parquet files for
     /// analytics tools. An interrupted Parquet export resumes when it is run again.
     Export(export::ExportFlags),
-    /// Run the queries of Grafana dashboards on two servers and list the differences.
+    /// Compare the results of Grafana dashboards, or raw samples, on two servers.
     Compare(compare::CompareFlags),
     /// Maintain the bucket.
     Bucket {
@@ -53,7 +53,7 @@ impl ToolsCommand {
         crate::failpoints::configure()?;
         let runtime = tokio::runtime::Runtime::new()?;
         match self {
-            Self::Import(flags) => runtime.block_on(import::run(flags)),
+            Self::Import(flags) => runtime.block_on(import::run(*flags)),
             Self::UndoImport(flags) => runtime.block_on(undo_import::run(flags)),
             Self::Export(flags) => runtime.block_on(export::run(flags)),
             Self::Compare(flags) => runtime.block_on(compare::run(flags)),
@@ -69,8 +69,16 @@ async fn writing_context(config: &Config) -> Result<Context, Failure> {
         return Err("this command writes to the bucket, but bucket.client.single_writer allows only the server to do so".into());
     }
     let context = context(config)?;
-    activate_stored_format(&BucketTableStore(context.catalog.bucket().clone())).await?;
+    cluster_format(&context).await?;
     Ok(context)
+}
+
+/// Makes this process write the cluster's format, and returns that format. A bucket without a
+/// cluster will get the newest format.
+async fn cluster_format(context: &Context) -> Result<u32, Failure> {
+    let store = BucketTableStore(context.catalog.bucket().clone());
+    let is_unused = activate_stored_format(&store).await?;
+    Ok(if is_unused { format::supported() } else { format::active() })
 }
 
 /// Opens the configured bucket and its catalog.
@@ -110,6 +118,15 @@ fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), 
     let (options, storage_class) = Default::default();
     let base = BucketConfig { options, storage_class, ..config.bucket.client.clone() };
     Ok((objstore.url().to_owned(), objstore.client(&base)))
+}
+
+/// Parses the value of a time flag: a UTC date, an RFC 3339 time or seconds since the epoch.
+fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
+    let time = varve_api::parse_time(text);
+    time.or_else(|_| varve_api::parse_time(&format!("{text}T00:00:00Z"))).map_err(|_| {
+        format!("invalid {flag} {text:?}: expected a date, an RFC 3339 time or a Unix timestamp")
+            .into()
+    })
 }
 
 /// Parses the value of `--match`.

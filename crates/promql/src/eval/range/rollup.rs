@@ -206,6 +206,9 @@ pub(super) fn cells(
     (counts, scratch): (&mut Counts, &mut Vec<f64>),
     row: &mut Row,
 ) -> Result<(), Error> {
+    if windows.is_imported {
+        scope.annotate(Annotation::imported_rollups(scope.span));
+    }
     if direct::supports(call, s, windows) && !call.source.ranges(&grid).has_tails() {
         return direct::evaluate(scope, (call, grid), (s, windows), counts, &mut row.floats);
     }

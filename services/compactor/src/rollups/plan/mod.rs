@@ -124,7 +124,8 @@ struct Span {
 }
 
 impl Days {
-    /// Groups `blocks` by day, keeping the days that are old enough for rollups.
+    /// Groups `blocks` by day, keeping the days that are old enough for rollups. Imported rollups are
+    /// omitted, because they are neither rebuilt nor joined.
     pub(super) fn new(blocks: Vec<BlockEntry>, raw_horizon: i64, deadlines: Deadlines) -> Self {
         let is_readable = |block: &BlockEntry| block.quarantine_reason.is_none();
         let weeks = blocks.iter().filter(|block| block.is_raw_week() && is_readable(block));
@@ -132,7 +133,7 @@ impl Days {
             weeks.map(|block| block.range).filter(|week| week.start >= raw_horizon).collect();
         let widen = |day: TimeRange| weeks.get(&day.whole(WEEK_MS)).copied().unwrap_or(day);
         let mut days: BTreeMap<i64, Day> = BTreeMap::new();
-        for block in blocks.into_iter().map(Arc::new) {
+        for block in blocks.into_iter().filter(|block| !block.is_imported_rollup()).map(Arc::new) {
             let mut ranges: Vec<TimeRange> =
                 cut(whole_days(block.range), DAY_MS).into_iter().map(widen).collect();
             ranges.dedup();

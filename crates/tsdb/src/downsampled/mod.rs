@@ -1,4 +1,4 @@
-//! Converts Thanos' downsampled chunks to rollups, which the engine evaluates (decision 82).
+//! Converts Thanos' downsampled chunks to rollups, for federation and imports (decision 82).
 //!
 //! Thanos stores five aggregates per window, but none of the samples that a rollup keeps. These
 //! samples are estimated from the aggregates, and the aggregates become the rollup's columns.
@@ -11,27 +11,44 @@ mod weighted_sum;
 mod window;
 
 use varve_model::rollup::{Resolution, Windows};
-use varve_model::{Error, ErrorKind, FloatSamples, Series, TimeRange};
-use varve_tsdb::{Aggregates, Chunk, ChunkError, DecodedChunk};
+use varve_model::{FloatSamples, Series, TimeRange};
 
 use self::window::Window;
-use crate::batches::EncodedSeries;
+use crate::{Aggregates, Chunk, ChunkError, DecodedChunk};
+
+/// The number of float samples that are estimated for each window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Density {
+    /// The samples that a rollup keeps, and the corners of the estimated course.
+    Sparse,
+    /// In addition, a sample every 150 seconds, so that a selector follows a rising series closely.
+    Dense,
+}
 
 /// A downsampled chunk of Thanos.
 #[derive(Debug)]
-pub(crate) struct DownsampledChunk {
-    pub(crate) resolution: Resolution,
+pub struct DownsampledChunk {
+    /// The length of the windows.
+    pub resolution: Resolution,
     /// The timestamp of each window: its last millisecond, or the time of the chunk's last sample.
     times: Vec<i64>,
     aggregates: Aggregates,
 }
 
 impl DownsampledChunk {
+    /// Parses a chunk of a block that has the given resolution.
+    ///
+    /// # Errors
+    /// Fails if the chunk has no valid aggregates.
+    pub fn parse(chunk: &Chunk, resolution: Resolution) -> Result<Self, ChunkError> {
+        Ok(Self { resolution, ..Self::new(Aggregates::parse(chunk)?, resolution)? })
+    }
+
     /// Creates a chunk from the response to a request for at most the resolution `coarsest`.
     ///
     /// # Errors
     /// Fails if the count aggregate is corrupt.
-    pub(crate) fn new(aggregates: Aggregates, coarsest: Resolution) -> Result<Self, ChunkError> {
+    pub fn new(aggregates: Aggregates, coarsest: Resolution) -> Result<Self, ChunkError> {
         let times = float_column(aggregates.count.as_ref())?.times;
         // A response does not state the resolution, but all windows except the last are aligned.
         let ends_hour =
@@ -44,7 +61,7 @@ impl DownsampledChunk {
     }
 
     /// Returns the time range of each window. The last range ends at the last sample.
-    pub(crate) fn extents(&self) -> impl Iterator<Item = TimeRange> {
+    pub fn extents(&self) -> impl Iterator<Item = TimeRange> {
         let length = self.resolution.ms();
         self.times
             .iter()
@@ -52,15 +69,15 @@ impl DownsampledChunk {
     }
 
     /// Returns the memory that the conversion needs at most, as a number of float samples.
-    pub(crate) fn samples(&self) -> usize {
+    pub fn samples(&self) -> usize {
         self.times.len() * floats::max_samples(self.resolution)
     }
 
     /// Decodes the windows. `previous_end` is the last timestamp of the previous chunk.
-    fn windows(&self, previous_end: i64) -> Result<Vec<Window>, ChunkError> {
+    fn windows(&self, previous_end: i64, density: Density) -> Result<Vec<Window>, ChunkError> {
         match self.aggregates.sum.as_ref().is_some_and(|sum| sum.encoding.is_histogram()) {
             true => histograms::windows(self, previous_end),
-            false => floats::windows(self),
+            false => floats::windows(self, density),
         }
     }
 
@@ -79,7 +96,7 @@ fn float_column(aggregate: Option<&Chunk>) -> Result<FloatSamples, ChunkError> {
 }
 
 /// Returns the range of the raw samples that can affect the downsampled windows of `range`.
-pub(crate) fn raw_range(range: TimeRange) -> TimeRange {
+pub fn raw_range(range: TimeRange) -> TimeRange {
     let hours = range.whole(Resolution::Hour.ms());
     // A window of Thanos includes its start.
     TimeRange { start: hours.start.saturating_sub(1), ..hours }
@@ -90,26 +107,23 @@ pub(crate) fn raw_range(range: TimeRange) -> TimeRange {
 ///
 /// # Errors
 /// Fails if a chunk is corrupt.
-pub(crate) fn fill(
+pub fn fill<'a>(
     series: &mut Series,
-    servers: &[EncodedSeries],
+    servers: impl Iterator<Item = &'a [DownsampledChunk]>,
     range: TimeRange,
-) -> Result<Windows, Error> {
-    let of_server = |server: &EncodedSeries| {
-        let mut chunks: Vec<&DownsampledChunk> = server.downsampled.iter().collect();
+    density: Density,
+) -> Result<Windows, ChunkError> {
+    let of_server = |chunks: &[DownsampledChunk]| {
+        let mut chunks: Vec<&DownsampledChunk> = chunks.iter().collect();
         chunks.sort_by_key(|chunk| (chunk.resolution, chunk.times.first()));
         let (mut windows, mut previous_end) = (Vec::new(), i64::MIN);
         for chunk in chunks {
-            windows.extend(chunk.windows(previous_end)?);
+            windows.extend(chunk.windows(previous_end, density)?);
             previous_end = chunk.times.last().copied().unwrap_or(previous_end);
         }
         Ok(windows)
     };
-    let servers =
-        servers.iter().map(of_server).collect::<Result<_, ChunkError>>().map_err(|e| {
-            let text = format!("failed to decode downsampled series {}: {e}", series.labels);
-            Error::new(ErrorKind::Corrupt, text)
-        })?;
+    let servers = servers.map(of_server).collect::<Result<_, ChunkError>>()?;
     let windows = window::select(servers, series);
     Ok(rollup::assemble(series, &windows, range))
 }

@@ -1,11 +1,11 @@
 //! Decodes the windows of a downsampled float chunk, and estimates the samples to keep.
 
 use varve_model::rollup::Resolution;
-use varve_tsdb::{Aggregates, ChunkError, Counter};
 
-use super::DownsampledChunk;
 use super::shape::{Shape, Summary};
 use super::window::{SampleTimes, Values, Window};
+use super::{Density, DownsampledChunk};
+use crate::{Aggregates, ChunkError, Counter};
 
 /// Maximum interval between kept samples, in milliseconds. The engine repeats the previous kept
 /// sample for a selector, so this interval limits the lag of a rising series.
@@ -30,7 +30,10 @@ pub(super) fn max_samples(resolution: Resolution) -> usize {
 }
 
 /// Returns the windows of `chunk`.
-pub(super) fn windows(chunk: &DownsampledChunk) -> Result<Vec<Window>, ChunkError> {
+pub(super) fn windows(
+    chunk: &DownsampledChunk,
+    density: Density,
+) -> Result<Vec<Window>, ChunkError> {
     let Counter { samples: counter, last: last_value } = chunk.aggregates.counter()?;
     let &(first_time, first_value) = counter.first().ok_or(ChunkError::Truncated)?;
     let sums = chunk.values(chunk.aggregates.sum.as_ref())?;
@@ -59,7 +62,7 @@ pub(super) fn windows(chunk: &DownsampledChunk) -> Result<Vec<Window>, ChunkErro
             (false, _) => None,
         };
         let shape = shape.unwrap_or_else(|| Shape::level(summary));
-        let kept = kept_samples(&shape, times, (is_first.then_some(first_value), last));
+        let kept = kept_samples(&shape, times, (is_first.then_some(first_value), last), density);
         let mut correction = summary.increase;
         for &(_, value) in &kept {
             correction -= if value < before { value } else { value - before };
@@ -110,9 +113,13 @@ fn kept_samples(
     shape: &Shape,
     times: SampleTimes,
     (first, last): (Option<f64>, Option<f64>),
+    density: Density,
 ) -> Vec<(u32, f64)> {
     let end = times.count - 1;
-    let regular = (0..end).step_by(times.intervals_in(KEPT_INTERVAL));
+    let regular = (0..end).step_by(match density {
+        Density::Sparse => times.count as usize,
+        Density::Dense => times.intervals_in(KEPT_INTERVAL),
+    });
     let edges = [u32::from(first.is_some()).min(end), end.saturating_sub(1), end];
     let mut indexes: Vec<u32> = regular.chain(edges).chain(shape.corners()).collect();
     indexes.sort_unstable();

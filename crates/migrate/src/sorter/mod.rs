@@ -1,15 +1,17 @@
 //! An external merge sort for series that do not fit in memory.
 
+mod fragment;
+
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
-use varve_block::{ChunkKind, EncodedChunk};
+use varve_block::EncodedChunk;
 use varve_model::Labels;
-use varve_model::varint::{put_varint, put_zigzag, take_varint, unzigzag};
 
+pub(crate) use self::fragment::{Fragment, Payload};
 use crate::MigrateError;
 use crate::error::Result;
 
@@ -23,29 +25,18 @@ const IO_BUFFER_BYTES: usize = 256 << 10;
 /// The comparison function for series whose fragments have the same `part`.
 pub(crate) type Order = fn(&Labels, &Labels) -> Ordering;
 
-/// A subset of the chunks of one series. Fragments are the items that the sorter orders.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Fragment {
-    /// The primary sort key, such as the end of the day that contains the samples.
-    pub(crate) part: i64,
-    pub(crate) labels: Labels,
-    /// The number of the replica that the samples come from.
-    pub(crate) replica: u32,
-    pub(crate) chunks: Vec<EncodedChunk>,
-}
-
 /// Accepts fragments in any order and sorts them.
-pub(crate) struct Sorter {
+pub(crate) struct Sorter<C = EncodedChunk> {
     dir: PathBuf,
     order: Order,
     run_bytes: usize,
-    buffered: Vec<Fragment>,
+    buffered: Vec<Fragment<C>>,
     bytes: usize,
     runs: Vec<PathBuf>,
     runs_written: usize,
 }
 
-impl Sorter {
+impl<C: Payload> Sorter<C> {
     /// Creates a sorter that writes its runs to `dir`. The caller must remove `dir` afterwards.
     pub(crate) fn new(dir: &Path, order: Order) -> Self {
         Self::with_run_bytes(dir, order, RUN_BYTES)
@@ -57,7 +48,7 @@ impl Sorter {
         Self { dir, order, run_bytes, buffered, bytes: 0, runs, runs_written: 0 }
     }
 
-    pub(crate) fn push(&mut self, fragment: Fragment) -> Result<()> {
+    pub(crate) fn push(&mut self, fragment: Fragment<C>) -> Result<()> {
         self.bytes += fragment.memory();
         self.buffered.push(fragment);
         if self.bytes >= self.run_bytes {
@@ -67,7 +58,7 @@ impl Sorter {
     }
 
     /// Returns all fragments, ordered by part and then by series.
-    pub(crate) fn sorted(mut self) -> Result<Sorted> {
+    pub(crate) fn sorted(mut self) -> Result<Sorted<C>> {
         if !self.runs.is_empty() {
             self.spill()?;
         }
@@ -76,7 +67,7 @@ impl Sorter {
             let merged = Sorted::new(batch.collect::<Result<_>>()?, self.order)?;
             self.write_run(merged)?;
         }
-        let mut runs: Vec<Run> =
+        let mut runs: Vec<Run<C>> =
             self.runs.iter().map(|run| Run::open(run)).collect::<Result<_>>()?;
         self.sort_buffered();
         runs.push(Run::Memory(std::mem::take(&mut self.buffered).into_iter()));
@@ -85,7 +76,7 @@ impl Sorter {
 
     fn sort_buffered(&mut self) {
         let order = self.order;
-        let compare = |a: &Fragment, b: &Fragment| compare(order, a, b);
+        let compare = |a: &Fragment<C>, b: &Fragment<C>| compare(order, a, b);
         self.buffered.sort_by(compare);
         self.bytes = 0;
     }
@@ -96,7 +87,7 @@ impl Sorter {
         self.write_run(buffered.into_iter().map(Ok))
     }
 
-    fn write_run(&mut self, fragments: impl Iterator<Item = Result<Fragment>>) -> Result<()> {
+    fn write_run(&mut self, fragments: impl Iterator<Item = Result<Fragment<C>>>) -> Result<()> {
         let path = self.dir.join(format!("run-{}", self.runs_written));
         self.runs_written += 1;
         let file = File::create_new(&path).map_err(MigrateError::io("create", &path))?;
@@ -115,17 +106,17 @@ impl Sorter {
     }
 }
 
-fn compare(order: Order, a: &Fragment, b: &Fragment) -> Ordering {
+fn compare<C>(order: Order, a: &Fragment<C>, b: &Fragment<C>) -> Ordering {
     a.part.cmp(&b.part).then_with(|| order(&a.labels, &b.labels))
 }
 
 /// A sorted run, on disk or in memory.
-enum Run {
+enum Run<C> {
     File { path: PathBuf, file: BufReader<File> },
-    Memory(std::vec::IntoIter<Fragment>),
+    Memory(std::vec::IntoIter<Fragment<C>>),
 }
 
-impl Run {
+impl<C: Payload> Run<C> {
     fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).map_err(MigrateError::io("open", path))?;
         // Unlink the file now. Its contents stay readable until it is closed.
@@ -136,12 +127,12 @@ impl Run {
         })
     }
 
-    fn next(&mut self) -> Result<Option<Fragment>> {
+    fn next(&mut self) -> Result<Option<Fragment<C>>> {
         let (path, file) = match self {
             Self::Memory(fragments) => return Ok(fragments.next()),
             Self::File { path, file } => (path, file),
         };
-        let mut read = || -> std::io::Result<Option<Fragment>> {
+        let mut read = || -> std::io::Result<Option<Fragment<C>>> {
             let mut len = [0; 8];
             match file.read_exact(&mut len) {
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -157,21 +148,21 @@ impl Run {
 }
 
 /// The first unread fragment of a run, as an entry of the merge heap.
-struct HeapEntry {
+struct HeapEntry<C> {
     order: Order,
-    fragment: Fragment,
+    fragment: Fragment<C>,
     run: usize,
 }
 
 /// An iterator that merges sorted runs.
-pub(crate) struct Sorted {
+pub(crate) struct Sorted<C = EncodedChunk> {
     order: Order,
-    runs: Vec<Run>,
-    next: BinaryHeap<Reverse<HeapEntry>>,
+    runs: Vec<Run<C>>,
+    next: BinaryHeap<Reverse<HeapEntry<C>>>,
 }
 
-impl Sorted {
-    fn new(mut runs: Vec<Run>, order: Order) -> Result<Self> {
+impl<C: Payload> Sorted<C> {
+    fn new(mut runs: Vec<Run<C>>, order: Order) -> Result<Self> {
         let mut next = BinaryHeap::with_capacity(runs.len());
         for (run, fragments) in runs.iter_mut().enumerate() {
             next.extend(
@@ -182,10 +173,10 @@ impl Sorted {
     }
 
     /// Returns all fragments of the next series in `part`, or `None` at the end of the part.
-    pub(crate) fn series(&mut self, part: i64) -> Result<Option<Vec<Fragment>>> {
-        let mut fragments: Vec<Fragment> = Vec::new();
+    pub(crate) fn series(&mut self, part: i64) -> Result<Option<Vec<Fragment<C>>>> {
+        let mut fragments: Vec<Fragment<C>> = Vec::new();
         while let Some(Reverse(next)) = self.next.peek() {
-            let other = |first: &Fragment| first.labels != next.fragment.labels;
+            let other = |first: &Fragment<C>| first.labels != next.fragment.labels;
             if next.fragment.part != part || fragments.first().is_some_and(other) {
                 break;
             }
@@ -201,7 +192,7 @@ impl Sorted {
 
     /// Skips the series before `labels` and returns the fragments of that series. All fragments
     /// must have the same part.
-    pub(crate) fn seek(&mut self, labels: &Labels) -> Result<Vec<Fragment>> {
+    pub(crate) fn seek(&mut self, labels: &Labels) -> Result<Vec<Fragment<C>>> {
         let (order, mut fragments) = (self.order, Vec::new());
         while self.next.peek().is_some_and(|next| order(&next.0.fragment.labels, labels).is_le()) {
             fragments.extend(self.next().transpose()?.filter(|next| next.labels == *labels));
@@ -210,8 +201,8 @@ impl Sorted {
     }
 }
 
-impl Iterator for Sorted {
-    type Item = Result<Fragment>;
+impl<C: Payload> Iterator for Sorted<C> {
+    type Item = Result<Fragment<C>>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let Reverse(HeapEntry { fragment, run, .. }) = self.next.pop()?;
@@ -226,83 +217,25 @@ impl Iterator for Sorted {
     }
 }
 
-impl Ord for HeapEntry {
+impl<C> Ord for HeapEntry<C> {
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self.order, &self.fragment, &other.fragment).then(self.run.cmp(&other.run))
     }
 }
 
-impl PartialOrd for HeapEntry {
+impl<C> PartialOrd for HeapEntry<C> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for HeapEntry {
+impl<C> PartialEq for HeapEntry<C> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for HeapEntry {}
-
-impl Fragment {
-    fn memory(&self) -> usize {
-        let chunks: usize = self.chunks.iter().map(EncodedChunk::memory).sum();
-        size_of::<Self>() + self.labels.memory() + chunks
-    }
-
-    /// Appends the encoding used in run files.
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_zigzag(out, self.part);
-        put_varint(out, self.replica.into());
-        put_bytes(out, self.labels.as_bytes());
-        for chunk in &self.chunks {
-            out.push(chunk.kind as u8);
-            put_zigzag(out, chunk.min_time);
-            put_zigzag(out, chunk.max_time);
-            put_varint(out, chunk.count.into());
-            for bytes in [&chunk.times, &chunk.values, &chunk.starts] {
-                put_bytes(out, bytes);
-            }
-        }
-    }
-
-    fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let bytes = &mut bytes;
-        let part = unzigzag(take_varint(bytes).ok()?);
-        let replica = take_varint(bytes).ok()? as u32;
-        let labels = Labels::from_bytes(take_bytes(bytes)?).ok()?;
-        let mut chunks = Vec::new();
-        while let Some((&kind, rest)) = bytes.split_first() {
-            *bytes = rest;
-            let kind = if kind == 0 { ChunkKind::Float } else { ChunkKind::Histogram };
-            chunks.push(EncodedChunk {
-                kind,
-                min_time: unzigzag(take_varint(bytes).ok()?),
-                max_time: unzigzag(take_varint(bytes).ok()?),
-                count: take_varint(bytes).ok()? as u32,
-                times: take_bytes(bytes)?.to_vec().into(),
-                values: take_bytes(bytes)?.to_vec().into(),
-                starts: take_bytes(bytes)?.to_vec().into(),
-                time_mask: Default::default(),
-            });
-        }
-        Some(Self { part, labels, replica, chunks })
-    }
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
-    out.extend_from_slice(bytes);
-}
-
-fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = take_varint(bytes).ok()? as usize;
-    let (taken, rest) = bytes.split_at_checked(len)?;
-    *bytes = rest;
-    Some(taken)
-}
+impl<C> Eq for HeapEntry<C> {}
 
 #[cfg(test)]
 mod tests {

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use varve_model::{Histogram, ResetHint};
-use varve_tsdb::{Chunk, ChunkError, DecodedChunk};
 
 use super::DownsampledChunk;
 use super::weighted_sum::weighted_sum;
 use super::window::{SampleTimes, Values, Window};
+use crate::{Chunk, ChunkError, DecodedChunk};
 
 /// Rounding error that is tolerated in a bucket, relative to the number of observations.
 const TOLERANCE: f64 = 1e-9;

@@ -1,0 +1,92 @@
+//! The address and credentials of a server that a tool reads from.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Client, Url};
+use varve_runtime::Files;
+use varve_tls::ClientTls;
+
+/// Timeout for opening a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for which a server may send no data.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// An HTTP server. Its `Display` output has no credentials.
+#[derive(Clone)]
+pub struct Endpoint {
+    /// The base URL without a trailing slash. It may contain a user name and a password.
+    pub(crate) url: String,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) identity_file: Option<PathBuf>,
+    pub(crate) client: Client,
+}
+
+impl Endpoint {
+    /// Creates an endpoint whose requests have `headers`, each as `NAME: VALUE`. The PEM files hold
+    /// additional CA certificates, and a client certificate with its key.
+    ///
+    /// # Errors
+    /// Fails if the URL, a header or a file is invalid. The message contains no header value.
+    pub fn new(
+        url: &str,
+        headers: &[String],
+        ca_file: Option<PathBuf>,
+        identity_file: Option<PathBuf>,
+    ) -> Result<Self, String> {
+        let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+        Url::parse(&url).map_err(|e| format!("invalid server URL: {e}"))?;
+        let (mut texts, mut map) = (BTreeMap::new(), HeaderMap::new());
+        for header in headers {
+            let invalid = || "invalid header: expected NAME: VALUE".to_owned();
+            let (name, value) = header.split_once(':').ok_or_else(invalid)?;
+            let (name, value) = (name.trim(), value.trim());
+            let parsed = HeaderName::try_from(name).ok().zip(HeaderValue::from_str(value).ok());
+            map.extend([parsed.ok_or_else(invalid)?]);
+            texts.insert(name.to_owned(), value.to_owned());
+        }
+        let identity = identity_file.as_deref().map(|file| (file, file));
+        let tls = ClientTls::read(&mut Files::default(), ca_file.as_deref(), identity)?;
+        let client = tls.http_client().default_headers(map);
+        let client = client.connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).build();
+        let client = client.map_err(|e| format!("failed to create an HTTP client: {e}"))?;
+        let url = url.trim_end_matches('/').to_owned();
+        Ok(Self { url, headers: texts, ca_file, identity_file, client })
+    }
+
+    /// Returns the URL of a route below `/api/v1/`.
+    pub(crate) fn api(&self, route: &str) -> String {
+        format!("{}/api/v1/{route}", self.url)
+    }
+}
+
+/// Formats milliseconds since the epoch as a time parameter of the Prometheus API.
+pub(crate) fn seconds(ms: i64) -> String {
+    let sign = if ms < 0 { "-" } else { "" };
+    format!("{sign}{}.{:03}", ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000)
+}
+
+/// Formats matchers as a series selector.
+pub(crate) fn selector<T: fmt::Display>(matchers: impl IntoIterator<Item = T>) -> String {
+    let texts: Vec<String> = matchers.into_iter().map(|matcher| matcher.to_string()).collect();
+    format!("{{{}}}", texts.join(", "))
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut url = Url::parse(&self.url).map_err(|_| fmt::Error)?;
+        // These calls fail only for a URL that cannot have credentials.
+        let _ = (url.set_username(""), url.set_password(None));
+        f.write_str(url.as_str().trim_end_matches('/'))
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

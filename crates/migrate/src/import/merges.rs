@@ -1,0 +1,69 @@
+//! Detects label options that would merge different streams, or keep the replicas of one apart.
+
+use std::collections::BTreeSet;
+
+use varve_model::WINDOW_MS;
+
+use super::relabel::Relabeling;
+use super::streams::Stream;
+use super::{ImportOptions, Plan};
+
+/// Adds the refusals and warnings for the `streams` of one tenant to `plan`.
+pub(super) fn check(
+    streams: &[Stream],
+    relabeling: &Relabeling,
+    options: &ImportOptions,
+    plan: &mut Plan,
+) {
+    let values = |name: &str| -> BTreeSet<&str> { streams.iter().map(|s| s.label(name)).collect() };
+    let list = |name: &str| {
+        Vec::from_iter(values(name).iter().map(|value| format!("{name}={value:?}"))).join(", ")
+    };
+    for (name, value) in options.external_labels.iter().filter(|(n, _)| !relabeling.drops(n)) {
+        let is_replaced = values(name).iter().any(|old| !old.is_empty() && old != value);
+        if values(name).len() > 1 && (is_replaced || overlap(streams, name, relabeling)) {
+            plan.refuse(format!(
+                "--external-label {name}={value} would merge the blocks with {}; import one of \
+                 them at a time, for example with --select '{{{name}=\"\"}}'",
+                list(name)
+            ));
+        } else if is_replaced {
+            plan.warnings.push(format!("--external-label {name}={value} replaces {}", list(name)));
+        }
+    }
+    let names: BTreeSet<&String> = streams.iter().flat_map(|stream| stream.labels.keys()).collect();
+    for name in names {
+        let is_varied = values(name).iter().filter(|value| !value.is_empty()).count() > 1;
+        let (is_dropped, is_named_replica) = (relabeling.drops(name), name.contains("replica"));
+        if is_varied && is_dropped && name == "cluster" {
+            plan.refuse(format!("the replica label cluster would merge {}", list(name)));
+        } else if is_varied && is_dropped && !is_named_replica {
+            plan.warnings.push(format!("{} are merged as replicas of one server", list(name)));
+        } else if is_varied && !is_dropped && is_named_replica {
+            plan.warnings.push(format!(
+                "{} are imported as separate series. If they are replicas, sum() will count each \
+                 of them. To merge them, use --replica-label {name}",
+                list(name)
+            ));
+        }
+    }
+}
+
+/// Returns whether a stream without the label `name` and a stream with that label were written at
+/// the same time. Such streams cannot be one server before and after the label was added.
+fn overlap(streams: &[Stream], name: &str, relabeling: &Relabeling) -> bool {
+    let others = |stream: &Stream, with_replica: bool| {
+        let mut labels = stream.labels.clone();
+        labels.retain(|other, _| other != name && (with_replica || !relabeling.drops(other)));
+        labels
+    };
+    let (before, after): (Vec<_>, Vec<_>) = streams.iter().partition(|s| s.label(name).is_empty());
+    let mut pairs = before.iter().flat_map(|old| after.iter().map(move |new| (old, new)));
+    pairs.any(|(old, new)| {
+        let common = old.times().intersection(&new.times());
+        let common: i64 = common.as_slice().iter().map(|time| time.end - time.start).sum();
+        // The servers of an HA pair can get the label in different blocks.
+        let allowed = if others(old, true) == others(new, true) { 0 } else { WINDOW_MS };
+        others(old, false) == others(new, false) && common > allowed
+    })
+}

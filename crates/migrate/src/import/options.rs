@@ -1,0 +1,65 @@
+//! The options of an import.
+
+use std::collections::BTreeMap;
+
+use varve_model::{Matcher, TenantId, TimeRange};
+
+/// Options for an [`Import`](super::Import).
+#[derive(Clone, Debug)]
+pub struct ImportOptions {
+    /// If the source has tenants, only this tenant is imported. Otherwise, all data is imported into
+    /// this tenant, which defaults to `anonymous`.
+    pub tenant: Option<TenantId>,
+    /// The tenant that receives the data instead, which must come from one tenant of the source.
+    pub destination_tenant: Option<TenantId>,
+    /// The external label whose value is the tenant of a block, as in a bucket of Thanos Receive.
+    pub tenant_label: String,
+    /// Matchers on the external labels of the blocks to import.
+    pub stream_matchers: Vec<Matcher>,
+    /// Matchers on the series to import.
+    pub series_matchers: Vec<Matcher>,
+    /// The time range to import. Downsampled windows that overlap it are imported whole.
+    pub range: TimeRange,
+    /// The IDs of the blocks to omit.
+    pub skipped_blocks: Vec<String>,
+    /// Whether downsampled blocks are omitted.
+    pub raw_only: bool,
+    /// Whether all nodes of the cluster can read imported rollups.
+    pub supports_rollups: bool,
+    /// Labels to add to each series that lacks them, like `external_labels` in Prometheus. They
+    /// replace the blocks' external labels of the same name.
+    pub external_labels: BTreeMap<String, String>,
+    /// Labels that distinguish the replicas of an HA pair, in addition to the tenant's replica
+    /// labels. They are dropped, and the replicas' samples are deduplicated into one series.
+    pub replica_labels: Vec<String>,
+    /// Whether samples that were deleted from Varve are imported.
+    pub restore_deleted: bool,
+    /// Number of concurrent jobs; 0 is treated as 1. See [`JOB_MEMORY`].
+    pub jobs: usize,
+    /// Whether to count the samples that would be imported, without writing to the bucket.
+    pub dry_run: bool,
+}
+
+/// Approximate peak memory of one job without the symbol tables of its blocks, in bytes.
+pub const JOB_MEMORY: u64 = 350 << 20;
+
+impl Default for ImportOptions {
+    fn default() -> Self {
+        Self {
+            tenant: None,
+            destination_tenant: None,
+            tenant_label: "tenant_id".to_owned(),
+            stream_matchers: Vec::new(),
+            series_matchers: Vec::new(),
+            range: TimeRange::ALL,
+            skipped_blocks: Vec::new(),
+            raw_only: false,
+            supports_rollups: true,
+            external_labels: BTreeMap::new(),
+            replica_labels: Vec::new(),
+            restore_deleted: false,
+            jobs: 1,
+            dry_run: false,
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Chooses the finest resolution for each period of a stream.
+
+use std::collections::{HashMap, HashSet};
+
+use varve_model::rollup::Resolution;
+use varve_model::{TimeRange, TimeRanges};
+
+use super::streams::Stream;
+use super::{ImportOptions, Plan, SourceBlock};
+
+/// The part of a source block that is imported.
+pub(super) struct Part {
+    pub(super) block: SourceBlock,
+    pub(super) resolution: Resolution,
+    /// The times to import. For a downsampled block, these are whole rollup windows.
+    pub(super) times: TimeRanges,
+}
+
+/// Returns the parts to import. Adds the other blocks in the selected time range to `plan`.
+pub(super) fn parts(stream: &Stream, options: &ImportOptions, plan: &mut Plan) -> Vec<Part> {
+    let mut by_source: HashMap<&String, Vec<&SourceBlock>> = HashMap::new();
+    for block in stream.blocks.iter().filter(|block| !block.is_marked) {
+        sources(block).for_each(|source| by_source.entry(source).or_default().push(block));
+    }
+    let (kept, selected) = (stream.times(), TimeRanges::from(options.range));
+    let mut parts = Vec::new();
+    for block in stream.blocks.iter().filter(|block| selected.overlaps(block.range())) {
+        let (path, ms) = (&block.path, block.meta.resolution());
+        let omit = |cause: &str| {
+            format!(
+                "the period of block {path} would be omitted: {cause}, or pass --skip-block {}",
+                block.meta.ulid
+            )
+        };
+        if block.is_marked {
+            // Retention deletes the oldest blocks. A compaction leaves another block of the period.
+            let gaps = TimeRanges::from(block.range()).without(&kept);
+            let has_older = |gap: &TimeRange| kept.overlaps(TimeRange::new(i64::MIN, gap.start));
+            match gaps.as_slice().first().is_some_and(has_older) {
+                true => plan.refuse(omit(
+                    "the block is marked for deletion and has no replacement; run the import \
+                     again if a compaction has just replaced it",
+                )),
+                false => plan.skip(path, "marked for deletion"),
+            }
+            continue;
+        }
+        let Some(resolution) = Resolution::from_ms(ms) else {
+            plan.refuse(omit(&format!(
+                "its resolution of {ms} ms is unsupported; remove the block"
+            )));
+            continue;
+        };
+        let mut times = without_finer(block, &by_source).intersection(&selected);
+        if ms > 0 {
+            // Thanos' windows include their start, and Varve's include their end.
+            let shift = |t: &TimeRange| TimeRange::new(t.start + 1, t.end + 1).whole(ms);
+            times = times.as_slice().iter().map(shift).collect();
+        }
+        if times.is_empty() {
+            let reason =
+                "downsampled, and a block with a finer resolution contains the same samples";
+            plan.skip(path, reason);
+        } else if ms > 0 && options.raw_only {
+            plan.skip(path, "downsampled, and --raw-only is set");
+        } else {
+            parts.push(Part { block: block.clone(), resolution, times });
+        }
+    }
+    parts
+}
+
+/// Returns the IDs of the original blocks whose samples `block` contains.
+fn sources(block: &SourceBlock) -> impl Iterator<Item = &String> {
+    block.meta.compaction.sources.iter().flatten()
+}
+
+/// Returns the times of `block` for which no finer block has the same samples. Blocks without a
+/// common source can have different series, so they never replace each other.
+fn without_finer(
+    block: &SourceBlock,
+    by_source: &HashMap<&String, Vec<&SourceBlock>>,
+) -> TimeRanges {
+    let finer = |source: &String| {
+        let all = by_source.get(source).into_iter().flatten();
+        all.filter(|other| other.meta.resolution() < block.meta.resolution())
+    };
+    let covered: HashSet<TimeRange> = sources(block).flat_map(finer).map(|b| b.range()).collect();
+    if !covered.is_empty() && sources(block).all(|source| finer(source).next().is_some()) {
+        return TimeRanges::EMPTY;
+    }
+    let all = TimeRanges::from(block.range());
+    // If nothing is left, the remaining sources overlap the finer blocks.
+    Some(all.without(&covered.into_iter().collect())).filter(|left| !left.is_empty()).unwrap_or(all)
+}

@@ -1,0 +1,117 @@
+//! Reads an import from a running server: Prometheus by remote read, or VictoriaMetrics by its
+//! export API.
+
+use varve_federation::{ClusterConfig, Kind};
+use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
+use varve_runtime::config::HumanDuration;
+use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries};
+use varve_tsdb::{StartTimestamps, chunks};
+
+use super::SourceBlock;
+use super::find::BlockDir;
+use super::victoria::VictoriaMetrics;
+use crate::endpoint::READ_TIMEOUT;
+use crate::error::Result;
+use crate::table::utc;
+use crate::{Endpoint, MigrateError};
+
+/// Maximum length of the imported time range. Each period of the range is planned in memory.
+const MAX_RANGE_MS: i64 = 60 * 366 * DAY_MS;
+
+/// The data to read from a running server.
+pub struct Server {
+    pub(super) endpoint: Endpoint,
+    range: TimeRange,
+    matchers: Vec<Matcher>,
+    run_id: String,
+    /// The client of the export API, or `None` for a server with remote read.
+    victoria: Option<VictoriaMetrics>,
+}
+
+impl Server {
+    /// Detects the API of a server. The periods that an earlier import with the same `run_id` has
+    /// committed are not read again.
+    ///
+    /// # Errors
+    /// Fails if the server is unreachable or rejects the credentials, or if `range` is too long.
+    pub async fn connect(
+        endpoint: Endpoint,
+        range: TimeRange,
+        matchers: Vec<Matcher>,
+        run_id: String,
+    ) -> Result<Self> {
+        if range.end.saturating_sub(range.start) > MAX_RANGE_MS {
+            return Err(failure(&endpoint, "--start and --end must be at most 60 years apart"));
+        }
+        let victoria = VictoriaMetrics::detect(&endpoint).await?;
+        Ok(Self { endpoint, range, matchers, run_id, victoria })
+    }
+
+    /// Returns one block for each period that is read with one request.
+    pub(super) fn blocks(&self) -> Vec<BlockDir> {
+        // A remote read response is held in memory, and an export is streamed.
+        let length = if self.victoria.is_some() { DAY_MS } else { WINDOW_MS };
+        let whole = self.range.whole(length);
+        let block = |start: i64| {
+            let (min_time, max_time) = (start + 1, start + length + 1);
+            let ulid = format!("{}/{start}", self.run_id);
+            let meta = BlockMeta { ulid, min_time, max_time, ..BlockMeta::default() };
+            BlockDir::Complete(Box::new(SourceBlock { path: utc(start), meta, is_marked: false }))
+        };
+        (whole.start..whole.end).step_by(length as usize).map(block).collect()
+    }
+
+    /// Passes the series with samples in `range` to `visit`.
+    pub(super) async fn read(
+        &self,
+        range: TimeRange,
+        visit: &mut dyn FnMut(BlockSeries) -> Result<()>,
+    ) -> Result<()> {
+        let mut visit = |series: Series| visit(encode(series)?);
+        if let Some(victoria) = &self.victoria {
+            return victoria.export(&self.endpoint, &self.matchers, range, &mut visit).await;
+        }
+        let Endpoint { url, headers, ca_file, identity_file, .. } = self.endpoint.clone();
+        let config = ClusterConfig {
+            min_time: None,
+            max_time: None,
+            label_value: String::new(),
+            kind: Kind::Prometheus,
+            url,
+            tenant: None,
+            timeout: HumanDuration(READ_TIMEOUT),
+            headers,
+            ca_file,
+            identity_file,
+        };
+        // Remote read requires a matcher.
+        let all = [Matcher::new(MatchOp::Regex, METRIC_NAME, ".+")?];
+        let matchers = if self.matchers.is_empty() { &all[..] } else { &self.matchers };
+        let failed = |error: varve_model::Error| {
+            let prefix = format!("failed to read from {}: ", config.url);
+            failure(&self.endpoint, error.message.replace(&prefix, ""))
+        };
+        let request = varve_federation::fetch(&config, matchers, range);
+        let response = tokio::time::timeout(READ_TIMEOUT, request).await;
+        let response = response.map_err(|_| failure(&self.endpoint, "remote read timed out"))?;
+        response.map_err(failed)?.try_for_each(|series| visit(series.map_err(failed)?))
+    }
+
+    /// Returns warnings about the data that has been read.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.victoria.iter().flat_map(VictoriaMetrics::warnings).collect()
+    }
+}
+
+/// Returns the error for a failed request.
+pub(super) fn failure(endpoint: &Endpoint, cause: impl ToString) -> MigrateError {
+    MigrateError::Location { location: endpoint.to_string(), detail: cause.to_string() }
+}
+
+/// Encodes samples as the series of a block.
+pub(super) fn encode(Series { labels, floats, histograms }: Series) -> Result<BlockSeries> {
+    match chunks(&floats, &histograms, StartTimestamps::Kept).collect() {
+        Ok(chunks) => Ok(BlockSeries { labels, chunks, deleted: Vec::new() }),
+        Err(source) => Err(BlockError::Chunk { labels, source }.into()),
+    }
+}

@@ -1,0 +1,60 @@
+//! The source of an import: blocks in a directory or bucket, or a running server.
+
+use std::fmt;
+
+use tokio::runtime::Handle;
+use varve_model::{Matcher, TenantId, TimeRange};
+use varve_tsdb::block::{BlockReader, BlockSeries};
+
+use super::find::{BlockDir, find};
+use super::{Server, SourceBlock};
+use crate::Location;
+use crate::error::Result;
+
+/// The source of an import.
+pub enum Source {
+    /// Prometheus, Thanos, Mimir or Cortex blocks.
+    Blocks(Location),
+    /// A running Prometheus or VictoriaMetrics server. Each period of its data acts as one block.
+    Server(Box<Server>),
+}
+
+impl Source {
+    pub(super) async fn blocks(&self, tenant: Option<&TenantId>) -> Result<Vec<BlockDir>> {
+        match self {
+            Self::Blocks(location) => find(location, tenant).await,
+            Self::Server(server) => Ok(server.blocks()),
+        }
+    }
+
+    /// Passes the series of `block` to `visit`. A server returns only the samples in `range`, and
+    /// may return a series several times. Blocks the calling thread.
+    pub(super) fn read(
+        &self,
+        block: &SourceBlock,
+        range: TimeRange,
+        visit: &mut dyn FnMut(BlockSeries) -> Result<()>,
+    ) -> Result<()> {
+        match self {
+            Self::Blocks(location) => {
+                let files = location.block(&block.path);
+                BlockReader::open(&*files)?.series()?.try_for_each(|series| visit(series?))
+            }
+            Self::Server(server) => Handle::current().block_on(server.read(range, visit)),
+        }
+    }
+
+    /// Returns the matchers that the source does not apply itself.
+    pub(super) fn unapplied<'a>(&self, matchers: &'a [Matcher]) -> &'a [Matcher] {
+        if matches!(self, Self::Blocks(_)) { matchers } else { &[] }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blocks(location) => location.fmt(f),
+            Self::Server(server) => server.endpoint.fmt(f),
+        }
+    }
+}

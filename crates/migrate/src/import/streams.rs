@@ -1,0 +1,128 @@
+//! Selects the source blocks, and groups them into *streams*: the blocks of one tenant that have the
+//! same external labels.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use varve_model::{TenantId, TimeRanges};
+
+use super::find::BlockDir;
+use super::relabel::is_public;
+use super::{ImportOptions, Plan, SourceBlock};
+
+/// The tenant of the requests that Thanos Receive gets without a tenant header.
+const RECEIVE_DEFAULT_TENANT: &str = "default-tenant";
+/// The external label in which Cortex and Mimir can record the tenant.
+const ORG_ID_LABEL: &str = "__org_id__";
+
+/// The blocks of one server, such as one Prometheus server of an HA pair.
+pub(super) struct Stream {
+    /// The destination tenant.
+    pub(super) tenant: TenantId,
+    /// The external labels without the tenant label, and without internal labels other than replica
+    /// labels.
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) blocks: Vec<SourceBlock>,
+}
+
+impl Stream {
+    /// Returns the value of an external label, or an empty string.
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("", String::as_str)
+    }
+
+    /// Returns the times of the blocks that the source keeps.
+    pub(super) fn times(&self) -> TimeRanges {
+        self.blocks.iter().filter(|block| !block.is_marked).map(SourceBlock::range).collect()
+    }
+}
+
+/// Returns the selected streams. Adds unusable blocks and tenants to `plan`.
+pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Plan) -> Vec<Stream> {
+    let blocks = complete_blocks(dirs, options, plan);
+    let has_tenants = blocks.iter().any(|block| source_tenant(block, options).is_some());
+    let mut streams: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
+    let mut origins: BTreeMap<TenantId, BTreeSet<String>> = BTreeMap::new();
+    for mut block in blocks {
+        let original = source_tenant(&block, options).unwrap_or_default().to_owned();
+        let is_default = block.directory().is_none()
+            && ["", RECEIVE_DEFAULT_TENANT].contains(&original.as_str());
+        let name = if is_default { TenantId::anonymous().to_string() } else { original.clone() };
+        let is_other = |tenant: &TenantId| tenant.as_str() != name && tenant.as_str() != original;
+        if (has_tenants && options.tenant.as_ref().is_some_and(is_other))
+            || !options.stream_matchers.iter().all(|m| m.matches(block.label(m.name())))
+        {
+            continue;
+        }
+        let chosen = options.destination_tenant.clone().or_else(|| options.tenant.clone());
+        let tenant = match chosen.map_or_else(|| TenantId::new(&name), Ok) {
+            Ok(tenant) => tenant,
+            Err(error) => {
+                plan.refuse(format!(
+                    "the source has the tenant {name:?}: {error}; import that tenant separately \
+                     with --destination-tenant, or exclude it with --tenant or --select"
+                ));
+                continue;
+            }
+        };
+        let origin = match block.label(ORG_ID_LABEL) {
+            id if !has_tenants && !id.is_empty() => Some(id.to_owned()),
+            _ => has_tenants.then_some(name),
+        };
+        origins.entry(tenant.clone()).or_default().extend(origin);
+        if block.directory().is_none() {
+            let labels = block.meta.thanos.as_mut().and_then(|thanos| thanos.labels.as_mut());
+            labels.into_iter().for_each(|labels| drop(labels.remove(&options.tenant_label)));
+        }
+        let labels = block.meta.external_labels();
+        let labels = labels.filter(|(name, _)| is_public(name) || name.contains("replica"));
+        let labels: BTreeMap<_, _> = labels.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
+        streams.entry((tenant, labels)).or_default().push(block);
+    }
+    for (tenant, origins) in origins.into_iter().filter(|(_, origins)| origins.len() > 1) {
+        plan.refuse(format!(
+            "the tenants {} would be merged into tenant {tenant}; select one with --tenant or \
+             --select, or name their external label with --tenant-label",
+            Vec::from_iter(origins).join(", ")
+        ));
+    }
+    streams
+        .into_iter()
+        .map(|((tenant, labels), blocks)| Stream { tenant, labels, blocks })
+        .collect()
+}
+
+/// Returns the tenant that a block has in the source, if the source has tenants.
+fn source_tenant<'a>(block: &'a SourceBlock, options: &ImportOptions) -> Option<&'a str> {
+    block.directory().or(Some(block.label(&options.tenant_label)).filter(|name| !name.is_empty()))
+}
+
+fn complete_blocks(
+    dirs: Vec<BlockDir>,
+    options: &ImportOptions,
+    plan: &mut Plan,
+) -> Vec<SourceBlock> {
+    let (mut blocks, mut unmatched) = (Vec::new(), BTreeSet::from_iter(&options.skipped_blocks));
+    for dir in dirs {
+        let path = match &dir {
+            BlockDir::Complete(block) => &block.path,
+            BlockDir::Incomplete(path) | BlockDir::Invalid(path, _) => path,
+        };
+        let id = path.rsplit('/').next().unwrap_or_default().to_owned();
+        if options.skipped_blocks.contains(&id) {
+            unmatched.remove(&id);
+            plan.skip(path, "excluded by --skip-block");
+            continue;
+        }
+        match dir {
+            BlockDir::Complete(block) => blocks.push(*block),
+            BlockDir::Incomplete(path) => plan
+                .skip(&path, "meta.json is missing: the block's upload or deletion did not finish"),
+            BlockDir::Invalid(path, error) => plan.refuse(format!(
+                "the period of block {path} would be omitted: {error}; repair the block, or pass \
+                 --skip-block {id}"
+            )),
+        }
+    }
+    plan.warnings.extend(unmatched.iter().map(|id| format!("--skip-block {id} matches no block")));
+    blocks
+}

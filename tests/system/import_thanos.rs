@@ -1,0 +1,172 @@
+//! Tests the plan of an import from a Thanos bucket, and queries over imported downsampled blocks.
+//!
+//! The sample blocks hold two days of one server in three resolutions, as Thanos 0.42 wrote them.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use varve_testkit::blocks::sample_blocks;
+use varve_tests::http::{get, post};
+use varve_tests::varve::Varve;
+
+use crate::import_export::{Fixture, block_id, copy, kind_dir, read};
+
+/// The start of the sample blocks, in seconds.
+const T0: i64 = 1_796_083_200;
+const HOUR: i64 = 3600;
+const ANNOTATION: &str = "imported downsampled data";
+
+fn source(kind: &str) -> PathBuf {
+    kind_dir(&sample_blocks(), kind)
+}
+
+/// Returns a bucket with one copy of the raw block for each label set.
+fn bucket(fixture: &Fixture, streams: &[Value]) -> PathBuf {
+    let block = source("thanos-raw").join(block_id(&sample_blocks(), "thanos-raw"));
+    let dir = fixture.dir.path().join("source");
+    for (number, labels) in streams.iter().enumerate() {
+        let id = format!("01MA{number:022}");
+        copy(&block, &dir, &id, |meta| meta["thanos"]["labels"] = labels.clone());
+    }
+    dir
+}
+
+/// Returns the values of the first series from hour 4 to hour 44, and the annotations.
+fn graph(varve: &Varve, tenant: &str, query: &str, step: i64) -> (Vec<f64>, String) {
+    let [start, end, step] = [T0 + 4 * HOUR, T0 + 44 * HOUR, step].map(|time| time.to_string());
+    let params = [("query", query), ("start", &start), ("end", &end), ("step", &step)];
+    let response = get(&varve.url(&format!("/tenant/{tenant}/api/v1/query_range")), &params).json();
+    assert_eq!(response["status"], "success", "{response}");
+    let points = response["data"]["result"][0]["values"].as_array().into_iter().flatten();
+    let values = points.filter_map(|point| point[1].as_str()?.parse().ok());
+    (values.collect(), response["infos"].to_string())
+}
+
+#[track_caller]
+fn assert_refused(fixture: &Fixture, source: &Path, flags: &[&str], reason: &str) {
+    let output = fixture.run("import", source, flags, "");
+    assert!(!output.ok && output.text.contains(reason), "{}", output.text);
+    assert!(fixture.listed("anonymous").is_empty());
+}
+
+#[test]
+fn downsampled_history_keeps_its_graphs_through_compaction() {
+    let fixture = Fixture::new();
+    for kind in ["thanos-raw", "thanos-5m", "thanos-1h"] {
+        // A trial with a part of the time range precedes the whole import.
+        let end = (T0 + 10 * HOUR).to_string();
+        fixture.import(&source(kind), &["--tenant", kind, "--end", &end]);
+        fixture.import(&source(kind), &["--tenant", kind]);
+    }
+    let output = fixture.import(&source("thanos-1h"), &["--tenant", "thanos-1h"]);
+    assert!(output.contains("from 0 blocks; 1 already imported"), "{output}");
+    let varve = fixture.varve();
+    // Each query has a step, and a limit for its error relative to the largest expected value.
+    let cases = [
+        ("increase(http_requests_total[4h])", HOUR, 0.03),
+        ("sum(rate(http_requests_total[1h30s]))", 1800, 0.2),
+        ("max_over_time(node_load1[4h])", HOUR, 0.0),
+        ("avg_over_time(node_load1[4h])", HOUR, 0.02),
+        ("count_over_time(node_load1[4h])", HOUR, 0.01),
+        ("count(node_load1)", 600, 0.0),
+    ];
+    for _ in 0..2 {
+        for (query, step, limit) in cases {
+            let (expected, _) = graph(&varve, "thanos-raw", query, step);
+            let limit = limit * expected.iter().copied().fold(0.0, f64::max);
+            for tenant in ["thanos-5m", "thanos-1h"] {
+                let (values, infos) = graph(&varve, tenant, query, step);
+                let is_close = values.iter().zip(&expected).all(|(a, b)| (a - b).abs() <= limit);
+                assert!(
+                    is_close && values.len() == expected.len() && infos.contains(ANNOTATION),
+                    "{tenant}: {query}: {values:?} for {expected:?}, {infos}"
+                );
+            }
+        }
+        varve.compact(&[("force", "true")]);
+        let rebuilt = fixture.run("bucket", Path::new("rebuild-catalog"), &[], "");
+        assert!(rebuilt.ok, "{}", rebuilt.text);
+    }
+}
+
+#[test]
+fn raw_samples_take_precedence_over_imported_rollups() {
+    let fixture = Fixture::new();
+    fixture.import(&source("thanos-raw"), &["--tenant", "raw"]);
+    for kind in ["thanos-1h", "thanos-5m"] {
+        fixture.import(&source(kind), &[]);
+    }
+    let varve = fixture.varve();
+    let count = |tenant| graph(&varve, tenant, "count_over_time(node_load1[4h])", HOUR).0;
+    assert_eq!(count("anonymous"), count("raw"), "two resolutions must count once");
+    fixture.import(&source("thanos-raw"), &[]);
+    for _ in 0..2 {
+        for (query, step) in [("node_load1", 420), ("increase(http_requests_total[2h])", HOUR)] {
+            assert_eq!(graph(&varve, "anonymous", query, step), graph(&varve, "raw", query, step));
+        }
+        varve.compact(&[("force", "true")]);
+    }
+}
+
+#[test]
+fn deletion_removes_only_the_selected_windows_of_an_imported_rollup() {
+    let fixture = Fixture::new();
+    fixture.import(&source("thanos-1h"), &[]);
+    let varve = fixture.varve();
+    let start = (T0 + 24 * HOUR + 1).to_string();
+    let params = [("match[]", "node_load1"), ("start", &start)];
+    assert_eq!(post(&varve.url("/api/v1/admin/tsdb/delete_series"), &params).status, 204);
+    for _ in 0..2 {
+        let points = |query| graph(&varve, "anonymous", query, HOUR).0.len();
+        assert_eq!((points("node_load1"), points("http_requests_total")), (21, 41));
+        assert_eq!(post(&varve.url("/api/v1/admin/tsdb/clean_tombstones"), &[]).status, 204);
+    }
+}
+
+#[test]
+fn receive_tenants_stay_separate() {
+    let fixture = Fixture::new();
+    let stream = |tenant, replica| json!({"tenant_id": tenant, "receive_replica": replica});
+    let streams =
+        [stream("a", "0"), stream("a", "1"), stream("b", "0"), stream("default-tenant", "0")];
+    let source = bucket(&fixture, &streams);
+    assert_refused(&fixture, &source, &["--destination-tenant", "all"], "would be merged");
+    assert_refused(&fixture, &source, &["--replica-label", "tenant_id"], "the tenant label");
+    assert_refused(&fixture, &source, &["--tenant", "c"], "no block is selected");
+    let output = fixture.import(&source, &["--dry-run"]);
+    assert!(output.contains("use --replica-label receive_replica"), "{output}");
+
+    fixture.import(&source, &["--tenant", "a", "--replica-label", "receive_replica"]);
+    assert!(fixture.listed("b").is_empty());
+    fixture.import(&source, &["--replica-label", "receive_replica"]);
+    let varve = fixture.varve();
+    let [a, b, default] = ["a", "b", "anonymous"]
+        .map(|tenant| read(&varve.url(&format!("/tenant/{tenant}/api/v1/read"))));
+    assert!(!a.is_empty() && a == b && a == default);
+    assert!(a.keys().all(|labels| !labels.contains("tenant_id")));
+}
+
+#[test]
+fn plan_that_merges_clusters_or_omits_a_period_is_refused() {
+    let fixture = Fixture::new();
+    let source = bucket(&fixture, &[json!({}), json!({"cluster": "b"}), json!({"cluster": "c"})]);
+    let label = ["--external-label", "cluster=a"];
+    assert_refused(&fixture, &source, &label, r#"cluster="b", cluster="c""#);
+    assert_refused(&fixture, &source, &["--replica-label", "cluster"], "would merge");
+    let simultaneous = ["--external-label", "cluster=b", "--select", "{cluster!='c'}"];
+    assert_refused(&fixture, &source, &simultaneous, "would merge");
+    let invalid = format!("01MA{:022}", 2);
+    std::fs::write(source.join(&invalid).join("meta.json"), "{").expect("damage a block");
+    assert_refused(&fixture, &source, &[], "would be omitted");
+
+    let skip = ["--skip-block", invalid.as_str()];
+    fixture.import(&source, &[label, skip, ["--select", "{cluster=''}"]].concat());
+    fixture.import(
+        &source,
+        &[skip, ["--select", "{cluster='b'}"], ["--match", "node_load1"]].concat(),
+    );
+    let varve = fixture.varve();
+    let count = |query| graph(&varve, "anonymous", query, HOUR).0[0];
+    assert_eq!(count("count(count by (cluster) (node_load1))"), 2.0);
+    assert_eq!(count("count(count by (cluster) (http_requests_total))"), 1.0);
+}

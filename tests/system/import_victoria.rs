@@ -1,0 +1,73 @@
+//! Tests imports from a stand-in for the export API of VictoriaMetrics 1.154.1.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use varve_model::stale_nan;
+
+use crate::import_export::{Fixture, read};
+
+const SUMS: &str = r#"{"metric":{"__name__":"h_sum"},"values":[5,null],"timestamps":[10000,20000]}
+"#;
+const OTHERS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0,0],"timestamps":[10000,20000]}
+{"metric":{"__name__":"h_bucket","vmrange":"1.000e+00...2.000e+00"},"values":[1],"timestamps":[10000]}
+{"metric":{"job":"unnamed"},"values":[1],"timestamps":[10000]}
+{"metric":{"__name__":"m"},"values":[1,3,2,"-Infinity",99000000000000000000000000000000000000],"timestamps":[10000,10000,10000,20000,29999]}
+"#;
+
+/// Starts the server and returns its URL. While `breaks` is set, a transfer fails after its last line.
+fn start(breaks: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let status = if head.contains("Bearer secret") { 200 } else { 401 };
+            // Both ends of the range are inclusive.
+            let body =
+                match (head.contains("start=10.000&end=29.999"), head.contains("__name__%21")) {
+                    (false, _) => "",
+                    (true, false) => SUMS,
+                    (true, true) => OTHERS,
+                };
+            let length = body.len() + usize::from(body == OTHERS && breaks.load(Ordering::Relaxed));
+            let _ = write!(
+                stream,
+                "HTTP/1.1 {status} Status\r\nContent-Type: application/stream+json\r\n\
+                 Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+            );
+        }
+    });
+    url
+}
+
+#[test]
+fn export_is_imported_only_if_it_is_complete() {
+    let (fixture, breaks) = (Fixture::new(), Arc::new(AtomicBool::new(true)));
+    let url = start(Arc::clone(&breaks));
+    let flags = ["--start", "10", "--end", "30", "--source-header", "Authorization: Bearer secret"];
+    for (flags, error) in [(&flags[..4], "401"), (&flags[..], "failed to export series")] {
+        let output = fixture.run("import", Path::new(&url), flags, "");
+        assert!(!output.ok && output.text.contains(error), "{}", output.text);
+        assert!(fixture.listed("anonymous").is_empty());
+    }
+    breaks.store(false, Ordering::Relaxed);
+    let output = fixture.import(Path::new(&url), &flags);
+    assert!(
+        output.contains("Examples: h_bucket") && output.contains("without a metric name"),
+        "{output}"
+    );
+
+    let stored = read(&fixture.varve().url("/api/v1/read"));
+    let values = |name: &str| {
+        Vec::from_iter(stored[&format!("__name__={name:?},")].floats.values().copied())
+    };
+    assert_eq!(values("m"), [3.0, f64::NEG_INFINITY, 9.9e37].map(f64::to_bits));
+    assert_eq!(values("h_sum"), [5.0, stale_nan()].map(f64::to_bits));
+    assert_eq!(values("h_count"), [0.0, stale_nan()].map(f64::to_bits));
+    assert_eq!(stored.len(), 4);
+}
