@@ -2,12 +2,17 @@
 //!
 //! The sample blocks hold two days of one server in three resolutions, as Thanos 0.42 wrote them.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use varve_model::varint::put_varint;
+use varve_model::{Labels, Series};
 use varve_testkit::blocks::sample_blocks;
 use varve_tests::http::{get, post};
 use varve_tests::varve::Varve;
+use varve_tsdb::block::{BlockMeta, BlockWriter};
+use varve_tsdb::{Chunk, Encoding, StartTimestamps, chunks};
 
 use crate::import_export::{Fixture, block_id, copy, kind_dir, read};
 
@@ -40,6 +45,39 @@ fn graph(varve: &Varve, tenant: &str, query: &str, step: i64) -> (Vec<f64>, Stri
     let points = response["data"]["result"][0]["values"].as_array().into_iter().flatten();
     let values = points.filter_map(|point| point[1].as_str()?.parse().ok());
     (values.collect(), response["infos"].to_string())
+}
+
+/// Writes a one-hour block for a server that has scraped the value 1 in each of the given minutes.
+fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) {
+    let hours = minutes.start / 60..minutes.end / 60;
+    let end = |hour: i64| (T0 + (hour + 1) * HOUR) * 1000 - 1;
+    let count = |hour: i64| ((hour + 1) * 60 - minutes.start.max(hour * 60)) as f64;
+    let column =
+        |value: &dyn Fn(i64) -> f64| Vec::from_iter(hours.clone().map(|h| (end(h), value(h))));
+    let (min_time, max_time) = ((T0 + minutes.start * 60) * 1000, end(hours.end - 1));
+    let (counts, ones) = (column(&count), column(&|_| 1.0));
+    let counter = [&[(min_time, 1.0)], &ones[..], &[(max_time + 1, 1.0)]].concat();
+    let mut data = Vec::new();
+    for aggregate in [&counts, &counts, &ones, &ones, &counter] {
+        let mut series = Series::default();
+        aggregate.iter().for_each(|(time, value)| series.floats.push(*time, *value, 0));
+        let chunk = chunks(&series.floats, &series.histograms, StartTimestamps::Dropped).next();
+        let chunk = chunk.expect("a chunk").expect("valid samples");
+        put_varint(&mut data, chunk.data.len() as u64);
+        data.push(chunk.encoding as u8);
+        data.extend(chunk.data);
+    }
+    let ulid = format!("01MA{replica:0>22}");
+    std::fs::create_dir_all(bucket.join(&ulid)).expect("create a directory");
+    let mut writer = BlockWriter::create(&bucket.join(&ulid)).expect("create a block");
+    let chunk = Chunk { encoding: Encoding::Aggregates, min_time, max_time, data };
+    writer
+        .push(&Labels::from_pairs([("__name__", "up")]).expect("labels"), &[chunk])
+        .expect("write");
+    let thanos = json!({"labels": {"prometheus_replica": replica}, "downsample": {"resolution": HOUR * 1000}});
+    let thanos = serde_json::from_value(thanos).expect("valid metadata");
+    let meta = BlockMeta { ulid, min_time, max_time: max_time + 1, thanos, ..BlockMeta::default() };
+    writer.finish(meta).expect("finish the block");
 }
 
 #[track_caller]
@@ -106,6 +144,19 @@ fn raw_samples_take_precedence_over_imported_rollups() {
         }
         varve.compact(&[("force", "true")]);
     }
+}
+
+#[test]
+fn separately_imported_replicas_fill_the_outages_of_each_other() {
+    let fixture = Fixture::new();
+    let source = fixture.dir.path().join("source");
+    // One server returns from an outage in the last minute of hour 20.
+    write_hourly_block(&source, "A", 20 * 60 - 1..21 * 60);
+    write_hourly_block(&source, "B", 19 * 60..22 * 60);
+    fixture.import(&source, &["--select", "{prometheus_replica='A'}"]);
+    fixture.import(&source, &["--select", "{prometheus_replica='B'}"]);
+    let (counts, _) = graph(&fixture.varve(), "anonymous", "count_over_time(up[1h])", HOUR);
+    assert_eq!(counts, [60.0; 3]);
 }
 
 #[test]
