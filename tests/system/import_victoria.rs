@@ -1,4 +1,4 @@
-//! Tests imports from a stand-in for the export API of VictoriaMetrics 1.154.1.
+//! Tests imports from a fake server that has the export API of VictoriaMetrics 1.154.1.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

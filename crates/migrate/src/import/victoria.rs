@@ -1,5 +1,5 @@
 //! Reads series from `/api/v1/export` of VictoriaMetrics, which returns one JSON object per line.
-//! The behavior is that of version 1.154.1.
+//! This module follows version 1.154.1.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
