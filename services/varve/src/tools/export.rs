@@ -120,7 +120,9 @@ fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
     };
     let selectors = match flags.selectors.as_slice() {
         [] => vec![Vec::new()],
-        texts => texts.iter().map(|text| parse_selector(text)).collect::<Result<_, _>>()?,
+        texts => {
+            texts.iter().map(|text| parse_selector("--match", text)).collect::<Result<_, _>>()?
+        }
     };
     let external_labels = parse_external_labels(&flags.external_label)?;
     let block_ms = flags.block_duration.map_or(DAY_MS, |duration| duration.as_ms());

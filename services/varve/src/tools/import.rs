@@ -6,8 +6,7 @@ use clap::Args;
 use varve_migrate::Endpoint;
 use varve_migrate::commands::{ImportSource, TenantLimits, import};
 use varve_migrate::import::{ImportOptions, JOB_MEMORY, TenantCheck};
-use varve_model::{METRIC_NAME, Matcher, TenantId, TimeRange, format};
-use varve_promql::parse::{Options, parse_metric_selector};
+use varve_model::{METRIC_NAME, TenantId, TimeRange, format};
 use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
 
@@ -172,13 +171,16 @@ impl ImportFlags {
         if start >= end {
             return Err("--start must be before --end".into());
         }
+        let matchers = |flag, text: &Option<String>| {
+            text.as_ref().map_or(Ok(Vec::new()), |text| parse_selector(flag, text))
+        };
         let tenant = |name: &Option<String>| name.as_deref().map(TenantId::new).transpose();
         Ok(ImportOptions {
             tenant: tenant(&self.tenant)?,
             destination_tenant: tenant(&self.destination_tenant)?,
             tenant_label: self.tenant_label.clone(),
-            stream_matchers: self.select.as_deref().map_or(Ok(Vec::new()), parse_select)?,
-            series_matchers: self.selector.as_deref().map_or(Ok(Vec::new()), parse_selector)?,
+            stream_matchers: matchers("--select", &self.select)?,
+            series_matchers: matchers("--match", &self.selector)?,
             range: TimeRange::new(start.saturating_sub(1), end - 1),
             skipped_blocks: self.skip_block.clone(),
             raw_only: self.raw_only,
@@ -200,10 +202,4 @@ impl ImportFlags {
         let wanted = if is_server { SERVER_JOBS } else { cores };
         Ok(self.jobs.unwrap_or(wanted.min((memory / JOB_MEMORY) as usize)))
     }
-}
-
-/// Parses the value of `--select`.
-fn parse_select(selector: &str) -> Result<Vec<Matcher>, Failure> {
-    let matchers = parse_metric_selector(selector, &Options::default());
-    matchers.map_err(|error| format!("invalid --select {selector:?}: {error}").into())
 }

@@ -129,10 +129,10 @@ fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
     })
 }
 
-/// Parses the value of `--match`.
-fn parse_selector(selector: &str) -> Result<Vec<Matcher>, Failure> {
+/// Parses the value of a selector flag.
+fn parse_selector(flag: &str, selector: &str) -> Result<Vec<Matcher>, Failure> {
     parse_metric_selector(selector, &Options::default())
-        .map_err(|error| format!("invalid --match {selector:?}: {error}").into())
+        .map_err(|error| format!("invalid {flag} {selector:?}: {error}").into())
 }
 
 /// Parses the values of `--external-label`.
