@@ -93,6 +93,12 @@ fn new_leader_counts_only_active_series() {
     let offset = format!("clock.offset=return({})", 21 * MINUTE);
     cluster.all.iter().for_each(|varve| varve.set_failpoints(&offset));
     let later = now + 21 * MINUTE;
+    for varve in &cluster.all {
+        wait_for("the clock has jumped", TIMEOUT, || {
+            let response = http::get(&varve.url("/api/v1/query"), &[("query", "time()")]);
+            (response.json()["data"]["result"][0].as_f64()? * 1e3 >= later as f64).then_some(())
+        });
+    }
     wait_for("the stopped series are inactive", TIMEOUT, || {
         let labels = [("__name__", "m"), ("cluster", "eu-1"), ("prometheus_replica", "a")];
         (write_with(&cluster.all[0], &labels, 200..300, (later, 1.0)).status == 204).then_some(())

@@ -63,6 +63,8 @@ pub(crate) struct Inner {
     pub(crate) rule_reserves: RuleReserves,
     /// The time to which the ages of the series refer, in milliseconds since the Unix epoch.
     pub(crate) aged_at_ms: AtomicI64,
+    /// Held while the ages of the series advance.
+    pub(crate) aging: parking_lot::Mutex<()>,
     pub(crate) ha_dedup: HaDeduplicator,
     pub(crate) group_commit: Arc<GroupCommit>,
     pub(crate) log: Arc<dyn PartitionLog>,
@@ -123,6 +125,7 @@ impl Partition {
             proposed_series: Arc::default(),
             rule_reserves: RuleReserves::default(),
             aged_at_ms: AtomicI64::new(now_ms),
+            aging: parking_lot::Mutex::default(),
             ha_dedup: HaDeduplicator::default(),
             log,
             config,

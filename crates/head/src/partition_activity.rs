@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use varve_model::{HashRange, Matcher, TenantId, TimeRange};
 
-use crate::page_activity::{INACTIVE, age_at};
-use crate::partition::blocking;
+use crate::page_activity::{INACTIVE, PERIOD_MS, age_at};
+use crate::partition::{Inner, blocking};
 use crate::{Partition, Result, activity, group_counts};
 
 impl Partition {
@@ -47,19 +47,12 @@ impl Partition {
     /// # Errors
     /// Fails only if the runtime is shutting down.
     pub async fn deactivate_idle_series(&self) -> Result<()> {
-        let (now_ms, inner) = (self.inner.clock.now_ms(), Arc::clone(&self.inner));
-        let periods = age_at(now_ms, self.inner.aged_at_ms.swap(now_ms, Ordering::Relaxed));
-        if periods == 0 {
+        let inner = Arc::clone(&self.inner);
+        let aged_at_ms = inner.aged_at_ms.load(Ordering::Acquire);
+        if aged_at_ms.div_euclid(PERIOD_MS) == inner.clock.now_ms().div_euclid(PERIOD_MS) {
             return Ok(());
         }
-        blocking(inner.shared.partition, move || {
-            let shared = &inner.shared;
-            let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
-            tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
-            inner.rule_reserves.remove_inactive(&shared.state.read());
-            shared.recount_memory();
-        })
-        .await
+        blocking(inner.shared.partition, move || inner.age_series()).await
     }
 
     /// Stops counting deleted series toward the series limits of this replica, until they are written
@@ -88,5 +81,30 @@ impl Partition {
             shared.recount_memory();
         })
         .await
+    }
+}
+
+impl Inner {
+    /// Ages the series at once if the clock has jumped ahead, as after a pause of the machine. Call
+    /// this before applying samples, whose series would otherwise age by the length of the jump.
+    ///
+    /// Runs on the calling thread, because appends must not wait for a free blocking thread.
+    pub(crate) fn follow_clock_jump(&self) {
+        if age_at(self.clock.now_ms(), self.aged_at_ms.load(Ordering::Acquire)) > 1 {
+            self.age_series();
+        }
+    }
+
+    /// Adds the periods since the previous call to the ages of all series.
+    fn age_series(&self) {
+        let (_aging, now_ms, shared) = (self.aging.lock(), self.clock.now_ms(), &self.shared);
+        let periods = age_at(now_ms, self.aged_at_ms.load(Ordering::Acquire));
+        if periods > 0 {
+            let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
+            tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
+            self.rule_reserves.remove_inactive(&shared.state.read());
+            shared.recount_memory();
+        }
+        self.aged_at_ms.store(now_ms, Ordering::Release);
     }
 }

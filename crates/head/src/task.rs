@@ -81,10 +81,15 @@ pub(crate) async fn run(inner: Arc<Inner>, mut events: mpsc::Receiver<LogEvent>)
                 }
                 inner.begin_seal(sealer, inner.job());
             }
-            Some(LogEvent::Entry(entry)) => match apply(shared, &entry) {
-                Ok(applied) => shared.waiters.complete(entry.index, applied),
-                Err(error) => break error,
-            },
+            Some(LogEvent::Entry(entry)) => {
+                if entry.kind.has_samples() {
+                    inner.follow_clock_jump();
+                }
+                match apply(shared, &entry) {
+                    Ok(applied) => shared.waiters.complete(entry.index, applied),
+                    Err(error) => break error,
+                }
+            }
             // Replay has already consumed this event.
             Some(LogEvent::CaughtUp) => {}
             Some(LogEvent::Failed(error)) => break error.into(),

@@ -282,3 +282,14 @@ async fn released_series_that_do_not_return_lose_their_places() {
         assert_eq!(head.write(20..40).await, 10);
     }
 }
+
+#[tokio::test]
+async fn series_written_right_after_a_clock_jump_stay_active() {
+    for head in limited_heads().await {
+        head.write(0..4).await;
+        head.fixture.clock.advance(Duration::from_secs(21 * 60));
+        assert_eq!(head.write(10..15).await, 5);
+        head.wait_minutes(0).await;
+        assert_eq!(head.active(), 5);
+    }
+}
