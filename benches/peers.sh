@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the servers that the benchmarks compare Varve with, from their Go modules.
 #
-# Usage: benches/peers.sh [DIRECTORY]
+# Usage: benches/peers.sh [DIRECTORY [PROGRAM...]]
 #
 # The binaries are written to DIRECTORY (default target/peers). Existing binaries are kept.
 set -euo pipefail
@@ -19,10 +19,18 @@ build() ( # MODULE VERSION PACKAGE [BUILD TAGS]
   go get "$1@$2"
   # Go applies only the main module's replace directives, so copy the peer's.
   sed -n '/^replace (/,/^)/p; /^replace [^(]/p' "$(go list -m -f '{{.Dir}}' "$1")/go.mod" >>go.mod
-  go build -mod=mod -tags "${4:-}" -o "$peers/" "$1/$3"
+  go build -mod=mod -tags "${4:-}" -ldflags "-X $1/lib/buildinfo.Version=$2 -X main.Version=$2" \
+    -o "$peers/" "$1/$3"
 )
 
-go -C "$oracle" build -tags remove_all_sd -o "$peers/" github.com/prometheus/prometheus/cmd/prometheus
-build github.com/VictoriaMetrics/VictoriaMetrics v1.154.1 app/victoria-metrics
-build github.com/thanos-io/thanos v0.42.5 cmd/thanos netgo,slicelabels
-build github.com/cortexproject/cortex v1.21.1 cmd/cortex netgo,slicelabels
+programs=("${@:2}")
+(($# > 1)) || programs=(prometheus victoria-metrics vmctl thanos cortex)
+for program in "${programs[@]}"; do
+  case $program in
+    prometheus) go -C "$oracle" build -tags remove_all_sd -o "$peers/" github.com/prometheus/prometheus/cmd/prometheus ;;
+    victoria-metrics | vmctl) build github.com/VictoriaMetrics/VictoriaMetrics v1.154.1 "app/$program" ;;
+    thanos) build github.com/thanos-io/thanos v0.42.5 cmd/thanos netgo,slicelabels ;;
+    cortex) build github.com/cortexproject/cortex v1.21.1 cmd/cortex netgo,slicelabels ;;
+    *) echo "unknown program $program" >&2 && exit 2 ;;
+  esac
+done

@@ -24,7 +24,7 @@ all=(
 run() { # BENCHMARK
   local thanos=(--thanos "$peers/thanos")
   case $1 in
-    write) cost --rounds 3 write --series 20000 --samples 8000000 --request 100,1000 ;;
+    write) cost --rounds 3 write --series 20000 --samples 8000000 --request 100,2000 ;;
     write-series) cost write --series 100000,1000000 --samples 16000000 ;;
     write-connections) cost --servers varve,victoria --connections 16 write --series 20000,100000 --samples 16000000 ;;
     ha-pair) cost --servers varve write --ha-pair --series 100000 --samples 10000000 ;;

@@ -10,9 +10,11 @@
 #   conda     SeaweedFS, Kubernetes, etcd and Helm
 #   debian    Prometheus 2 and node_exporter, unpacked without root
 #   chromium  Chromium, the only program that is installed on the system
+#   peers     VictoriaMetrics and Cortex, which only the long tier uses
 #
-# By default, all groups are installed, in parallel. A group is skipped with a message if its
-# installer is missing. A package is installed again only if its pinned version has changed.
+# By default, all groups except `peers` are installed, in parallel. A group is skipped with a
+# message if its installer is missing.
+# A package is installed again only if its pinned version has changed.
 # shellcheck disable=SC2329 # The functions are called by name.
 set -euo pipefail
 
@@ -75,6 +77,11 @@ install_go() {
     ./cmd/alertmanager
   # Go builds pprof on first use. Do that now, so that no test waits for it.
   GOTOOLCHAIN=local go tool -n pprof >/dev/null
+}
+
+install_peers() {
+  have go || skip "install Go 1.21 or later (https://go.dev/dl)"
+  bash "$tests/../benches/peers.sh" "$tools/bin" victoria-metrics cortex
 }
 
 create_venv() { # DIRECTORY PYTHON_VERSION PACKAGE...

@@ -29,6 +29,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-environment
+      - run: bash tests/install-deps.sh peers
       # Some tests need root for network namespaces, mounts and cgroups.
       - name: Run the long tier
         run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" make test-deps oracle test-long

@@ -263,6 +263,14 @@ groups:
           summary: "Alerting rules cannot create new alerts."
           description: "{{ $value }} rules of {{ $labels.job }} have reached a limit on alerts. Run `varve cluster status` to see the tenants and rules."
           runbook_url: docs/operations/runbooks.md#varvealertlimitreached
+      - alert: VarveMetricRecordedTwice
+        expr: max by (job) (varve_ruler_duplicate_metrics) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sender and a Varve rule record the same metric."
+          description: "Queries to {{ $labels.job }} count some recorded metrics twice. Run `varve cluster status` to see the tenants and metrics."
+          runbook_url: docs/operations/runbooks.md#varvemetricrecordedtwice
       - alert: VarveRulesWaiting
         expr: sum by (job) (varve_ruler_waiting_groups{cause!="cluster"}) > 0
         for: 10m

@@ -1,3 +1,6 @@
+# For a parent chart whose dependency on this chart has `condition: varve.enabled`.
+enabled: true
+
 # Number of stateful pods. With three or more, each sample is stored on three pods until it is in
 # the bucket, and one pod may be unavailable. Before you scale down, drain the node that will be
 # removed (docs/operations/kubernetes.md).
@@ -111,7 +114,8 @@ volume:
 # Resource requests and limits of each stateful pod. The memory request and limit default to 4Gi. If
 # you set only one of them, the other gets the same value. Each active series needs about 4.5 KB in
 # each pod that stores it, and Varve refuses new series when memory is short. All memory budgets
-# scale with the limit (docs/operations/overload.md).
+# scale with the limit (docs/operations/overload.md). Without a CPU limit, the CPU request of every
+# pod defaults to 250m.
 resources: {}
   # requests: {cpu: "1", memory: 4Gi}
   # limits: {memory: 8Gi}
@@ -131,6 +135,24 @@ podAnnotations: {}
 
 # Additional environment variables, such as [{name: AZURE_CLIENT_ID, value: …}].
 env: []
+# Additional sources of variables, such as [{secretRef: {name: …}}]. Variables in
+# bucket.existingSecret take precedence.
+envFrom: []
+
+# Timing of the probes: initialDelaySeconds, periodSeconds, timeoutSeconds, successThreshold and
+# failureThreshold. The pods have a startup probe only if you set one of its fields.
+readinessProbe: {}
+livenessProbe: {}
+startupProbe: {}
+
+podDisruptionBudget:
+  # Whether to create one budget for the stateful pods and one for each entry of workers.
+  enabled: true
+  # maxUnavailable (1 by default), minAvailable and unhealthyPodEvictionPolicy apply only to the
+  # stateful pods. At most one of these pods may be unavailable.
+
+# Additional Kubernetes objects, as mappings or strings. Helm renders each one as a template.
+extraObjects: []
 
 # Additional flags of `varve run` (docs/reference/cli.md).
 extraArgs: []
@@ -186,6 +208,37 @@ workers: {}
   #   resources: {requests: {cpu: "2"}, limits: {memory: 8Gi}}
   #   # Scale between replicas and maxReplicas, based on CPU usage relative to the request.
   #   autoscaling: {maxReplicas: 10, targetCPUUtilizationPercentage: 70}
+  #   # A volume that is deleted with its pod, instead of space on the machine's disk.
+  #   volume: {size: 100Gi, storageClass: fast}
+  #   podDisruptionBudget: {maxUnavailable: 25%}
+  #   # See "Customize the pods" in docs/operations/kubernetes.md for all pod settings.
+  #   nodeSelector: {capacity: spot}
+  #   tolerations: [{key: spot, operator: Exists}]
+
+# A Job that runs `varve tools import` with the configuration and credentials of the other pods. It
+# also accepts pod settings, such as nodeSelector (docs/operations/kubernetes.md).
+import:
+  # Disable this when the import is complete. Otherwise, an upgrade can start the import again.
+  enabled: false
+  # Flags of the import, and the URL of the source unless objstoreSecret describes the source.
+  args: []
+  # Secret with the source's Thanos objstore.yml. All its keys are mounted in /etc/varve-import.
+  objstoreSecret:
+    name: ""
+    key: objstore.yml
+  # Additional variables, for $(NAME) in args and in the objstore file.
+  env: []
+  envFrom: []
+  # The memory request and limit default to 4Gi. The import processes one block per core at a time,
+  # and at most one per 700Mi of the memory limit.
+  resources: {}
+  # Scratch volume. Each block in progress needs up to twice its size.
+  volume:
+    size: 100Gi
+    # Defaults to the storage class of the stateful pods.
+    storageClass: ""
+  # Maximum number of retries after a failure. Evictions do not count.
+  backoffLimit: 6
 
 # Time that a pod may take to stop: 5 s for removal from the Service, then up to
 # config.server.shutdown_timeout (60 s by default).
@@ -205,6 +258,9 @@ service:
   annotations: {}
   # Node port for the type NodePort. 0 lets Kubernetes choose one.
   nodePort: 0
+  # PreferClose keeps clients in the Kubernetes cluster in their own zone (Kubernetes 1.31 or later).
+  # Also applies to the Services of workers.
+  trafficDistribution: ""
   # Load balancer implementation, such as service.k8s.aws/nlb. Defaults to the cloud's default.
   loadBalancerClass: ""
   # CIDR ranges that may connect to the load balancer, such as 10.0.0.0/8.
@@ -238,8 +294,13 @@ networkPolicy:
 
 defaultRules:
   # Whether to create a PrometheusRule with alerts about Varve: true, false, or auto to create it if
-  # the PrometheusRule CRD is installed.
+  # the PrometheusRule CRD is installed. `helm template` does not detect CRDs, so it needs true.
   create: auto
+  # Alerts to omit, such as {VarveReplicationLag: true}.
+  disabled: {}
+  # Labels and annotations of all alerts. They replace the alert's own values of the same name.
+  additionalRuleLabels: {}
+  additionalRuleAnnotations: {}
   # URL of docs/operations/runbooks.md in your copy of the repository or the book. Each alert's
   # runbook_url points to its section. If empty, runbook_url is the path in the repository, because
   # the documentation has no public address.
@@ -247,7 +308,7 @@ defaultRules:
 
 serviceMonitor:
   # Whether to create a ServiceMonitor: true, false, or auto to create it if the ServiceMonitor CRD
-  # is installed.
+  # is installed. `helm template` does not detect CRDs, so it needs true.
   enabled: auto
   # Labels of the ServiceMonitor and the PrometheusRule. They must match Prometheus' selectors;
   # kube-prometheus-stack selects its own release name.

@@ -45,6 +45,7 @@ paths:
         - $ref: '#/components/parameters/lookback_delta'
         - $ref: '#/components/parameters/max_source_resolution'
         - $ref: '#/components/parameters/partial_response'
+        - $ref: '#/components/parameters/local_history'
         - $ref: '#/components/parameters/dedup'
         - $ref: '#/components/parameters/replica_labels'
         - $ref: '#/components/parameters/stats'
@@ -102,6 +103,7 @@ paths:
         - $ref: '#/components/parameters/lookback_delta'
         - $ref: '#/components/parameters/max_source_resolution'
         - $ref: '#/components/parameters/partial_response'
+        - $ref: '#/components/parameters/local_history'
         - $ref: '#/components/parameters/dedup'
         - $ref: '#/components/parameters/replica_labels'
         - $ref: '#/components/parameters/stats'
@@ -159,6 +161,7 @@ paths:
         - $ref: '#/components/parameters/lookback_delta'
         - $ref: '#/components/parameters/max_source_resolution'
         - $ref: '#/components/parameters/partial_response'
+        - $ref: '#/components/parameters/local_history'
         - $ref: '#/components/parameters/dedup'
         - $ref: '#/components/parameters/replica_labels'
         - $ref: '#/components/parameters/stats'
@@ -212,6 +215,7 @@ paths:
         - $ref: '#/components/parameters/lookback_delta'
         - $ref: '#/components/parameters/max_source_resolution'
         - $ref: '#/components/parameters/partial_response'
+        - $ref: '#/components/parameters/local_history'
         - $ref: '#/components/parameters/dedup'
         - $ref: '#/components/parameters/replica_labels'
         - $ref: '#/components/parameters/stats'
@@ -1401,6 +1405,11 @@ components:
       name: "partial_response"
       in: query
       description: "Allow a partial result if a federated cluster is unavailable. Overrides `federation.strategy`."
+      schema: {type: boolean}
+    local_history:
+      name: "local_history"
+      in: query
+      description: "Read the local cluster at all times, and skip the federated sources that share its label value. This shows imported history that a time-bounded source hides."
       schema: {type: boolean}
     dedup:
       name: "dedup"

@@ -22,11 +22,12 @@ import (
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
 	rbac "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	gateway "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 )
 
-// Objects holds the rendered objects, keyed by kind and name. An explicit namespace precedes the name.
+// Objects holds the rendered objects, keyed by kind and name. Another namespace precedes the name.
 type Objects map[string]any
 
 // render renders the chart with the given values, for a cluster that also supports the given kinds.
@@ -90,6 +91,7 @@ func decode(t *testing.T, file, document string) (string, any) {
 		"Ingress":                 &networking.Ingress{},
 		"Job":                     &batch.Job{},
 		"NetworkPolicy":           &networking.NetworkPolicy{},
+		"PersistentVolumeClaim":   &core.PersistentVolumeClaim{},
 		"PodDisruptionBudget":     &policy.PodDisruptionBudget{},
 		"PrometheusRule":          &monitoring.PrometheusRule{},
 		"Role":                    &rbac.Role{},
@@ -105,7 +107,11 @@ func decode(t *testing.T, file, document string) (string, any) {
 	if err := yaml.UnmarshalStrict([]byte(document), object); err != nil {
 		t.Fatalf("%s: %v\n%s", file, err, document)
 	}
-	return head.Kind + " " + path.Join(head.Metadata.Namespace, head.Metadata.Name), object
+	if (head.Metadata.Namespace == "") != strings.HasPrefix(head.Kind, "Cluster") {
+		t.Errorf("%s: %s has the namespace %q", file, head.Kind, head.Metadata.Namespace)
+	}
+	name := path.Join(head.Metadata.Namespace, head.Metadata.Name)
+	return head.Kind + " " + strings.TrimPrefix(name, "monitoring/"), object
 }
 
 const shared = "bucket: {url: 's3://metrics/varve'}\n"
@@ -156,7 +162,7 @@ func TestRenderedObjectsMatchKubernetesSchemas(t *testing.T) {
 	all := append(slices.Clone(monitored), "PrometheusRule varve", "Ingress varve",
 		"HTTPRoute varve", "Deployment varve-queriers", "Service varve-queriers",
 		"HorizontalPodAutoscaler varve-queriers", "Deployment varve-writers",
-		"Service varve-writers")
+		"Service varve-writers", "PodDisruptionBudget varve-queriers", "PodDisruptionBudget varve-writers")
 	for _, test := range []struct {
 		values, kind string
 		expected     []string
@@ -166,6 +172,7 @@ func TestRenderedObjectsMatchKubernetesSchemas(t *testing.T) {
 		{shared, monitor, monitored},
 		{shared + "serviceMonitor: {enabled: false}", monitor, always},
 		{shared + "serviceAccount: {create: false}", "", without(always, "ServiceAccount varve")},
+		{shared + "podDisruptionBudget: {enabled: false}", "", without(always, "PodDisruptionBudget varve")},
 		{everything, "", all},
 	} {
 		objects, err := render(t, test.values, test.kind)
@@ -204,6 +211,10 @@ func TestValuesReachVarveAndGrafana(t *testing.T) {
 	}
 }
 
+func selects(selector map[string]string, pod core.PodTemplateSpec) bool {
+	return labels.SelectorFromSet(selector).Matches(labels.Set(pod.Labels))
+}
+
 // A StatefulSet adopts every pod that matches its selector, and a Service routes traffic to them.
 func TestWorkersHaveSeparateSelectors(t *testing.T) {
 	objects, err := render(t, everything)
@@ -212,18 +223,10 @@ func TestWorkersHaveSeparateSelectors(t *testing.T) {
 	}
 	set := objects["StatefulSet varve"].(*apps.StatefulSet).Spec
 	worker := objects["Deployment varve-queriers"].(*apps.Deployment).Spec
-	has := func(labels, selector map[string]string) bool {
-		for name, value := range selector {
-			if labels[name] != value {
-				return false
-			}
-		}
-		return true
-	}
-	if has(worker.Template.Labels, set.Selector.MatchLabels) {
+	if selects(set.Selector.MatchLabels, worker.Template) {
 		t.Errorf("the StatefulSet selects %v", worker.Template.Labels)
 	}
-	if !has(worker.Template.Labels, worker.Selector.MatchLabels) {
+	if !selects(worker.Selector.MatchLabels, worker.Template) {
 		t.Errorf("the Deployment does not select %v", worker.Template.Labels)
 	}
 	container := worker.Template.Spec.Containers[0]

@@ -105,10 +105,11 @@ func TestNameAndCommonLabelsApplyToAllObjects(t *testing.T) {
 	}
 }
 
-func TestAllPodsHaveMemoryRequestsAndLimits(t *testing.T) {
+func TestAllPodsHaveRequestsAndMemoryLimits(t *testing.T) {
 	for resources, expected := range map[string][2]string{
 		"{}":                         {"4Gi 4Gi", "2Gi 2Gi"},
 		"{requests: {cpu: 1}}":       {"4Gi 4Gi", "2Gi 2Gi"},
+		"{limits: {cpu: 100m}}":      {"4Gi 4Gi", "2Gi 2Gi"},
 		"{limits: {memory: 512Mi}}":  {"512Mi 512Mi", "512Mi 512Mi"},
 		"{requests: {memory: 16Gi}}": {"16Gi 16Gi", "16Gi 16Gi"},
 		"{requests: {memory: 1Gi}, limits: {memory: 3Gi}}": {"1Gi 3Gi", "1Gi 3Gi"},
@@ -117,7 +118,8 @@ func TestAllPodsHaveMemoryRequestsAndLimits(t *testing.T) {
 		for i, pod := range pods(installed(t, shared+workers+"resources: "+resources)) {
 			actual := pod.Spec.Containers[0].Resources
 			memory := actual.Requests.Memory().String() + " " + actual.Limits.Memory().String()
-			if memory != expected[i] || actual.Requests.Cpu().IsZero() == strings.Contains(resources, "cpu") {
+			hasDefaultCPU := actual.Requests.Cpu().String() == "250m"
+			if memory != expected[i] || hasDefaultCPU == strings.Contains(resources, "cpu") {
 				t.Errorf("%s: resources %v", resources, actual)
 			}
 		}

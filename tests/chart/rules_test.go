@@ -124,3 +124,18 @@ func TestAlertsLinkToTheConfiguredRunbooks(t *testing.T) {
 		}
 	}
 }
+
+func TestAlertsCanBeDisabledAndLabeled(t *testing.T) {
+	alerts := func(options string) []monitoring.Rule {
+		objects := installed(t, shared+"defaultRules: {create: true, "+options+"}")
+		return objects["PrometheusRule varve"].(*monitoring.PrometheusRule).Spec.Groups[0].Rules
+	}
+	expected := slices.DeleteFunc(alerts(""), func(rule monitoring.Rule) bool { return rule.Alert == "VarveDown" })
+	for _, rule := range expected {
+		rule.Labels["team"], rule.Annotations["chat"] = "a", "b"
+	}
+	actual := alerts("disabled: {VarveDown: true, VarveNoLeader: false}, additionalRuleLabels: {team: a}, additionalRuleAnnotations: {chat: b}")
+	if !reflect.DeepEqual(actual, expected) {
+		t.Errorf("got %v", actual)
+	}
+}

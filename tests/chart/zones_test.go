@@ -36,6 +36,9 @@ func TestAllZonesShareOneStatefulSetAndOneBudget(t *testing.T) {
 				t.Errorf("%s: %v", key, set)
 			}
 		case *policy.PodDisruptionBudget:
+			if object.Name == "varve-queriers" {
+				continue
+			}
 			if object.Name != "varve" || object.Spec.MaxUnavailable.IntValue() != 1 || len(object.Spec.Selector.MatchLabels) != 2 {
 				t.Errorf("%s: %v", key, object.Spec)
 			}

@@ -8,7 +8,7 @@ import unittest
 
 import requests
 
-from cluster import cloud, control_plane, disks, identities
+from cluster import api, cloud, control_plane, disks, identities
 from cluster.certificates import CA_CERT
 from cluster.host import run, wait_until
 from cluster.kubelet import Kubelet
@@ -44,6 +44,13 @@ def kubectl(*args):
 
 def get(*args):
     return json.loads(kubectl("get", "-o", "json", *args))
+
+
+def evict(pod):
+    """Evicts a pod like `kubectl drain`. Raises RuntimeError if the budget does not allow it."""
+    meta = {"name": pod, "namespace": "monitoring"}
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": meta}
+    return api.call("POST", f"namespaces/monitoring/pods/{pod}/eviction", eviction)
 
 
 def apply_secret(name, **files):

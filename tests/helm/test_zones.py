@@ -3,18 +3,11 @@
 import collections
 import threading
 
-from case import ChartTestCase, get, kubectl, pod_uids
+from case import ChartTestCase, evict, get, kubectl, pod_uids
 from cluster import api
 from cluster.host import background, wait_until
 
 EXAMPLES = ("varve.yaml", "varve-zones.yaml")
-
-
-def evict(pod):
-    """Evicts a pod like `kubectl drain`. Raises RuntimeError if the budget does not allow it."""
-    meta = {"name": pod, "namespace": "monitoring"}
-    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": meta}
-    return api.call("POST", f"namespaces/monitoring/pods/{pod}/eviction", eviction)
 
 
 def wait_for_budget():

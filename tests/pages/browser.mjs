@@ -30,6 +30,16 @@ export async function session(base) {
     see: (selector, text) => page.locator(selector).filter({ hasText: text }).first().waitFor(),
     go: (name) => page.getByRole("navigation").getByRole("link", { name }).click(),
     press: (name, within = page) => within.getByRole("button", { name, exact: true }).click(),
+    /** Fails if the page or one of its tables needs horizontal scrolling on a phone or a laptop. */
+    assertFits: async () => {
+      for (const width of [390, 1380]) {
+        await page.setViewportSize({ width, height: 900 });
+        const isClipped = await page
+          .locator("html, .scroll")
+          .evaluateAll((all) => all.some((element) => element.scrollWidth > element.clientWidth));
+        if (isClipped) throw new Error(`${page.url()} is cut off at ${width} px`);
+      }
+    },
     step: async (name, task) => {
       try {
         await task();

@@ -24,14 +24,16 @@ async function query(text, dashboard = "orders") {
 }
 const expectQuery = (result, ...args) => eventually(async () => assert.match(await query(...args), result));
 
+function writeLimits(text) {
+  writeFileSync(`${limitsFile}.new`, text);
+  renameSync(`${limitsFile}.new`, limitsFile);
+}
+
 await run(async () => {
-  const { page, see, go, press, step, close } = await session(base);
+  const { page, see, go, press, assertFits, step, close } = await session(base);
   const row = (section, text) => page.locator(`[aria-label='${section}'] tr`, { hasText: text });
   /** Replaces the limits file with a snippet on the page. */
-  const apply = async (selector) => {
-    writeFileSync(`${limitsFile}.new`, await page.locator(selector).last().textContent());
-    renameSync(`${limitsFile}.new`, limitsFile);
-  };
+  const apply = async (selector) => writeLimits(await page.locator(selector).last().textContent());
 
   await step("block timeline", async () => {
     await page.goto(`${base}blocks`);
@@ -59,6 +61,31 @@ await run(async () => {
     await page.goBack();
     await see(`tr[data-key='max_series_per_metric_overrides.${metric}'] td`, /^7$/);
     assert.equal(await page.locator("#tenant").inputValue(), "");
+  });
+
+  await step("snippets keep inherited entries", async () => {
+    const defaults = String.raw`defaults:
+  max_series_per_metric_overrides: {inherited: 3}
+  write_relabel_configs:
+    - {source_labels: [__name__], regex: 'debug_\d+"', action: drop}
+    - {source_labels: [a, b], separator: "", target_label: c, replacement: ""}
+`;
+    const limits = async () => (await (await fetch(`${base}api/v1/admin/tenants/shop`)).json()).data.tenants[0].limits;
+    writeLimits(defaults);
+    await eventually(async () => assert.equal((await limits()).write_relabel_configs.length, 2));
+    const inherited = (await limits()).write_relabel_configs;
+    await page.goForward();
+    await page.getByLabel(`Drop ${metric}`).check();
+    await press("Varve");
+    const [drop, cap] = await page.locator("aside pre").allTextContents();
+    writeLimits(defaults + drop + cap.split("\n").slice(2).join("\n"));
+    await eventually(async () => {
+      const { write_relabel_configs: rules, max_series_per_metric_overrides: overrides } = await limits();
+      assert.deepEqual(rules.slice(0, -1), inherited);
+      assert.equal(rules.at(-1).regex, metric);
+      assert.deepEqual(overrides, { inherited: 3, [metric]: 7 });
+    });
+    await page.goBack();
   });
 
   await step("block a query", async () => {
@@ -108,13 +135,8 @@ await run(async () => {
       await page.locator("tbody tr").first().waitFor();
       if (path === "health") await see("[aria-label=Memory] tbody", "head");
       if (path.startsWith("series")) await page.getByLabel(`Drop ${metric}`).check();
-      for (const width of [390, 1440]) {
-        await page.setViewportSize({ width, height: 900 });
-        const clipped = await page
-          .locator("html, .scroll")
-          .evaluateAll((all) => all.filter((element) => element.scrollWidth > element.clientWidth).length);
-        assert.equal(clipped, 0, `/${path} is cut off at ${width} px`);
-      }
+      if (path.startsWith("series")) await see("aside", "Or limit");
+      await assertFits();
     }
   });
 

@@ -89,13 +89,25 @@ pub fn yaml_example(page: &str, marker: &str) -> Value {
     parse_yaml(&example(page, marker))
 }
 
+/// Returns the content of each code block in `page`.
+pub fn examples(page: &str) -> Vec<String> {
+    read(page).split("```").skip(1).step_by(2).map(without_language).collect()
+}
+
+fn read(page: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
+    std::fs::read_to_string(path).unwrap_or_else(|e| panic!("failed to read {page}: {e}"))
+}
+
 /// Returns the first code block or code span in `page` that contains `marker`.
 fn example(page: &str, marker: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
-    let text =
-        std::fs::read_to_string(path).unwrap_or_else(|e| panic!("failed to read {page}: {e}"));
+    let text = read(page);
     let code = text.split('`').skip(1).step_by(2).find(|code| code.contains(marker));
     let code = code.unwrap_or_else(|| panic!("{page} has no example that contains {marker:?}"));
-    // The first line of a block names its language.
+    without_language(code)
+}
+
+/// Removes the first line of a code block, which names its language.
+fn without_language(code: &str) -> String {
     code.split_once('\n').map_or(code, |(_, content)| content).to_owned()
 }

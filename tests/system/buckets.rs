@@ -84,7 +84,7 @@ fn bucket_config(url: &str, options: &[(&str, &str)]) -> String {
 }
 
 fn config(bucket: &str) -> String {
-    format!("ingester: {{shipped_retention: 0}}\n{bucket}")
+    format!("ingester: {{shipped_retention: 0, cut_delay: 100y}}\n{bucket}")
 }
 
 /// Writes and ships the first `SHIPPED` samples of each series. No restart is involved, so this

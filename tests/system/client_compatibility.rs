@@ -240,6 +240,46 @@ fn stock_prometheus_writes_and_logs_refusal_reasons() {
     }
 }
 
+/// Replays the kinds of requests that `docs/send-data/other-senders.md` describes.
+#[test]
+fn requests_of_other_senders_get_the_documented_responses() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let varve =
+        Varve::new(BINARY, "varve", dir.path()).config("ingester: {cut_delay: 100y}").started();
+
+    // vmagent falls back to Snappy after this status.
+    let zstd = [("Content-Encoding", "zstd"), ("X-VictoriaMetrics-Remote-Write-Version", "1")];
+    let empty_frame = b"\x28\xb5\x2f\xfd\x20\x00\x01\x00\x00".to_vec();
+    let first_write = http::client().post(varve.write_url()).body(empty_frame);
+    assert_eq!(http::send(with_headers(first_write, &zstd)).status, 415);
+
+    // Vector's default health check, and the recommended one.
+    assert_eq!(["/api/v1/write", "/-/ready"].map(|path| get(&varve, path, &[]).status), [405, 200]);
+
+    // Fluent Bit sends unsorted and empty labels, and repeats the last sample of an idle series.
+    let bound = "0.10000000000000001";
+    let labels = [("__name__", "idle_bucket"), ("empty", ""), ("le", bound)];
+    let mut idle = series(&labels, &[(1_700_000_000_000, 7.0)]);
+    idle.labels.reverse();
+    let send = || write(&varve, "/api/v1/write", &[], body(vec![idle.clone()]));
+    send();
+    send();
+    assert_eq!(varve.ship().len(), 1);
+    send();
+
+    // vmalert sends a POST request whose parameters are in the URL.
+    let query = |expression: &str| {
+        let path = format!("/api/v1/query?query={expression}&step=300s&time=2023-11-14T22:14:00Z");
+        http::send(http::client().post(varve.url(&path)))
+    };
+    let expected = serde_json::json!([{
+        "metric": {"__name__": "idle_bucket", "le": bound},
+        "values": [[1_700_000_000, "7"]],
+    }]);
+    assert_eq!(query("idle_bucket[1h]").json()["data"]["result"], expected);
+    assert_eq!(query("default_rollup(ALERTS_FOR_STATE[1h])").status, 400);
+}
+
 /// Varve closes connections that are older than `server.max_connection_age`, without failing any
 /// request. Otherwise, a load balancer could never move a sender to a new process.
 #[test]

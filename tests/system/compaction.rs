@@ -23,7 +23,7 @@ const STEP: i64 = 600_000;
 /// Starts a process and ships three days of samples as two-hour blocks.
 fn start_with_blocks(dir: &std::path::Path, config: &str) -> Varve {
     let config = format!(
-        "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n\
+        "ingester: {{shipped_retention: 0, cut_delay: 100y}}\ncatalog: {{max_staleness: 0}}\n\
          {NO_ROLLUPS}{NO_WEEKS}{config}"
     );
     let varve = Varve::new(BINARY, "varve", dir).config(&config).started();

@@ -16,7 +16,7 @@ const WINDOWS: usize = 4;
 /// Starts a process, and ships blocks that share only the series `load`.
 fn start_after_spike(dir: &std::path::Path, label_memory: &str, config: &str) -> Varve {
     let config = format!(
-        "ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\nserver: {{admin_api: true}}\n\
+        "ingester: {{shipped_retention: 0, cut_delay: 100y}}\ncatalog: {{max_staleness: 0}}\nserver: {{admin_api: true}}\n\
          compactor: {{max_label_memory: {label_memory}, merge_weeks_after: 0}}\n{config}"
     );
     let varve = Varve::new(BINARY, "varve", dir).config(&config).started();

@@ -108,17 +108,63 @@ fn compare_succeeds_only_if_it_has_compared_data() {
     };
     let past = format!("--end {} --dashboards dashboards", END / 1000);
     check(&past, true, "1 match, 0 differ, 1 have no data");
+    check("--dashboards dashboards", false, "0 match, 0 differ, 2 have no data");
+    check(&format!("{past} --var cluster=b --var cluster=a"), false, "is repeated");
     check(
-        "--dashboards dashboards",
+        &format!("{past} --var cluster=x --samples up{{cluster='a'}}"),
         false,
-        "0 match, 0 differ, 1 have no data on either server, 1 have unresolved",
+        "variable cluster has data",
     );
+    check(&format!("{past} --var clust=z"), false, "no dashboard has the variable");
     check(&format!("{past} --var clutser=b"), false, "no dashboard has the variable");
     check(&format!("{past} --var cluster=b --report report.html"), false, "1 differ");
     let report = std::fs::read_to_string(dir.path().join("report.html")).expect("read the report");
     assert!(report.contains("&lt;Up&gt;") && report.contains("values from 1 to 2"), "{report}");
     check(&format!("--end {} --samples up{{cluster='a'}}", END / 1000), true, "1 match");
     check(&format!("--end {} --samples up", END / 1000), false, "30 of 60 points differ");
+    // Series that become equal without the ignored label are all compared.
+    check(&format!("--end {} --samples up --ignore-label cluster", END / 1000), false, "1 differ");
+    // One match does not hide a query that was not compared.
+    for (expr, succeeds, expected) in [
+        ("up{region='$empty', cluster='a'}", true, "2 match"),
+        ("up{", true, "1 are invalid"),
+        ("up{region='$broken'}", false, "1 have unresolved"),
+        ("rate(up[$undefined])", false, "1 have unresolved"),
+        ("up + on () up", false, "1 failed on both servers"),
+    ] {
+        let variables = json!([{"name": "empty", "query": "label_values(region)"}, {"name": "broken", "query": "label_values({, a)"}]);
+        let other = json!({"title": "Other", "templating": {"list": variables}, "panels": [{"targets": [{"expr": expr}]}]});
+        std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
+        check(&past, succeeds, expected);
+    }
+    // Each of these dashboards shows cluster b, which differs.
+    let variables = json!({"list": [
+        {"name": "all", "query": "label_values(cluster)", "includeAll": true},
+        {"name": "any", "query": "label_values(cluster)", "includeAll": true, "allValue": ".*"},
+        {"name": "b", "query": "label_values(cluster)", "regex": "/B/i"},
+    ]});
+    let panel = |expr: &str| json!({"targets": [{"expr": expr}]});
+    for (panels, expected) in [
+        (
+            json!([{"repeat": "all", "targets": [{"expr": "up{cluster='$all'}"}]}]),
+            "2 match, 1 differ",
+        ),
+        (
+            json!([{"type": "row", "repeat": "any"}, panel("up{cluster='$any'}")]),
+            "2 match, 1 differ",
+        ),
+        (json!([{"repeat": "all", "panels": [panel("up{cluster='$all'}")]}]), "2 match, 1 differ"),
+        (json!([panel("sum by (${all:csv}) (up) * $__rate_interval_ms")]), "1 differ"),
+        (json!([panel("up{cluster='$b'}")]), "1 differ"),
+        (json!([{"libraryPanel": {"uid": "exported"}}]), "1 differ"),
+        (json!([{"libraryPanel": {"uid": "x"}}]), "library panel x is missing"),
+    ] {
+        let library = json!({"exported": {"model": panel("up")}});
+        let other =
+            json!({"spec": {"templating": variables, "panels": panels, "__elements": library}});
+        std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
+        check(&past, false, expected);
+    }
     varve.kill();
     check(&past, false, "query failed on the old server");
 }

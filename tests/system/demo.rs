@@ -9,6 +9,7 @@ use varve_tests::http::get;
 use varve_tests::process::{Process, wait_for};
 
 use crate::BINARY;
+use crate::pages::Browser;
 
 const TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -54,7 +55,15 @@ fn demo_has_data_for_every_page() {
     let examples: Vec<_> = output.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     assert!(!examples.is_empty(), "{output}");
     let checks = [
-        "count(sum by (cluster) (rate(http_requests_total[5m] offset 30d)) > 0) == 3",
+        "count(sum by (cluster) (rate(http_requests_total[5m] offset 30d)) > 0) == 20",
+        r#"absent({prometheus_replica!=""})"#,
+        // The graphs of the alert and of the latency show the start of the incident.
+        "count(job:http_errors:ratio_rate5m offset 15m > 0.05) == 1",
+        "max(job:http_errors:ratio_rate5m offset 40m) < 0.05",
+        "count(ALERTS offset 15m and ALERTS) == 1",
+        "max(abs(job:http_errors:ratio_rate5m - job:http_errors:ratio_rate5m offset 15m)) < 0.01",
+        "max(histogram_quantile(0.5, rate(http_request_duration_seconds[5m]))) > 0.5",
+        "max(histogram_quantile(0.5, rate(http_request_duration_seconds[5m] offset 40m))) < 0.1",
         "sum(resets(http_requests_total[2d])) + sum(resets(http_request_duration_seconds[2d])) == 0",
     ];
     for text in examples.into_iter().chain(checks) {
@@ -63,7 +72,8 @@ fn demo_has_data_for_every_page() {
     for (route, expected) in [
         ("alerts", "firing"),
         ("rules", "HighErrorRate"),
-        ("senders", "eu-west"),
+        ("senders", "prometheus-kube-prometheus-stack-prometheus-1"),
+        ("senders", r#""recentlyRefused":true"#),
         ("metadata", "Completed HTTP requests"),
         ("status/usage", "http_requests_total"),
         ("status/tsdb/blocks", "ulid"),
@@ -74,13 +84,19 @@ fn demo_has_data_for_every_page() {
         assert!(data.contains(expected), "{route}: {data}");
     }
     wait_for("live samples arrive", TIMEOUT, || (newest() != first_scrape).then_some(()));
-    wait_for("the cluster has no problems", TIMEOUT, || {
-        call("admin/cluster", &[])["problems"]
-            .as_array()
-            .expect("problems")
-            .is_empty()
-            .then_some(())
+    wait_for("the series limit is the only problem", TIMEOUT, || {
+        let problems = call("admin/cluster", &[])["problems"].take();
+        let is_limit = problems[0]["summary"].as_str()?.contains("checkout_payment_retries_total");
+        (is_limit && problems[1].is_null()).then_some(())
     });
+    wait_for("all clusters have their alerts", TIMEOUT, || {
+        let alerts = call("alerts", &[]).to_string();
+        let watchdogs = alerts.matches(r#""alertname":"Watchdog""#).count();
+        (watchdogs == 20 && alerts.contains("DiskAlmostFull")).then_some(())
+    });
+    if let Some(browser) = Browser::require() {
+        browser.drive("fleet.mjs", &[url]).unwrap_or_else(|error| panic!("{error}"));
+    }
     assert_stops_without_leaving_files(demo, dir.path(), "HUP");
 }
 

@@ -117,7 +117,7 @@ fn unreachable_varve_costs_one_timeout() {
 #[test]
 fn unreachable_thanos_costs_one_timeout() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let Some(querier) = Thanos::start("querier", dir.path(), "query", &[]) else { return };
+    let Some(mut querier) = Thanos::start("querier", dir.path(), "query", &[]) else { return };
     let url = format!("http://{}", querier.address());
     let eu = global(dir.path(), &format!("kind: thanos, url: '{url}', timeout: 60s"));
     assert_outage_is_shared(&eu, &url, |signal| querier.signal(signal));

@@ -105,7 +105,7 @@ fn old_system_serves_the_time_before_a_switch() {
 #[test]
 fn invalid_bounds_are_rejected() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:00-01:00");
+    let (early, late) = ("2026-01-01", "2026-01-01T00:00:00-01:00");
     for (settings, expected) in [
         (json!({"clusters": [{"url": "http://a"}]}), "federation.label must be"),
         (json!({"clusters": [{"url": "http://a", "max_time": "-30d"}]}), "is not an RFC 3339 time"),

@@ -87,10 +87,15 @@ impl Fixture {
     }
 
     pub(crate) fn varve(&self) -> Varve {
+        self.varve_with("")
+    }
+
+    /// Starts a server on the bucket, with additional settings.
+    pub(crate) fn varve_with(&self, settings: &str) -> Varve {
         let bucket = self.bucket();
         let config = "server: {admin_api: true}\ncatalog: {max_staleness: 0}\n";
         Varve::new(BINARY, "varve", self.dir.path())
-            .config(config)
+            .config(&format!("{config}{settings}"))
             .bucket(&bucket.to_string_lossy())
             .started()
     }

@@ -237,6 +237,49 @@ fn dry_run_reports_destination_and_label_mistakes_without_writing() {
 }
 
 #[test]
+fn external_label_that_is_added_or_omitted_after_a_trial_is_reported() {
+    let fixture = Fixture::new();
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    scraper.write_block(&fixture.source, 0..100);
+    let trial = fixture.import(&["--external-label=cluster=a"]);
+    scraper.write_block(&fixture.source, 2000..2100);
+    let warns = |flags: &[&str]| {
+        fixture.import(&[flags, &["--dry-run"]].concat()).contains("an earlier import has series")
+    };
+    assert!(warns(&[]) && warns(&["--external-label=region=a"]));
+    assert!(warns(&["--external-label=cluster=a", "--external-label=zone=z"]));
+    assert!(!warns(&["--external-label=cluster=a"]));
+    assert!(!warns(&["--external-label=cluster=b", "--external-label=zone=z"]));
+    fixture.undo(&trial, &[]).expect("undo");
+    assert!(!warns(&[]));
+}
+
+#[test]
+fn label_checks_cover_every_stream_of_earlier_imports_and_merged_blocks() {
+    let fixture = Fixture::new();
+    for external_labels in [
+        &[("cluster", "a"), ("replica", "0")][..],
+        &[("cluster", "b")],
+        &[("cluster", "b"), ("shard", "1")],
+        &[("cluster", "c")],
+    ] {
+        Scraper { start: MIDNIGHT + 1_000, external_labels }.write_block(&fixture.source, 0..10);
+    }
+    let trial = fixture.import(&["--select={cluster!='c'}"]);
+    assert!(!fixture.import(&[]).contains("an earlier import"));
+    let planned = fixture.undo(&trial, &["--dry-run"]).expect("plan the undo");
+    assert!(planned.contains("later imports have skipped"), "{planned}");
+    for _ in 0..2 {
+        let output = fixture.import(&["--external-label=zone=z", "--dry-run"]);
+        assert_eq!(output.matches("an earlier import has series").count(), 4, "{output}");
+        let merge = ["import", &*fixture.source.to_string_lossy(), "--replica-label=replica"];
+        let error = fixture.tools(&merge).expect_err("the trial has kept the label");
+        assert!(error.contains("has kept the replica label"), "{error}");
+        fixture.varve.compact(&[("force", "true")]);
+    }
+}
+
+#[test]
 fn repeated_import_restores_deleted_samples_only_on_request() {
     let (fixture, end) = (Fixture::new(), MIDNIGHT + DAY);
     let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use varve_model::varint::put_varint;
 use varve_model::{Labels, Series};
 use varve_testkit::blocks::sample_blocks;
+use varve_testkit::dependency;
 use varve_tests::http::{get, post};
 use varve_tests::varve::Varve;
 use varve_tsdb::block::{BlockMeta, BlockWriter};
@@ -142,6 +143,15 @@ fn raw_samples_take_precedence_over_imported_rollups() {
         for (query, step) in [("node_load1", 420), ("increase(http_requests_total[2h])", HOUR)] {
             assert_eq!(graph(&varve, "anonymous", query, step), graph(&varve, "raw", query, step));
         }
+        // Some of these ranges contain no raw sample of their window.
+        for second in (0..330).step_by(7) {
+            let time = (T0 + 9 * HOUR + second).to_string();
+            let [mixed, raw] = ["anonymous", "raw"].map(|tenant| {
+                let url = varve.url(&format!("/tenant/{tenant}/api/v1/query"));
+                get(&url, &[("query", "count_over_time(node_load1[7s])"), ("time", &time)]).json()
+            });
+            assert_eq!(mixed, raw);
+        }
         varve.compact(&[("force", "true")]);
     }
 }
@@ -184,8 +194,17 @@ fn receive_tenants_stay_separate() {
     assert_refused(&fixture, &source, &["--destination-tenant", "all"], "would be merged");
     assert_refused(&fixture, &source, &["--replica-label", "tenant_id"], "the tenant label");
     assert_refused(&fixture, &source, &["--tenant", "c"], "no block is selected");
+    assert_refused(&fixture, &source, &["--replica-label", "k8s_cluster"], "would merge");
+    assert_refused(&fixture, fixture.dir.path(), &["--tenant", "source"], "source/a, source/b");
     let output = fixture.import(&source, &["--dry-run"]);
     assert!(output.contains("use --replica-label receive_replica"), "{output}");
+
+    let trial = fixture.import(&source, &["--tenant", "a"]);
+    let id = trial.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
+    assert_refused(&fixture, &source, &["--replica-label", "receive_replica"], id);
+    assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
+    let output = fixture.import(&source, &["--tenant", "default-tenant", "--dry-run"]);
+    assert!(output.contains("destination: tenant anonymous"), "{output}");
 
     fixture.import(&source, &["--tenant", "a", "--replica-label", "receive_replica"]);
     assert!(fixture.listed("b").is_empty());
@@ -220,4 +239,98 @@ fn plan_that_merges_clusters_or_omits_a_period_is_refused() {
     let count = |query| graph(&varve, "anonymous", query, HOUR).0[0];
     assert_eq!(count("count(count by (cluster) (node_load1))"), 2.0);
     assert_eq!(count("count(count by (cluster) (http_requests_total))"), 1.0);
+}
+
+#[test]
+fn nested_blocks_and_replaced_series_labels_are_reported() {
+    let fixture = Fixture::new();
+    let (source, id) = (bucket(&fixture, &[json!({"instance": "a"})]), format!("01MA{:022}", 0));
+    copy(&source.join(&id), &source.join("team"), &id, |_| {});
+    let output = fixture.import(&source, &["--dry-run"]);
+    for remedy in ["--tenant team", "--external-label instance=a"] {
+        assert!(output.contains(remedy), "{output}");
+    }
+    let output = fixture.import(&source, &["--tenant=team", "--external-label=instance=a"]);
+    assert!(output.contains(&format!("team/{id}")) && !output.contains("warning"), "{output}");
+}
+
+#[test]
+fn reimport_restores_expired_samples_once() {
+    let config = "compactor: {retention_delay: 0}\nlimits: {inline: {defaults: {retention: 7d}}}";
+    for kind in ["thanos-raw", "thanos-1h"] {
+        let fixture = Fixture::new();
+        fixture.import(&source(kind), &[]);
+        let blocks = fixture.listed("anonymous").len();
+        let mut varve = fixture.varve_with(config);
+        varve.compact(&[("force", "true")]);
+        varve.terminate();
+        assert!(fixture.listed("anonymous").is_empty());
+        assert!(fixture.import(&source(kind), &[]).contains("pass --reimport"));
+        for _ in 0..2 {
+            fixture.import(&source(kind), &["--reimport"]);
+            assert_eq!(fixture.listed("anonymous").len(), blocks);
+        }
+        assert_eq!(graph(&fixture.varve(), "anonymous", "node_load1", HOUR).0.len(), 41);
+    }
+}
+
+#[test]
+fn downsampled_blocks_are_refused_while_a_rollback_is_possible() {
+    let fixture = Fixture::new();
+    let _varve = fixture.varve_with("cluster: {max_format: 4}");
+    assert_refused(&fixture, &source("thanos-1h"), &[], "need cluster format 5");
+    fixture.import(&source("thanos-raw"), &[]);
+}
+
+#[test]
+fn retention_and_the_size_limit_remove_imported_rollups() {
+    let limit = |limit| {
+        format!("compactor: {{retention_delay: 0}}\nlimits: {{inline: {{defaults: {{{limit}}}}}}}")
+    };
+    for (config, is_kept) in [
+        (limit("raw_retention: 7d"), true),
+        (limit("raw_retention: 7d, rollup_5m_retention: 8d, rollup_1h_retention: 9d"), false),
+        (limit("retention: 7d"), false),
+        ("compactor: {retention_delay: 0, max_bucket_size: 1}".to_owned(), false),
+    ] {
+        let fixture = Fixture::new();
+        fixture.import(&source("thanos-5m"), &[]);
+        fixture.varve_with(&config).compact(&[("force", "true")]);
+        assert_eq!(!fixture.listed("anonymous").is_empty(), is_kept, "{config}");
+    }
+}
+
+#[test]
+fn parquet_export_includes_imported_windows_or_fails() {
+    let Some(python) = dependency::PARQUET_READERS.require() else { return };
+    let fixture = Fixture::new();
+    fixture.import(&source("thanos-raw"), &["--tenant", "raw"]);
+    // The finer sources overlap the coarser ones.
+    for (kind, hour) in [("thanos-1h", 0), ("thanos-5m", 12), ("thanos-raw", 36)] {
+        fixture.import(&source(kind), &["--start", &(T0 + hour * HOUR).to_string()]);
+    }
+    let export = |tenant: &str, resolution: &str| {
+        let path = fixture.dir.path().join(format!("{tenant}-{resolution}"));
+        let flags =
+            ["--format=parquet", "--bucket-only", "--match=node_load1", "--start=2026-11-01"];
+        let flags = [flags, ["--tenant", tenant, "--resolution", resolution]].concat();
+        (fixture.run("export", &path, &flags, ""), path)
+    };
+    // A repeated export must not take the incomplete days for finished ones.
+    for resolution in ["raw", "5m", "5m"] {
+        let (output, _) = export("anonymous", resolution);
+        assert!(!output.ok && output.text.contains("use --resolution 1h"), "{}", output.text);
+    }
+    let totals = |tenant| {
+        let (output, path) = export(tenant, "1h");
+        assert!(output.ok, "{}", output.text);
+        let columns = "sum(count), round(sum(sum), 6), min(min), max(max), \
+                       count(*) - count(DISTINCT (labels, timestamp))";
+        let sql = format!("SELECT {columns} FROM '{}/*/*.parquet'", path.display());
+        let script = "import duckdb, sys; print(duckdb.sql(sys.argv[1]).fetchall())";
+        let output = python.command().args(["-c", script, &sql]).output().expect("run Python");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    assert_eq!(totals("anonymous"), totals("raw"));
 }

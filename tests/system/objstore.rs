@@ -125,6 +125,7 @@ fn server_ships_blocks_with_the_storage_class_and_key_of_its_file() {
     let file = write(dir.path(), "objstore.yml", &objstore);
     let config = json!({
         "bucket": {"objstore_config_file": file},
+        "ingester": {"cut_delay": "100y"},
         "ruler": {"external_url": "http://example.org/${OWN_KEY}"},
     });
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config.to_string());

@@ -47,13 +47,13 @@ fn write(varve: &Varve, cluster: &str, extra: &[(&str, &str)]) -> u16 {
 }
 
 /// The programs that drive a browser.
-struct Browser {
+pub(crate) struct Browser {
     node: &'static Program,
     chromium: &'static Program,
 }
 
 impl Browser {
-    fn require() -> Option<Self> {
+    pub(crate) fn require() -> Option<Self> {
         Some(Self {
             node: dependency::PLAYWRIGHT.require()?,
             chromium: dependency::CHROMIUM.require()?,
@@ -61,7 +61,7 @@ impl Browser {
     }
 
     /// Runs a script of `tests/pages`, and returns its error output if it fails.
-    fn drive(&self, script: &str, args: &[&str]) -> Result<(), String> {
+    pub(crate) fn drive(&self, script: &str, args: &[&str]) -> Result<(), String> {
         let mut node = self.node.command();
         node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/pages").join(script));
         node.args(args).env("CHROMIUM", self.chromium.path());
@@ -162,6 +162,22 @@ fn editor_completes_and_highlights_current_promql() {
 }
 
 #[test]
+fn user_signs_in_with_a_token() {
+    let Some(browser) = Browser::require() else { return };
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (token, file) = ("0123456789abcdef0123456789abcdef", dir.path().join("token"));
+    std::fs::write(&file, token).expect("write the token");
+    let config = format!(
+        "auth: {{inline: {{users: [{{name: ada, token_file: '{}', tenants: [shop], allow: [read]}}]}}}}",
+        file.display()
+    );
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    browser
+        .drive("sign-in.mjs", &[&varve.url(""), token])
+        .unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
 fn operator_manages_tenants_and_queries_in_a_browser() {
     let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -170,7 +186,7 @@ fn operator_manages_tenants_and_queries_in_a_browser() {
     let limits = limits.to_string_lossy();
     let config = format!(
         "server: {{admin_api: true}}\nlimits: {{file: '{limits}'}}\nruler: {{sender_down_after: 10s}}\n\
-         ingester: {{shipped_retention: 0}}\ncatalog: {{max_staleness: 0}}\n{NO_WEEKS}"
+         ingester: {{shipped_retention: 0, cut_delay: 100y}}\ncatalog: {{max_staleness: 0}}\n{NO_WEEKS}"
     );
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
 

@@ -332,7 +332,7 @@ fn killed_export_resumes_and_rejects_other_arguments() {
 
     f.assert_fails("other --resolution 1h --start 60", "--start must be a multiple");
     f.assert_fails("other --block-duration 2h", "requires --format tsdb");
-    f.assert_fails("other --end 2026-01-31", "invalid --end");
+    f.assert_fails("other --end 2026-01-32", "invalid --end");
     f.assert_fails("s3:/lake", "two slashes");
     f.assert_fails("memory://lake", "would be discarded");
     f.assert_fails(

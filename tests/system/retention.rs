@@ -47,7 +47,7 @@ fn retention_deletes_only_expired_blocks() {
     let limits = dir.path().join("limits.yaml");
     std::fs::write(&limits, "defaults: {}\n").expect("write limits");
     let config = format!(
-        "ingester: {{shipped_retention: 0, seal_interval: 500ms}}\ncompactor: {{interval: 1s, retention_delay: 0}}\nlimits: {{file: '{}'}}\ncatalog: {{max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s}}\n",
+        "ingester: {{shipped_retention: 0, cut_delay: 100y, seal_interval: 500ms}}\ncompactor: {{interval: 1s, retention_delay: 0}}\nlimits: {{file: '{}'}}\ncatalog: {{max_staleness: 100ms, max_pin_duration: 1s, deletion_delay: 2s, orphan_min_age: 8s}}\n",
         limits.display()
     );
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
@@ -82,7 +82,7 @@ fn first_matching_retention_rule_applies() {
     let limits = dir.path().join("limits.yaml");
     std::fs::write(&limits, "defaults: {}\n").expect("write limits");
     let config = format!(
-        "ingester: {{shipped_retention: 0, seal_interval: 500ms}}\ncatalog: {{max_staleness: 0}}\n{NO_RETENTION_DELAY}limits: {{file: '{}'}}\n",
+        "ingester: {{shipped_retention: 0, cut_delay: 100y, seal_interval: 500ms}}\ncatalog: {{max_staleness: 0}}\n{NO_RETENTION_DELAY}limits: {{file: '{}'}}\n",
         limits.display()
     );
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();

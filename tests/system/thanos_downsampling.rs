@@ -8,7 +8,7 @@ use std::f64::consts::TAU;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use varve_model::{Counts, Histogram, Labels, ResetHint, Series, Span};
 use varve_testkit::dependency;
 use varve_tests::compare::{count_samples, query_and_compare};
@@ -16,10 +16,8 @@ use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::{Process, wait_for};
 use varve_tests::remote_write::write_v2;
-use varve_tests::thanos::Thanos;
+use varve_tests::thanos::{Thanos, objstore, write_block};
 use varve_tests::varve::Varve;
-use varve_tsdb::StartTimestamps;
-use varve_tsdb::block::{BlockMeta, BlockWriter, ThanosMeta};
 use varve_wire::prompb::RequestV2;
 
 use crate::BINARY;
@@ -75,20 +73,9 @@ fn write_blocks(bucket: &Path, site: &str, replica: &str, outage: &std::ops::Ran
     for (first, end, _) in BLOCKS {
         let minutes = first * MINUTES_PER_DAY..end * MINUTES_PER_DAY;
         let minutes: Vec<i64> = minutes.filter(|minute| !outage.contains(minute)).collect();
-        let ulid = format!("01HF{:0>20}{first:02}", format!("{site}{replica}").to_uppercase());
-        std::fs::create_dir_all(bucket.join(&ulid)).expect("create a directory");
-        let mut writer = BlockWriter::create(&bucket.join(&ulid)).expect("create a block");
-        for Series { labels, floats, histograms } in scrape(site, &minutes, &[]) {
-            let chunks = varve_tsdb::chunks(&floats, &histograms, StartTimestamps::Dropped);
-            let chunks: Vec<_> = chunks.collect::<Result<_, _>>().expect("encode the samples");
-            writer.push(&labels, &chunks).expect("write a series");
-        }
-        let labels = [("site", site), ("replica", replica)].map(|(k, v)| (k.into(), v.into()));
-        let thanos = ThanosMeta { labels: Some(labels.into()), ..ThanosMeta::default() };
-        let [min_time, max_time] = [first, end].map(|day| (T0 + day * DAY) * 1000);
-        let meta =
-            BlockMeta { ulid, min_time, max_time, thanos: Some(thanos), ..Default::default() };
-        writer.finish(meta).expect("finish the block");
+        let times = (T0 + first * DAY) * 1000..(T0 + end * DAY) * 1000;
+        let labels = [("site", site), ("replica", replica)];
+        write_block(bucket, &labels, &times, &scrape(site, &minutes, &[]));
     }
 }
 
@@ -108,8 +95,7 @@ fn store_gateway(dir: &Path) -> Option<Thanos> {
     write_blocks(&bucket, "a", "1", &(3000..3400));
     write_blocks(&bucket, "a", "2", &(0..0));
     write_blocks(&bucket, "b", "1", &(0..0));
-    let config = json!({"type": "FILESYSTEM", "config": {"directory": bucket}});
-    let config = format!("--objstore.config={config}");
+    let config = format!("--objstore.config={}", objstore(&bucket));
     let data_dir = |name: &str| format!("--data-dir={}", dir.join(name).display());
     command.args(["tools", "bucket", "downsample", "--http-address=127.0.0.1:0", &config]);
     let mut process = Process::start("downsample", dir, command.arg(data_dir("downsample")));

@@ -5,7 +5,7 @@ import { ApiError, call, every, type Unreachable } from "./api";
 import { dialog, errorMessage, meter, stat, state, table, unreachableNodes, type Column } from "./components";
 import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child } from "./dom";
 import { bytes, duration, formatDuration, long, short, time } from "./format";
-import { escapeRegex, limitsSnippet } from "./limits-snippet";
+import { additiveSnippet, escapeRegex } from "./limits-snippet";
 import { tenant } from "./settings";
 import { choice, pageUrl, parameter, saveState } from "./url-state";
 
@@ -37,6 +37,8 @@ interface Query extends Origin {
   address: string;
   agent: string;
   traceId: string;
+  isRule: boolean;
+  isBuiltin: boolean;
   /** Empty while the query is running. */
   outcome: string;
   cost: Cost;
@@ -47,6 +49,9 @@ interface Load extends Origin {
   count: number;
   failed: number;
   blocked: number;
+  /** Numbers of requests from rules and from built-in features, including blocked requests. */
+  fromRules: number;
+  fromBuiltins: number;
   cost: Cost;
 }
 
@@ -71,7 +76,7 @@ const PERIODS = [
   ["15", "Last 15 minutes"],
 ] as const;
 
-/** Maximum number of tenants and of dashboards displayed. The filter applies to all fetched rows. */
+/** Maximum number of tenants, dashboards and rules displayed. The filter applies to all fetched rows. */
 const MAX_SUMMARY_ROWS = 10;
 
 const LOAD_COLUMNS: Column[] = [
@@ -98,25 +103,46 @@ const QUERY_COLUMNS: Column[] = [
 ];
 
 /** Renders the non-empty facts as tags. */
-const facts = (values: Record<string, string>): Child =>
+const facts = (values: Record<string, string>, badges?: Child): Child =>
   h(
     "div",
     { class: "labels" },
+    badges,
     Object.entries(values).map(
       ([name, value]) =>
         value !== "" && [h("span", { class: "label" }, h("i", null, `${name} `), value), " "],
     ),
   );
 
+/** Marks the requests that Varve has sent itself. */
+const sources = (isRule: boolean, isBuiltin: boolean): Child => [
+  isRule && [state("rule", "idle"), " "],
+  isBuiltin && [state("built-in", "idle"), " "],
+];
+
+const hasClients = (load: Load): boolean => load.count + load.blocked > load.fromRules + load.fromBuiltins;
+
+/** Describes the effect of blocking a query on rules. The page lists only the heaviest rules. */
+function ruleWarning(isRule: boolean): Child {
+  const subject = isRule
+    ? "A rule runs this query. This entry disables the rule"
+    : "This entry also disables any rule with the same query";
+  return h(
+    "p",
+    { class: isRule ? "warning" : "muted" },
+    `${subject}: it records no samples, and its alerts are not updated. To exempt rules, add the key dashboard to the entry.`,
+  );
+}
+
 /** Returns a button that shows the limit that blocks a query or a dashboard. */
-function blockButton(tenantId: string, field: "pattern" | "dashboard", value: string): Child {
+function blockButton(tenantId: string, field: "pattern" | "dashboard", value: string, note?: Child): Child {
   // The server truncates a long query and appends an ellipsis, so only the query's start can be matched.
   const entry =
     field === "pattern" && value.endsWith("…")
       ? [`  - pattern: ${JSON.stringify(`${escapeRegex(value.slice(0, -1))}.*`)}`, "    regex: true"]
       : [`  - ${field}: ${JSON.stringify(value)}`];
   const title = field === "pattern" ? "Block this query" : "Block this dashboard";
-  const open = (): unknown => dialog(title, limitsSnippet(["blocked_queries:", ...entry], tenantId));
+  const open = (): unknown => dialog(title, note, additiveSnippet(tenantId, ["blocked_queries:", ...entry]));
   return (
     value !== "" && h("span", { class: "actions" }, h("button", { type: "button", onclick: open }, "Block…"))
   );
@@ -201,27 +227,35 @@ export function activity(container: HTMLElement, signal: AbortSignal): void {
       return list(name, [[subject, "wide"], ...LOAD_COLUMNS], rows, "No requests in this period.");
     };
     const top = (loads: Load[]): Load[] => loads.filter(matches).slice(0, MAX_SUMMARY_ROWS);
+    const queryCells = (load: Load): [Child, Child] => {
+      const { tenant, dashboard, panel, user, query, fromRules, fromBuiltins } = load;
+      const isRule = queries.some(
+        (other) => other.fromRules > 0 && other.query === query && tenant.split("|").includes(other.tenant),
+      );
+      return [
+        [
+          query === "" ? h("span", { class: "muted" }, "No selector") : h("code", null, query),
+          facts({ tenant, dashboard, panel, user }, sources(fromRules > 0, fromBuiltins > 0)),
+        ],
+        // Blocks do not apply to built-in features.
+        (hasClients(load) || isRule) && blockButton(tenant, "pattern", query, ruleWarning(isRule)),
+      ];
+    };
+    const internal = queries.filter((load) => !hasClients(load));
     return [
       section("Heaviest tenants", "Tenant", top(tenants), (load) => [h("b", null, load.tenant), null]),
       section("Heaviest dashboards", "Dashboard", top(dashboards), ({ tenant, dashboard }) => [
         [
-          dashboard === "" ? h("span", { class: "muted" }, "No dashboard") : h("b", null, dashboard),
+          dashboard === ""
+            ? h("span", { class: "muted" }, "Rules and other clients")
+            : h("b", null, dashboard),
           facts({ tenant }),
         ],
         blockButton(tenant, "dashboard", dashboard),
       ]),
-      section(
-        "Heaviest queries",
-        "Query",
-        queries.filter(matches),
-        ({ tenant, dashboard, panel, user, query }) => [
-          [
-            query === "" ? h("span", { class: "muted" }, "No selector") : h("code", null, query),
-            facts({ tenant, dashboard, panel, user }),
-          ],
-          blockButton(tenant, "pattern", query),
-        ],
-      ),
+      section("Heaviest queries", "Query", queries.filter(hasClients).filter(matches), queryCells),
+      internal.length > 0 &&
+        section("Heaviest rules and built-in queries", "Query", top(internal), queryCells),
     ];
   }
 
@@ -260,15 +294,18 @@ export function activity(container: HTMLElement, signal: AbortSignal): void {
           entry.call === "query_range" && !query.endsWith("…")
             ? h("a", { href: explain, title: "Explain this query" }, text)
             : text,
-          facts({
-            tenant,
-            dashboard,
-            panel,
-            user,
-            call: entry.call,
-            node: String(entry.node),
-            trace: entry.traceId,
-          }),
+          facts(
+            {
+              tenant,
+              dashboard,
+              panel,
+              user,
+              call: entry.call,
+              node: String(entry.node),
+              trace: entry.traceId,
+            },
+            sources(entry.isRule, entry.isBuiltin),
+          ),
         ],
         [entry.address, h("small", { class: "clipped", title: entry.agent }, entry.agent)],
         endMs > startMs ? formatDuration((endMs - startMs) / 1000) : "–",

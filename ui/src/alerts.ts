@@ -1,11 +1,12 @@
 // The Alerts page. It shows the alerts of Varve's rules, the alerts that Prometheus servers wrote as
 // `ALERTS` series, and the rules with their evaluation status.
 
+import { alertTable, isRoutine, type Alert } from "./alert-table";
 import { call, every, query } from "./api";
-import { segmentedControl, filter, h, labels, hasSelection, show, type Child } from "./dom";
-import { age, dateTime, long } from "./format";
-import { errorMessage, stat, state } from "./components";
-import { link, ruleTable, type Group, type StateFilter } from "./rules";
+import { segmentedControl, filter, h, hasSelection, show, type Child } from "./dom";
+import { long } from "./format";
+import { errorMessage, Expansion, stat } from "./components";
+import { clusterOf, ruleCopies, ruleTable, type Group, type RuleCopy, type StateFilter } from "./rules";
 import { choice, parameter, saveState } from "./url-state";
 
 const VIEWS = [
@@ -19,16 +20,6 @@ const STATES = [
   ["pending", "Pending"],
 ] as const;
 
-interface Alert {
-  labels: Record<string, string>;
-  annotations: Record<string, string>;
-  state: "firing" | "pending";
-  /** Time at which the alert became active, in milliseconds since the epoch. 0 if unknown. */
-  since: number;
-  /** Whether the alert comes from a rule that Varve evaluates. */
-  local: boolean;
-}
-
 interface ApiAlert {
   labels: Record<string, string>;
   annotations: Record<string, string>;
@@ -37,11 +28,6 @@ interface ApiAlert {
 }
 
 const key = (labelSet: Record<string, string>): string => JSON.stringify(Object.entries(labelSet).sort());
-
-const summaryOf = ({ annotations }: Alert): string | undefined =>
-  annotations.summary ?? annotations.description ?? annotations.message;
-
-const summary = (text: string | undefined): Child => text && h("div", { class: "summary" }, text);
 
 /** Returns the alerts in the `ALERTS` series that do not come from Varve's rules. */
 async function fetchRemoteAlerts(local: Alert[], signal: AbortSignal): Promise<Alert[]> {
@@ -66,7 +52,9 @@ async function fetchRemoteAlerts(local: Alert[], signal: AbortSignal): Promise<A
 }
 
 export function alerts(container: HTMLElement, signal: AbortSignal): void {
-  let groups: Group[] = [];
+  let copies: RuleCopy[] = [];
+  let hasLoadedRules = false;
+  let rulesError: unknown = null;
   let all: Alert[] | null = null;
   let lastError: unknown = null;
   let view = choice("view", VIEWS);
@@ -78,6 +66,7 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
   const stats = h("div", { class: "stats" });
   const notes = h("div", null);
   const list = h("div", { class: "scroll" });
+  const expansion = new Expansion(draw);
   const clusters = h("select", {
     "aria-label": "Cluster",
     onchange: () => ((cluster = clusters.value), changed()),
@@ -107,7 +96,13 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
 
   function draw(): void {
     if (all === null || hasSelection(list)) return;
-    const names = [...new Set([cluster, ...all.map((alert) => alert.labels.cluster ?? "")])]
+    const names = [
+      ...new Set([
+        cluster,
+        ...all.map((alert) => alert.labels.cluster ?? ""),
+        ...copies.map((copy) => clusterOf(copy) ?? ""),
+      ]),
+    ]
       .filter((name) => name !== "")
       .sort();
     if (clusters.childElementCount !== names.length + 1) {
@@ -118,21 +113,30 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
       );
       clusters.value = cluster;
     }
-    const rules = groups.flatMap((group) => group.rules);
-    const failing = rules.filter((rule) => rule.health === "err").length;
-    const firing = all.filter((alert) => alert.state === "firing").length;
+    const countRules = (some: RuleCopy[]): number => new Set(some.map(({ key }) => key)).size;
+    const [rules, failing] = [
+      countRules(copies),
+      countRules(copies.filter(({ rule }) => rule.health === "err")),
+    ];
+    const actionable = all.filter((alert) => !isRoutine(alert));
+    const firing = actionable.filter((alert) => alert.state === "firing").length;
     show(
       stats,
       stat("firing", long(firing), firing > 0 ? "bad" : ""),
-      stat("pending", long(all.length - firing)),
-      stat(rules.length === 1 ? "rule" : "rules", long(rules.length)),
+      stat("pending", long(actionable.length - firing)),
+      all.length > actionable.length && stat("with severity none", long(all.length - actionable.length)),
+      hasLoadedRules && stat(rules === 1 ? "rule" : "rules", long(rules)),
+      copies.length > rules && stat("including copies", long(copies.length)),
       failing > 0 && stat("failing", long(failing), "bad"),
     );
-    show(notes, lastError !== null && errorMessage(lastError));
-    show(
-      list,
-      view === "alerts" ? drawAlerts(all) : ruleTable(groups, { state: stateFilter, cluster, matches }),
-    );
+    const error = lastError ?? rulesError;
+    show(notes, error !== null && errorMessage(error));
+    show(list, view === "alerts" ? drawAlerts(all) : drawRules());
+  }
+
+  function drawRules(): Child {
+    if (hasLoadedRules) return ruleTable(copies, { state: stateFilter, cluster, matches }, expansion);
+    return rulesError === null && h("p", { class: "muted" }, "Loading rules…");
   }
 
   function drawAlerts(all: Alert[]): Child {
@@ -144,78 +148,7 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
     );
     if (visible.length === 0)
       return h("p", { class: "muted" }, all.length === 0 ? "No firing alerts." : "No matches.");
-    // Group alerts by name and label names. Within a group, most label values are equal.
-    const kind = (alert: Alert): string =>
-      JSON.stringify([alert.labels.alertname ?? "", Object.keys(alert.labels).sort()]);
-    const byKind = Map.groupBy(visible, kind);
-    const urgency = (alerts: Alert[]): number => {
-      const severities = ["critical", "warning", "info", "none"];
-      const rank = (alert: Alert): number =>
-        (alert.state === "firing" ? 0 : 10) + ((severities.indexOf(alert.labels.severity ?? "") + 5) % 5);
-      return Math.min(...alerts.map(rank));
-    };
-    const sorted = [...byKind].sort(
-      ([a, some], [b, others]) => urgency(some) - urgency(others) || a.localeCompare(b),
-    );
-    return h(
-      "table",
-      { class: "alerts" },
-      sorted.map(([, alerts]) => group(alerts)),
-    );
-  }
-
-  /** Renders a group of alerts. Labels and summaries that are common to the group are shown once. */
-  function group(alerts: Alert[]): HTMLElement {
-    const first = alerts[0]!.labels;
-    const name = first.alertname ?? "";
-    const common = Object.fromEntries(
-      Object.entries(first).filter(
-        ([label, value]) => alerts.length > 1 && alerts.every((alert) => alert.labels[label] === value),
-      ),
-    );
-    const hidden = ["alertname", "cluster", ...Object.keys(common)];
-    const rule = groups
-      .flatMap((group) => group.rules)
-      .find((rule) => rule.name === name && rule.type === "alerting");
-    const clusterOf = (alert: Alert): string => alert.labels.cluster ?? "";
-    alerts.sort(
-      (a, b) =>
-        a.state.localeCompare(b.state) || clusterOf(a).localeCompare(clusterOf(b)) || a.since - b.since,
-    );
-    const summaries = new Set(alerts.map(summaryOf));
-    const commonSummary = alerts.length > 1 && summaries.size === 1 ? [...summaries][0] : undefined;
-    const title = h(
-      "th",
-      { rowspan: alerts.length, scope: "rowgroup" },
-      h("a", { href: link(rule?.query ?? `ALERTS{alertname=${JSON.stringify(name)}}`) }, name),
-      alerts.length > 1 && h("small", null, ` ${alerts.length}`),
-      summary(commonSummary),
-      alerts.length > 1 && h("div", null, labels(common, "alertname", "cluster")),
-    );
-    return h(
-      "tbody",
-      null,
-      alerts.map((alert, i) =>
-        h(
-          "tr",
-          null,
-          i === 0 && title,
-          h("td", null, state(alert.state, alert.state === "firing" ? "bad" : "warn")),
-          h("td", null, h("b", null, clusterOf(alert))),
-          h(
-            "td",
-            { class: "n", title: alert.since > 0 ? `since ${dateTime(alert.since)}` : "" },
-            alert.since > 0 && age((Date.now() - alert.since) / 1000),
-          ),
-          h(
-            "td",
-            { class: "wide" },
-            labels(alert.labels, ...hidden),
-            commonSummary === undefined && summary(summaryOf(alert)),
-          ),
-        ),
-      ),
-    );
+    return alertTable(visible, copies, expansion);
   }
 
   const recordError = (error: unknown): void => void (signal.aborted || (lastError = error));
@@ -236,11 +169,15 @@ export function alerts(container: HTMLElement, signal: AbortSignal): void {
   }
 
   async function refreshRules(): Promise<void> {
-    const response = await call<{ groups: Group[] }>("rules", { exclude_alerts: "true" }, signal).catch(
-      recordError,
-    );
-    groups = response?.data.groups ?? groups;
-    draw();
+    try {
+      const response = await call<{ groups: Group[] }>("rules", { exclude_alerts: "true" }, signal);
+      copies = ruleCopies(response.data.groups);
+      hasLoadedRules = true;
+      rulesError = null;
+    } catch (error) {
+      rulesError = error;
+    }
+    if (!signal.aborted) draw();
   }
 
   every(10, signal, refresh);

@@ -1,6 +1,6 @@
 // Client for the HTTP API. Requests use the tenant that the user has selected.
 
-import { root, tenant } from "./settings";
+import { root, tenant, token } from "./settings";
 
 export interface ApiResponse<T> {
   data: T;
@@ -55,7 +55,18 @@ const unprefixedRoot = new URL(root);
 unprefixedRoot.pathname = root.pathname.replace(/(\/tenant\/[^/]+)?(\/prometheus)?\/$/, "/");
 
 /** Calls a route under `api/v1/`. POST sends the parameters as a form, which suits long values. */
-export const call = <T>(...request: Call): Promise<ApiResponse<T>> => send(root, ...request);
+export const call = <T>(...request: Call): Promise<ApiResponse<T>> => send(root, tenant.value, ...request);
+
+/** Calls a route for the tenant `id` instead of the selected tenant. */
+export const callAs = <T>(id: string, ...request: Call): Promise<ApiResponse<T>> =>
+  send(root, id, ...request);
+
+let unauthenticated = (_message: string): void => {};
+
+/** Sets the function that runs when Varve rejects a request because it lacks valid credentials. */
+export function onUnauthenticated(listener: (message: string) => void): void {
+  unauthenticated = listener;
+}
 
 /**
  * Calls a route for the whole cluster, which is not served under a tenant or `/prometheus` prefix. The base
@@ -67,7 +78,7 @@ export async function callCluster<T>(...request: Call): Promise<ApiResponse<T>> 
   } catch (error) {
     const isMissing = error instanceof ApiError && error.status === 404;
     if (!isMissing || unprefixedRoot.href === root.href) throw error;
-    return send<T>(unprefixedRoot, ...request).catch((outside: unknown) => {
+    return send<T>(unprefixedRoot, tenant.value, ...request).catch((outside: unknown) => {
       // If the proxy forwards only the prefix, the response is not from Varve.
       throw outside instanceof ApiError && ["", "unreachable"].includes(outside.kind) ? error : outside;
     });
@@ -76,6 +87,7 @@ export async function callCluster<T>(...request: Call): Promise<ApiResponse<T>> 
 
 async function send<T>(
   base: URL,
+  tenantId: string,
   ...[route, params = {}, signal, method = "GET"]: Call
 ): Promise<ApiResponse<T>> {
   const url = new URL(`api/v1/${route}`, base);
@@ -83,7 +95,9 @@ async function send<T>(
   const headers: Record<string, string> = { Accept: "application/json" };
   // Behind a plain HTTP proxy, only this header shows that the request is not from another origin.
   headers["X-Varve-UI"] = "1";
-  if (tenant.value !== "") headers["X-Scope-OrgID"] = tenant.value;
+  if (tenantId !== "") headers["X-Scope-OrgID"] = tenantId;
+  const sentToken = token.value;
+  if (sentToken !== "") headers.Authorization = `Bearer ${sentToken}`;
   if (method === "GET") url.search = form.toString();
   const startedAt = performance.now();
   let response: Response;
@@ -109,6 +123,8 @@ async function send<T>(
     throw new ApiError(response.status, "", `${response.status} ${text.slice(0, 500)}`);
   }
   if (body.status !== "success") {
+    const isChallenge = response.status === 401 && response.headers.has("WWW-Authenticate");
+    if (isChallenge && sentToken === token.value) unauthenticated(body.error ?? "");
     throw new ApiError(response.status, body.errorType ?? "", body.error ?? `status ${response.status}`);
   }
   const coverageHeader = response.headers.get("X-Varve-Coverage");

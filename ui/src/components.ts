@@ -2,6 +2,7 @@
 
 import { ApiError, type Unreachable } from "./api";
 import { h, type Child } from "./dom";
+import { long, short } from "./format";
 
 /** Renders an error. A 404 gets a hint, because it usually means that this process lacks a role. */
 export function errorMessage(error: unknown): HTMLElement {
@@ -21,6 +22,43 @@ export function stat(name: string, value: string, kind = ""): HTMLElement {
 /** Renders a colored status badge. */
 export function state(word: string, kind: "good" | "bad" | "warn" | "idle"): HTMLElement {
   return h("span", { class: `state ${kind}` }, word);
+}
+
+/** The expanded rows of a table. They stay expanded across redraws. */
+export class Expansion {
+  #keys = new Set<string>();
+
+  constructor(readonly redraw: () => void) {}
+
+  has(key: string): boolean {
+    return this.#keys.has(key);
+  }
+
+  /** Returns a button that expands or collapses the row `key`. */
+  button(key: string, text: string): HTMLElement {
+    const onclick = (): void => {
+      if (!this.#keys.delete(key)) this.#keys.add(key);
+      // Pages do not redraw selected text.
+      getSelection()?.removeAllRanges();
+      this.redraw();
+    };
+    return h(
+      "button",
+      { type: "button", class: "link expander", "aria-expanded": String(this.has(key)), onclick },
+      text,
+    );
+  }
+}
+
+/** Renders the numbers of refused samples by reason, largest first. */
+export function refusalCounts(counts: Iterable<[string, number]>): Child[] {
+  return [...counts]
+    .filter(([, count]) => count > 0)
+    .sort(([, a], [, b]) => b - a)
+    .map(([reason, count]) => [
+      h("span", { class: "label", title: long(count) }, `${reason} ${short(count)}`),
+      " ",
+    ]);
 }
 
 /** Renders a share between 0 and 1 as a bar. The bar of a limit changes color as it fills. */
@@ -61,13 +99,20 @@ export function dialog(title: string, ...content: Child[]): HTMLDialogElement {
  */
 export type Column = [name: string, kind?: "n" | "text" | "wide", title?: string];
 
+export interface Row {
+  cells: Child[];
+  key?: string;
+  /** Whether the row belongs to the expanded row above it. */
+  isDetail?: boolean;
+}
+
 /** Renders a table. On narrow screens its rows become cards. */
-export function table(columns: Column[], rows: { cells: Child[]; key?: string }[]): HTMLElement {
+export function table(columns: Column[], rows: Row[]): HTMLElement {
   const head = columns.map(([name, kind, title]) => h("th", { class: kind, title }, name));
-  const body = rows.map(({ cells, key }) =>
+  const body = rows.map(({ cells, key, isDetail }) =>
     h(
       "tr",
-      { "data-key": key },
+      { "data-key": key, class: isDetail && "detail" },
       cells.map((cell, i) => h("td", { class: columns[i]![1], "data-name": columns[i]![0] }, cell)),
     ),
   );

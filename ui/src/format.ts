@@ -112,11 +112,12 @@ export function parseDuration(text: string): number {
   return sum;
 }
 
-/** Formats seconds as a Prometheus duration: 5400 becomes `1h30m`. */
+/** Formats seconds as a Prometheus duration: 5400 becomes `1h30m`. Years and weeks must divide it evenly. */
 export function formatDuration(seconds: number): string {
   let text = "";
   let remaining = Math.round(seconds);
-  for (const unit of ["w", "d", "h", "m", "s"]) {
+  for (const unit of ["y", "w", "d", "h", "m", "s"]) {
+    if ((unit === "y" || unit === "w") && remaining % UNITS[unit]! !== 0) continue;
     const count = Math.floor(remaining / UNITS[unit]!);
     remaining -= count * UNITS[unit]!;
     if (count > 0) text += `${count}${unit}`;

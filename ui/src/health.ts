@@ -38,6 +38,9 @@ interface Cluster {
 /** Pattern of the process metrics that the page displays. */
 const METRICS = "process_(open|max)_fds";
 
+const AT_RISK =
+  "A partition is at risk if a failure of this node's disk could lose its newest samples, which are not in the bucket yet.";
+
 const NODES: Column[] = [
   ["State"],
   ["ID", "n"],
@@ -46,8 +49,8 @@ const NODES: Column[] = [
   ["Zone"],
   ["Roles", "text"],
   ["Partitions", "n"],
-  ["Stored", "n", "Partitions with unshipped samples on this node"],
-  ["At risk", "n", "Partitions whose latest samples would be lost if this node's disk failed"],
+  ["With data", "n", "Partitions with samples on this node, including the current time window"],
+  ["At risk", "n", AT_RISK],
   ["Age", "n", "Time since the node joined the cluster"],
 ];
 
@@ -115,6 +118,8 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
           })),
         ),
       ),
+      all.some(({ atRisk }) => atRisk.length > 0) &&
+        h("p", { class: "muted" }, AT_RISK, all.length === 1 && " This is expected with a single node."),
     );
   }
 

@@ -7,13 +7,15 @@ import "./operations.css";
 
 import { activity } from "./activity";
 import { alerts } from "./alerts";
+import { onUnauthenticated } from "./api";
 import { blocks } from "./blocks";
 import { h, show } from "./dom";
 import { health } from "./health";
 import { queries } from "./query";
 import { senders } from "./senders";
 import { series } from "./series";
-import { onSettingsChange, root, tenant, defaultTenant, theme, zone } from "./settings";
+import { onSettingsChange, root, tenant, defaultTenant, theme, token, zone } from "./settings";
+import { signIn } from "./sign-in";
 import { tenants } from "./tenants";
 import { discardState, flushState } from "./url-state";
 
@@ -88,19 +90,24 @@ function onLinkClick(event: MouseEvent): void {
 
 function toggles(): HTMLElement {
   const zoneButton = h("button", { type: "button", title: "Switch between local time and UTC" });
-  const themeButton = h("button", { type: "button", title: "Theme: auto, light or dark" });
+  const themeButton = h("button", {
+    type: "button",
+    title: "Switch between the system, light and dark themes",
+  });
+  const signOut = h("button", { type: "button", onclick: () => (token.value = "") }, "Sign out");
   zoneButton.addEventListener("click", () => (zone.value = zone.value === "utc" ? "" : "utc"));
   themeButton.addEventListener("click", () => {
     theme.value = { "": "light", light: "dark", dark: "" }[theme.value] ?? "";
   });
   const render = (): void => {
     zoneButton.textContent = zone.value === "utc" ? "UTC" : "Local time";
-    themeButton.textContent = { light: "Light", dark: "Dark" }[theme.value] ?? "Auto";
+    themeButton.textContent = `Theme: ${theme.value || "system"}`;
+    signOut.hidden = token.value === "";
     document.documentElement.dataset.theme = theme.value;
   };
   render();
   onSettingsChange(render);
-  return h("span", { class: "toggles" }, zoneButton, themeButton);
+  return h("span", { class: "toggles" }, zoneButton, themeButton, signOut);
 }
 
 document.body.append(
@@ -128,6 +135,12 @@ const reopen = (): void => (flushState(), open());
 // Each history entry has its tenant in the URL, so an entry without a tenant uses the default.
 addEventListener("popstate", () => (discardState(), tenant.override(""), open()));
 onSettingsChange(reopen);
+onUnauthenticated((message) => {
+  if (pageLifetime.signal.aborted) return;
+  pageLifetime.abort();
+  show(main, signIn(message));
+  main.querySelector("input")!.focus();
+});
 // Graphs are drawn on a canvas, so redraw them when the system theme changes.
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", reopen);
 open();

@@ -5,7 +5,7 @@ import type { Block } from "./block-timeline";
 import { state } from "./components";
 import { copyable, h, type Child } from "./dom";
 import { dateTime, long } from "./format";
-import { root, tenant } from "./settings";
+import { root, tenant, token } from "./settings";
 
 export interface Problem {
   summary: string;
@@ -58,12 +58,13 @@ function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Probl
   forget.search = new URLSearchParams({ cluster, prometheus }).toString();
   const id = tenant.value.includes("|") ? (labels.__tenant_id__ ?? tenant.value) : tenant.value;
   const header = id === "" ? "" : `-H 'X-Scope-OrgID: ${id.replaceAll("'", "'\\''")}' `;
+  const credentials = token.value && '-H "Authorization: Bearer $VARVE_TOKEN" ';
   return {
     summary,
     impact,
     remedy:
       "check that the sender is running and look for remote write errors in its log. If it was decommissioned, run:",
-    command: `curl -X POST ${header}'${forget}'`,
+    command: `curl -X POST ${credentials}${header}'${forget}'`,
     group: "senders are down",
   };
 }

@@ -1,7 +1,7 @@
 // Generates relabeling rules that drop metrics at the sender or in Varve.
 
 import { segmentedControl, copyable, h, show, type Child } from "./dom";
-import { escapeRegex, limitsSnippet } from "./limits-snippet";
+import { escapeRegex, replacingSnippet, type TenantLimits } from "./limits-snippet";
 
 const TARGETS = [
   ["prometheus", "Prometheus"],
@@ -15,8 +15,24 @@ let target: Target = "prometheus";
 /** Escapes text for a regular expression inside a single-quoted YAML string. */
 const literal = (text: string): string => escapeRegex(text).replaceAll("'", "''");
 
+/** The default value of each key of a relabeling rule, except for the action. */
+const DEFAULTS: Record<string, unknown> = {
+  source_labels: [],
+  separator: ";",
+  regex: "(.*)",
+  modulus: 0,
+  target_label: "",
+  replacement: "$1",
+};
+
+/** Returns the YAML lines of a rule, without the keys that have their default value. */
+const ruleLines = (rule: Record<string, unknown>): string[] =>
+  Object.entries(rule)
+    .filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(DEFAULTS[key]))
+    .map(([key, value], i) => `  ${i === 0 ? "-" : " "} ${key}: ${JSON.stringify(value)}`);
+
 /** Renders the rules that drop `metrics` in `cluster`, or in all clusters if it is empty. */
-export function relabeling(metrics: string[], cluster: string): HTMLElement {
+export function relabeling(metrics: string[], cluster: string, tenants: TenantLimits[] | Error): HTMLElement {
   const names = metrics.map(literal).join("|");
   const regex = cluster === "" ? names : `(${names});${literal(cluster)}`;
   const labels = cluster === "" ? "[__name__]" : "[__name__, cluster]";
@@ -27,7 +43,11 @@ export function relabeling(metrics: string[], cluster: string): HTMLElement {
     "    action: drop",
   ];
   const atSender = (place: string, lines: string[]): Child => [
-    h("p", { class: "muted" }, `Add this ${place}. Prometheus then stops sending these metrics.`),
+    h(
+      "p",
+      { class: "muted" },
+      `Add this ${place}, after any existing rules. Prometheus then stops sending these metrics.`,
+    ),
     copyable(`${lines.join("\n")}\n`),
   ];
   const common = rule("write_relabel_configs", "source_labels");
@@ -37,7 +57,10 @@ export function relabeling(metrics: string[], cluster: string): HTMLElement {
       "under prometheusSpec.remoteWrite in the chart's values",
       rule("writeRelabelConfigs", "sourceLabels"),
     ),
-    varve: limitsSnippet(common),
+    // The new rule is last, because the page shows the names that result from the existing rules.
+    varve: replacingSnippet(tenants, (limits) =>
+      common.toSpliced(1, 0, ...limits.write_relabel_configs.flatMap(ruleLines)),
+    ),
   };
   const snippet = h("div", null);
   const draw = (selected: Target): void => show(snippet, snippets[(target = selected)]);

@@ -43,7 +43,7 @@ const NODE_COLUMNS: Column[] = [
   ["Version", "n"],
   ["Memory", "n"],
   ["Disk", "n"],
-  ["Unshipped", "n", "Time windows that are waiting to be shipped to the bucket"],
+  ["Upload queue", "n", "Finished time windows that are waiting to be shipped to the bucket"],
   ["Compaction since startup", "text"],
 ];
 

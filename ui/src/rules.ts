@@ -1,8 +1,8 @@
 // The table of rules that Varve evaluates, with the outcome of their last evaluation.
 
 import { h, labels, type Child } from "./dom";
-import { age, dateTime, duration, long } from "./format";
-import { state, table, type Column } from "./components";
+import { age, dateTime, duration, long, plural } from "./format";
+import { state, table, type Column, type Expansion, type Row } from "./components";
 import { pageUrl } from "./url-state";
 
 interface Rule {
@@ -26,17 +26,26 @@ export interface Group {
   waiting?: { for: string; since: string };
 }
 
+/** A rule in its group. A rule of a `for_each` group has one copy for each label value. */
+export interface RuleCopy {
+  group: Group;
+  rule: Rule;
+  /** The identity of the rule, which all of its copies share. */
+  key: string;
+  each?: { label: string; value: string };
+}
+
 export type StateFilter = "all" | "firing" | "pending";
 
-/** Maximum number of rows. A fleet of clusters can have thousands of rules. */
+/** Maximum number of rules displayed. The filters apply to all rules. */
 const MAX_ROWS = 300;
 
 const COLUMNS: Column[] = [
   ["State"],
   ["Rule", "wide"],
-  ["Group"],
+  ["Group", "text"],
   ["Last evaluation", "n"],
-  ["Duration", "n"],
+  ["Duration", "n", "Duration of the last evaluation of all copies"],
 ];
 
 /** Returns the URL of the Query page for an expression. */
@@ -57,25 +66,67 @@ function waitOf({ waiting }: Group): HTMLElement | undefined {
   return h("p", null, state("waiting", "warn"), ` for ${waiting.for} (${waited})`);
 }
 
-/** Returns the cluster of a rule, or `undefined` if it applies to all clusters. */
-function clusterOf({ file }: Group, { labels }: Rule): string | undefined {
-  return labels.cluster ?? /\(cluster="(.*)"\)$/.exec(file)?.[1];
+/** Returns the rules of all groups. */
+export function ruleCopies(groups: Group[]): RuleCopy[] {
+  return groups.flatMap((group) => {
+    const [, file = group.file, label, value = ""] = /^(.*) \(([^=]+)="(.*)"\)$/.exec(group.file) ?? [];
+    const each = label === undefined ? undefined : { label, value: value.replace(/\\(["\\])/g, "$1") };
+    return group.rules.map((rule, index) => ({
+      group,
+      rule,
+      each,
+      key: JSON.stringify([file, label, group.name, index, rule.name]),
+    }));
+  });
 }
 
-/** Renders the rules that match the filters, failing rules first. */
+/** Returns whether an alert with the given labels can come from a rule that has the alert's name. */
+export const canProduce = ({ rule, each }: RuleCopy, alert: Record<string, string>): boolean =>
+  rule.type === "alerting" &&
+  (!each || alert[each.label] === each.value) &&
+  Object.entries(rule.labels).every(([name, value]) => value.includes("{{") || (alert[name] ?? "") === value);
+
+/** Returns the cluster of a rule, or `undefined` if it applies to all clusters. */
+export const clusterOf = ({ rule, each }: RuleCopy): string | undefined =>
+  each?.label === "cluster"
+    ? each.value
+    : rule.labels.cluster?.includes("{{")
+      ? undefined
+      : rule.labels.cluster;
+
+/** Returns a rank that is lower for a rule that needs more attention. */
+function rank({ group, rule }: RuleCopy): number {
+  const active = rule.labels.severity === "none" ? undefined : rule.state;
+  return [
+    rule.health === "err",
+    !!group.waiting,
+    active === "firing",
+    active === "pending",
+    rule.health === "unknown",
+    true,
+  ].indexOf(true);
+}
+
+/** Renders the rules that match the filters, failing rules first. The copies of a rule share a row. */
 export function ruleTable(
-  groups: Group[],
+  all: RuleCopy[],
   filters: { state: StateFilter; cluster: string; matches: (...texts: string[]) => boolean },
+  expansion: Expansion,
 ): Child {
+  if (all.length === 0) {
+    return h(
+      "p",
+      { class: "muted" },
+      "No rules are configured. Set ruler.rule_files or upload rule groups through the API.",
+    );
+  }
   const { cluster, matches } = filters;
-  const order = { err: 0, unknown: 1, ok: 2 };
-  const rows = groups
-    .flatMap((group) => group.rules.map((rule) => ({ group, rule })))
+  const visible = all
     .filter(({ rule }) => filters.state === "all" || rule.state === filters.state)
     // A rule without a cluster matches every cluster filter.
-    .filter(({ group, rule }) => [cluster, undefined].includes(clusterOf(group, rule)) || cluster === "")
-    .filter(({ group: { name, file, waiting }, rule }) => {
-      return matches(
+    .filter((copy) => [cluster, undefined].includes(clusterOf(copy)) || cluster === "")
+    .filter(({ group: { name, file, waiting }, rule }) =>
+      matches(
         rule.name,
         rule.query,
         name,
@@ -83,48 +134,71 @@ export function ruleTable(
         rule.lastError ?? "",
         waiting ? `waiting for ${waiting.for}` : "",
         ...Object.entries(rule.labels).flat(),
-      );
-    })
-    .sort((a, b) => order[a.rule.health] - order[b.rule.health]);
-  if (groups.length === 0) {
-    return h(
-      "p",
-      { class: "muted" },
-      "No rules are configured. Set ruler.rule_files or upload rule groups through the API.",
-    );
-  }
+      ),
+    )
+    .sort((a, b) => rank(a) - rank(b));
+  const rules = [...Map.groupBy(visible, ({ key }) => key).values()];
   return [
     table(
       COLUMNS,
-      rows.slice(0, MAX_ROWS).map(({ group, rule }) => {
-        const at = Date.parse(rule.lastEvaluation);
-        const each = /\((\w+=".*")\)$/.exec(group.file)?.[1];
-        const text = [
-          h("a", { href: link(rule.query) }, h("b", null, rule.name)),
-          " ",
-          labels(rule.labels),
-          h("small", { class: "mono" }, rule.query),
-          rule.lastError && h("p", { class: "error" }, rule.lastError),
-          waitOf(group),
-        ];
-        const when = h("span", { title: dateTime(at) }, `${age((Date.now() - at) / 1000)} ago`);
-        return {
-          cells: [
-            stateOf(rule),
-            text,
-            h("span", { title: group.file }, group.name, each && h("small", null, " ", each)),
-            rule.health === "unknown" ? "–" : when,
-            rule.health === "unknown" ? "–" : duration(rule.evaluationTime),
-          ],
-        };
-      }),
+      rules.slice(0, MAX_ROWS).flatMap((copies) => rows(copies, expansion)),
     ),
-    rows.length === 0 && h("p", { class: "muted" }, "No matches."),
-    rows.length > MAX_ROWS &&
+    rules.length === 0 && h("p", { class: "muted" }, "No matches."),
+    rules.length > MAX_ROWS &&
       h(
         "p",
         { class: "muted" },
-        `${long(rows.length - MAX_ROWS)} more rules. Use the filter to narrow the list.`,
+        `${plural(rules.length - MAX_ROWS, "more rule")}. Use the filter to narrow the list.`,
       ),
+  ];
+}
+
+/** Returns the row of a rule, which shows its first copy. If the row is expanded, all copies follow. */
+function rows(copies: RuleCopy[], expansion: Expansion): Row[] {
+  const { group, rule, key, each } = copies[0]!;
+  const hasCopies = copies.length > 1;
+  const title = [
+    h("a", { href: link(rule.query) }, h("b", null, rule.name)),
+    " ",
+    labels(rule.labels, each?.label ?? ""),
+    h("div", { class: "muted mono excerpt", title: rule.query }, rule.query),
+  ];
+  const origin = [
+    h("div", { title: group.file }, group.name),
+    each &&
+      (hasCopies
+        ? expansion.button(key, `${long(copies.length)} copies by ${each.label}`)
+        : labels({ [each.label]: each.value })),
+  ];
+  const details = (hasCopies && expansion.has(key) ? copies : []).map((copy) => ({
+    cells: cells([copy], h("a", { href: link(copy.rule.query) }, copy.each?.value), null),
+    isDetail: true,
+  }));
+  return [{ key, cells: cells(copies, title, origin) }, ...details];
+}
+
+function cells(copies: RuleCopy[], title: Child, origin: Child): Child[] {
+  const { group, rule } = copies[0]!;
+  const alike = copies.filter((copy) => rank(copy) === rank(copies[0]!)).length;
+  const at = Date.parse(rule.lastEvaluation);
+  const isEvaluated = rule.health !== "unknown";
+  return [
+    [
+      stateOf(rule),
+      alike < copies.length && h("small", { class: "below" }, `${long(alike)} of ${long(copies.length)}`),
+    ],
+    [
+      title,
+      rule.lastError &&
+        h(
+          "div",
+          { class: "error", title: rule.lastError },
+          h("div", { class: copies.length > 1 && "excerpt" }, rule.lastError),
+        ),
+      waitOf(group),
+    ],
+    origin,
+    isEvaluated ? h("span", { title: dateTime(at) }, `${age((Date.now() - at) / 1000)} ago`) : "–",
+    isEvaluated ? duration(copies.reduce((sum, copy) => sum + copy.rule.evaluationTime, 0)) : "–",
   ];
 }

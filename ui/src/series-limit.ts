@@ -1,19 +1,27 @@
 // Generates the limit that caps the series of individual metrics.
 
 import { h, show } from "./dom";
-import { limitsSnippet } from "./limits-snippet";
+import { replacingSnippet, type TenantLimits } from "./limits-snippet";
 
 let maxSeries = 10_000;
 
 /** Renders the setting that limits each of `metrics` in the selected tenant. */
-export function seriesLimit(metrics: string[]): HTMLElement {
+export function seriesLimit(metrics: string[], tenants: TenantLimits[] | Error): HTMLElement {
   const snippet = h("div", null);
   const input = h("input", { type: "number", min: 1, required: true, value: maxSeries, oninput: draw });
 
   function draw(): void {
     if (input.validity.valid) maxSeries = input.valueAsNumber;
-    const entries = metrics.map((name) => `  ${JSON.stringify(name)}: ${maxSeries}`);
-    show(snippet, limitsSnippet(["max_series_per_metric_overrides:", ...entries]));
+    const added = Object.fromEntries(metrics.map((name) => [name, maxSeries]));
+    show(
+      snippet,
+      replacingSnippet(tenants, (limits) => [
+        "max_series_per_metric_overrides:",
+        ...Object.entries({ ...limits.max_series_per_metric_overrides, ...added }).map(
+          ([name, limit]) => `  ${JSON.stringify(name)}: ${limit}`,
+        ),
+      ]),
+    );
   }
 
   draw();

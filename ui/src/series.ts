@@ -5,6 +5,7 @@ import { call, every } from "./api";
 import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child } from "./dom";
 import { age, bytes, dateTime, long, short, formatDuration } from "./format";
 import { errorMessage, meter, stat, table, type Column } from "./components";
+import { fetchLimits } from "./limits-snippet";
 import { relabeling } from "./relabeling";
 import { seriesLimit } from "./series-limit";
 import { TimeRangePicker } from "./time-range";
@@ -75,6 +76,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
   let earlier = choice("offset", OFFSETS);
   /** Aborts the current request when a newer one starts. */
   let request = new AbortController();
+  let limitsRequest = new AbortController();
   const times = TimeRangePicker.from(new URLSearchParams(location.search), "");
   const selected = new Set<string>();
 
@@ -178,15 +180,17 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
           `Select metrics to generate a rule that drops them or limits their series. ${tracking}`,
       ),
     );
-    drawDrop();
+    void drawDrop();
   }
 
-  function drawDrop(): void {
-    show(
-      drop,
-      by === "metric" &&
-        selected.size > 0 && [relabeling([...selected], cluster), seriesLimit([...selected])],
-    );
+  async function drawDrop(): Promise<void> {
+    limitsRequest.abort();
+    if (by !== "metric" || selected.size === 0) return show(drop);
+    limitsRequest = new AbortController();
+    const requestSignal = AbortSignal.any([signal, limitsRequest.signal]);
+    const tenants = await fetchLimits(requestSignal).catch((error: Error) => error);
+    if (!requestSignal.aborted)
+      show(drop, relabeling([...selected], cluster, tenants), seriesLimit([...selected], tenants));
   }
 
   function row(item: Value, total: Sums): { cells: Child[]; key: string } {
@@ -212,7 +216,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       onchange: () => {
         if (box.checked) selected.add(name);
         else selected.delete(name);
-        drawDrop();
+        void drawDrop();
       },
     });
     const details = h("div", null);

@@ -1,4 +1,4 @@
-// User preferences stored in this browser: theme, time zone and tenant.
+// User preferences stored in this browser: theme, time zone, tenant and token.
 
 /** The base URL of the UI, including any path prefix. */
 export const root = new URL(document.baseURI);
@@ -8,30 +8,35 @@ export const defaultTenant = document.documentElement.dataset.tenant ?? "";
 
 const listeners = new Set<() => void>();
 
-/** Returns a value from `localStorage`, or an empty string. */
-export function read(name: string): string {
+type StorageName = "localStorage" | "sessionStorage";
+
+/** Returns a stored value, or an empty string. */
+export function read(name: string, storage: StorageName = "localStorage"): string {
   try {
-    return localStorage.getItem(`varve:${root.pathname}:${name}`) ?? "";
+    return window[storage].getItem(`varve:${root.pathname}:${name}`) ?? "";
   } catch {
     return "";
   }
 }
 
-/** Stores a value in `localStorage`, if the browser allows it. */
-export function write(name: string, value: string): void {
+/** Stores a value, if the browser allows it. */
+export function write(name: string, value: string, storage: StorageName = "localStorage"): void {
   try {
-    localStorage.setItem(`varve:${root.pathname}:${name}`, value);
+    window[storage].setItem(`varve:${root.pathname}:${name}`, value);
   } catch {
     // Storage is unavailable or full.
   }
 }
 
-/** A preference that is persisted in `localStorage`. */
+/** A preference that the browser stores. */
 class Setting {
   #value: string;
 
-  constructor(readonly name: string) {
-    this.#value = read(name);
+  constructor(
+    readonly name: string,
+    readonly storage?: StorageName,
+  ) {
+    this.#value = read(name, storage);
   }
 
   get value(): string {
@@ -40,7 +45,7 @@ class Setting {
 
   set value(value: string) {
     this.#value = value;
-    write(this.name, value);
+    write(this.name, value, this.storage);
     for (const changed of listeners) changed();
   }
 
@@ -56,6 +61,8 @@ export const tenant = new Setting("tenant");
 export const zone = new Setting("zone");
 /** `light`, `dark`, or empty for the system preference. */
 export const theme = new Setting("theme");
+/** The bearer token of all requests, or empty. It is stored only for this browser tab. */
+export const token = new Setting("token", "sessionStorage");
 
 export function onSettingsChange(changed: () => void): void {
   listeners.add(changed);

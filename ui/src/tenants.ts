@@ -1,7 +1,16 @@
 // The Tenants page: the usage of each tenant compared with its effective limits.
 
 import { call, callCluster, every, isInaccessible, type Unreachable } from "./api";
-import { errorMessage, meter, stat, state, table, unreachableNodes, type Column } from "./components";
+import {
+  errorMessage,
+  meter,
+  refusalCounts,
+  stat,
+  state,
+  table,
+  unreachableNodes,
+  type Column,
+} from "./components";
 import { dropdown, filter, h, hasSelection, show, type Child } from "./dom";
 import { bytes, duration, long, short } from "./format";
 import { deletionButton, deletionNotice, type Deletion } from "./tenant-deletion";
@@ -78,15 +87,7 @@ function againstLimit(used: number, limit: number): Child {
   return [`${Math.floor((100 * used) / limit)} % of ${short(limit)}`, meter(used / limit, true)];
 }
 
-function refusals({ usage }: Tenant): Child[] {
-  return Object.entries(usage.rejectedSamples)
-    .filter(([, count]) => count > 0)
-    .sort(([, a], [, b]) => b - a)
-    .map(([reason, count]) => [
-      h("span", { class: "label", title: long(count) }, `${reason} ${short(count)}`),
-      " ",
-    ]);
-}
+const refusals = ({ usage }: Tenant): Child[] => refusalCounts(Object.entries(usage.rejectedSamples));
 
 function row(item: Tenant): { key: string; cells: Child[] } {
   const { tenant, usage, limits, deletion } = item;
@@ -95,6 +96,7 @@ function row(item: Tenant): { key: string; cells: Child[] } {
     cells: [
       [
         h("a", { href: pageUrl("tenants", { show: tenant }) }, h("b", null, tenant)),
+        share(usage.activeSeries, limits.max_series) >= 1 && [" ", state("at max_series", "bad")],
         deletion && [
           " ",
           state(deletion.state === "scheduled" ? "deletion scheduled" : deletion.state, "warn"),

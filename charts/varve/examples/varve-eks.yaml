@@ -10,6 +10,7 @@ bucket:
   existingSecret: ""
 
 serviceAccount:
+  # docs/operations/object-storage.md has the role's policy.
   # For IRSA. With EKS Pod Identity, remove this and associate the role with monitoring/varve.
   annotations:
     eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/varve
@@ -20,6 +21,10 @@ service:
   annotations:
     service.beta.kubernetes.io/aws-load-balancer-scheme: internal
     service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
+    # Keep senders in their own zone, because AWS bills traffic between zones.
+    service.beta.kubernetes.io/aws-load-balancer-attributes: dns_record.client_routing_policy=availability_zone_affinity,load_balancing.cross_zone.enabled=false
+  # The same for senders in this Kubernetes cluster.
+  trafficDistribution: PreferClose
 
 ingress:
   enabled: true

@@ -1,6 +1,7 @@
 {{/* The metadata of an object of the configuration check. Arguments: root, name, weight. */}}
 {{- define "varve.checkMetadata" -}}
 name: {{ .name }}
+namespace: {{ quote .root.Release.Namespace }}
 labels:
   {{- include "varve.labels" .root | nindent 2 }}
 annotations:
@@ -14,21 +15,16 @@ annotations:
 other pods, but its own ConfigMaps. Arguments: root, name (the prefix of these ConfigMaps). */}}
 {{- define "varve.checkPod" -}}
 {{- $root := .root }}
-{{- $arguments := dict "root" $root "roles" list "resources" $root.Values.resources "defaultMemory" "4Gi" "selector" "{}" "isStateful" false }}
-{{- $pod := omit (include "varve.pod" $arguments | fromYaml) "topologySpreadConstraints" }}
-{{- $_ := set $pod "restartPolicy" "Never" }}
-{{- $_ = set $pod "automountServiceAccountToken" false }}
-{{- $_ = set $pod "affinity" (pick ($pod.affinity | default dict) "nodeAffinity") }}
+{{- $pod := dict "root" $root "resources" $root.Values.resources | include "varve.jobPod" | fromYaml }}
 {{- /* The account does not exist yet if the upgrade creates it. */}}
 {{- if and $root.Values.serviceAccount.create (not (lookup "v1" "ServiceAccount" $root.Release.Namespace $pod.serviceAccountName)) }}
-{{- $_ = unset $pod "serviceAccountName" }}
+{{- $_ := unset $pod "serviceAccountName" }}
 {{- end }}
 
-{{- $container := omit (first $pod.containers) "ports" "readinessProbe" "livenessProbe" "lifecycle" }}
-{{- $_ = set $container "command" (list "varve" "config" "check") }}
+{{- $container := first $pod.containers }}
+{{- $_ := set $container "command" (list "varve" "config" "check") }}
 {{- /* Keep the limits, because default settings are derived from them. */}}
 {{- $_ = set $container.resources "requests" (dict "cpu" "10m" "memory" "64Mi") }}
-{{- $_ = set $pod "containers" (list $container) }}
 
 {{- range $pod.volumes }}
 {{- if has .name (list "config" "rule-files") }}

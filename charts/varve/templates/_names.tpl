@@ -71,6 +71,23 @@ limits.yaml: |
 {{- if or (eq $value "true") (and (eq $value "auto") $supported) }}yes{{ end -}}
 {{- end -}}
 
+{{/* A warning for each Prometheus Operator resource that `auto` omits, one per line. */}}
+{{- define "varve.monitoringWarnings" -}}
+{{- $monitor := list "ServiceMonitor" "serviceMonitor.enabled" .Values.serviceMonitor.enabled "metrics" }}
+{{- $rule := list "PrometheusRule" "defaultRules.create" .Values.defaultRules.create "alerts" }}
+{{- range list $monitor $rule }}
+{{- if and (eq (index . 2 | toString) "auto") (not (include "varve.monitored" (list $ "auto" (first .)))) }}
+WARNING: The {{ first . }} for Varve's own {{ last . }} is omitted, because Helm did not find its CRD. Set {{ index . 1 }} to true or false.
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Non-empty unless the given section sets `enabled: false`. With `helm upgrade --reuse-values`,
+the sections that the installed chart lacks are missing. */}}
+{{- define "varve.isEnabled" -}}
+{{- if dig "enabled" true (. | default dict) }}yes{{ end -}}
+{{- end -}}
+
 {{/* The in-cluster URL of the HTTP API. */}}
 {{- define "varve.url" -}}
 {{ include "varve.scheme" . }}://{{ include "varve.name" . }}.{{ .Release.Namespace }}.svc:9009

@@ -9,9 +9,12 @@ selector, isStateful. */}}
 {{- $limit := $limits.memory | default $requests.memory | default .defaultMemory }}
 {{- $_ := set $resources "limits" (set $limits "memory" $limit) }}
 {{- $_ = set $resources "requests" (set $requests "memory" ($requests.memory | default $limit)) }}
+{{- if not (or (hasKey $requests "cpu") $limits.cpu) }}
+{{- $_ = set $requests "cpu" "250m" }}
+{{- end }}
 {{- $selector := .selector }}
 {{- $advertisesName := and .isStateful (include "varve.advertisesNames" .root) }}
-{{- $readsNode := and .isStateful .root.Values.zoneFromNode }}
+{{- $readsNode := and .isStateful (.root.Values.zoneFromNode | default false) }}
 {{- $ruleConfigMaps := list }}
 {{- range .root.Values.rules.configMaps }}
 {{- $ruleConfigMaps = append $ruleConfigMaps .name | uniq }}
@@ -111,34 +114,23 @@ containers:
       {{- with .Values.env }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
-    {{- with .Values.bucket.existingSecret }}
+    {{- if or .Values.bucket.existingSecret .Values.envFrom }}
     envFrom:
+      {{- with .Values.envFrom }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      {{- /* The last source takes precedence, so other Secrets cannot replace the credentials. */}}
+      {{- with .Values.bucket.existingSecret }}
       - secretRef:
           name: {{ . }}
+      {{- end }}
     {{- end }}
     ports:
       - name: http
         containerPort: 9009
       - name: grpc
         containerPort: 9095
-    readinessProbe:
-      httpGet:
-        path: /-/ready
-        port: http
-        scheme: {{ include "varve.scheme" . | upper }}
-      periodSeconds: 5
-      {{- if $advertisesName }}
-      # The cluster's DNS may return the pod's former address for 30 s. Until other pods can reach
-      # this pod, neither an update nor an eviction may stop another one.
-      initialDelaySeconds: 35
-      {{- end }}
-    livenessProbe:
-      httpGet:
-        path: /-/healthy
-        port: http
-        scheme: {{ include "varve.scheme" . | upper }}
-      timeoutSeconds: 10
-      failureThreshold: 6
+    {{- dict "root" . "advertisesName" $advertisesName | include "varve.probes" | nindent 4 }}
     lifecycle:
       # Wait until the pod has been removed from the Service's endpoints.
       preStop:
@@ -200,6 +192,30 @@ volumes:
   {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end }}
+{{- end -}}
+
+{{/* The probes of the Varve container. Arguments: root, advertisesName. */}}
+{{- define "varve.probes" -}}
+{{- $readiness := dict "periodSeconds" 5 }}
+{{- $probes := dict "readinessProbe" $readiness "livenessProbe" (dict "timeoutSeconds" 10 "failureThreshold" 6) }}
+{{- if .root.Values.startupProbe }}
+{{- $_ := set $probes "startupProbe" dict }}
+{{- end }}
+{{- range $name, $probe := $probes }}
+{{- $path := eq $name "readinessProbe" | ternary "/-/ready" "/-/healthy" }}
+{{- $_ := set $probe "httpGet" (dict "path" $path "port" "http" "scheme" (include "varve.scheme" $.root | upper)) }}
+{{- $_ = mergeOverwrite $probe (index $.root.Values $name | default dict) }}
+{{- end }}
+{{- /* The cluster's DNS may return the pod's former address for 30 s. Until other pods can reach
+this pod, neither an update nor an eviction may stop another one. */}}
+{{- if .advertisesName }}
+{{- $delay := dig "initialDelaySeconds" 35 $readiness | int }}
+{{- if lt $delay 35 }}
+{{- fail (printf "readinessProbe.initialDelaySeconds is %d, but must be at least 35, because DNS may return the former address of a restarted pod" $delay) }}
+{{- end }}
+{{- $_ := set $readiness "initialDelaySeconds" $delay }}
+{{- end }}
+{{- toYaml $probes }}
 {{- end -}}
 
 {{/* Labels and annotations of all pods. Arguments: root, labels (the workload's own labels). */}}

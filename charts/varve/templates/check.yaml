@@ -1,4 +1,4 @@
-{{- if .Values.configCheck.enabled }}
+{{- if include "varve.isEnabled" .Values.configCheck }}
 {{- /* Others manage the ConfigMaps in rules.configMaps, so their content must not block an upgrade. */}}
 {{- $values := deepCopy .Values }}
 {{- $_ := set $values.rules "configMaps" list }}

@@ -1,12 +1,7 @@
-# A partition with three replicas tolerates one unavailable pod, so all zones share one budget.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: {{ include "varve.name" . }}
-  labels:
-    {{- include "varve.labels" . | nindent 4 }}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      {{- include "varve.selector" . | nindent 6 }}
+{{- /* A partition with three replicas tolerates one unavailable pod, so all zones share one budget. */}}
+{{- $budget := .Values.podDisruptionBudget | default dict }}
+{{- $minimum := sub .Values.replicas 1 }}
+{{- if or (gt (int $budget.maxUnavailable) 1) (lt (dig "minAvailable" $minimum $budget | int) $minimum) }}
+{{- fail (printf "podDisruptionBudget would allow evicting two replicas of a partition; set maxUnavailable to at most 1, or minAvailable to at least %d" $minimum) }}
+{{- end }}
+{{- dict "root" . "name" (include "varve.name" .) "selector" (include "varve.selector" .) "budget" $budget | include "varve.disruptionBudget" }}

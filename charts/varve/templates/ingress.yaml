@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "varve.name" $ }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" $ | nindent 4 }}
   {{- with .annotations }}

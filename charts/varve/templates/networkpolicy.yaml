@@ -3,6 +3,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "varve.name" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 spec:

@@ -3,10 +3,24 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "varve.name" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.monitorLabels" . | nindent 4 }}
 spec:
   {{- $path := "docs/operations/runbooks.md" }}
   {{- $url := .Values.defaultRules.runbookUrl | default $path }}
-  {{- .Files.Get "alerts.yaml" | replace $path $url | fromYaml | toYaml | nindent 2 }}
+  {{- $spec := .Files.Get "alerts.yaml" | replace $path $url | fromYaml }}
+  {{- $options := .Values.defaultRules }}
+  {{- range $group := $spec.groups }}
+  {{- $rules := list }}
+  {{- range $group.rules }}
+  {{- $_ := mergeOverwrite .labels ($options.additionalRuleLabels | default dict) }}
+  {{- $_ = mergeOverwrite .annotations ($options.additionalRuleAnnotations | default dict) }}
+  {{- if not (get ($options.disabled | default dict) .alert) }}
+  {{- $rules = append $rules . }}
+  {{- end }}
+  {{- end }}
+  {{- $_ := set $group "rules" $rules }}
+  {{- end }}
+  {{- toYaml $spec | nindent 2 }}
 {{- end }}

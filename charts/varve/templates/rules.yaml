@@ -4,6 +4,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "varve.name" . }}-rule-files
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 data:

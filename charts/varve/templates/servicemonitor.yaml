@@ -3,6 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "varve.name" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.monitorLabels" . | nindent 4 }}
 spec:

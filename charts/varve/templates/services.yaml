@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "varve.name" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
     app.kubernetes.io/component: clients
@@ -18,6 +19,9 @@ spec:
   {{- with .Values.service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges:
     {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
   {{- end }}
   selector:
     {{- include "varve.frontSelector" . | nindent 4 }}
@@ -36,6 +40,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "varve.name" . }}-nodes
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 spec:

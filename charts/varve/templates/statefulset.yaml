@@ -1,12 +1,13 @@
 {{- $template := include "varve.statefulPodTemplate" . }}
 {{- $checksum := sha256sum $template }}
-{{- if .Values.readinessCheck.enabled }}
+{{- if include "varve.isEnabled" .Values.readinessCheck }}
 {{- dict "root" . "checksum" $checksum | include "varve.checkReadiness" }}
 {{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "varve.name" . }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
   annotations:
@@ -27,10 +28,4 @@ spec:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.volume.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.volume.size }}
+        {{- dict "root" . "volume" .Values.volume | include "varve.claim" | nindent 8 }}

@@ -43,3 +43,22 @@
 {{- $names = append $names .name }}
 {{- end }}
 {{- end }}
+
+{{- range $name, $_ := .Values.defaultRules.disabled }}
+{{- if not (contains (printf "- alert: %s\n" $name) ($.Files.Get "alerts.yaml")) }}
+{{- fail (printf "defaultRules.disabled names the unknown alert %s; see alerts.yaml in the chart" $name) }}
+{{- end }}
+{{- end }}
+
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "enabled is false, but takes effect only if a parent chart names it in the condition of its dependency" }}
+{{- end }}
+
+{{- if (.Values.import).enabled }}
+{{- if not (include "varve.hasBucket" .) }}
+{{- fail "import.enabled requires bucket.url, because the Job cannot write to the volume of another pod" }}
+{{- end }}
+{{- if not (or .Values.import.args (.Values.import.objstoreSecret).name) }}
+{{- fail "the import has no source: set import.objstoreSecret.name, or add the URL of the source to import.args" }}
+{{- end }}
+{{- end }}

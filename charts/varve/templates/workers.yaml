@@ -1,11 +1,13 @@
 {{- range $name, $worker := .Values.workers }}
-{{- with $ }}
+{{- $values := dict "root" $ "own" $worker | include "varve.workloadValues" | fromJson }}
+{{- with dict "Values" $values "Release" $.Release "Chart" $.Chart }}
 {{- $full := printf "%s-%s" (include "varve.name" .) $name }}
 {{- $selector := include "varve.workerSelector" (list . $name) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $full }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 spec:
@@ -22,15 +24,30 @@ spec:
       {{- dict "root" . "roles" $worker.roles "resources" $worker.resources "defaultMemory" "2Gi" "selector" $selector "isStateful" false | include "varve.pod" | nindent 6 }}
         # Workers store only caches and temporary files. Each new pod joins as a new node.
         - name: data
+          {{- with $worker.volume }}
+          ephemeral:
+            volumeClaimTemplate:
+              spec:
+                {{- dict "root" $ "volume" . | include "varve.claim" | nindent 16 }}
+          {{- else }}
           emptyDir: {}
+          {{- end }}
+{{- with dict "root" . "name" $full "selector" $selector "budget" $worker.podDisruptionBudget | include "varve.disruptionBudget" }}
+---
+{{ . }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $full }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" . | nindent 4 }}
 spec:
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
+  {{- end }}
   selector:
     {{- $selector | nindent 4 }}
   ports:
@@ -49,6 +66,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: {{ $full }}
+  namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" $ | nindent 4 }}
 spec:

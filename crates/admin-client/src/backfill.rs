@@ -16,10 +16,10 @@ const MAX_LISTED_ALERTS: usize = 20;
 pub struct BackfillOptions {
     /// The tenant, or `None` for the server's default.
     pub tenant: Option<TenantId>,
-    /// The first evaluation time, in RFC 3339 format or as Unix seconds.
-    pub start: String,
-    /// The last evaluation time, in the same format as `start`.
-    pub end: String,
+    /// The first evaluation time, in milliseconds since the epoch.
+    pub start: i64,
+    /// The last evaluation time, in milliseconds since the epoch.
+    pub end: i64,
     /// Names of the groups to evaluate. An empty list selects all groups.
     pub groups: Vec<String>,
     /// A rule file or a single group, as YAML, to evaluate instead of the loaded groups.
@@ -72,6 +72,7 @@ pub async fn backfill(
     print: impl Fn(&str) -> Result<(), ClientError>,
 ) -> Result<(), ClientError> {
     let BackfillOptions { tenant, start, end, groups, rules, for_each, replace } = options;
+    let [start, end] = [start, end].map(|ms| format!("{:.3}", ms as f64 / 1_000.0));
     let mut query = vec![("start", start), ("end", end), ("replace", replace.to_string())];
     query.extend(groups.into_iter().map(|name| ("rule_group[]", name)));
     query.extend(for_each.map(|label| ("for_each", label)));

@@ -7,6 +7,7 @@ use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use varve_model::{TenantId, with_causes};
 use varve_runtime::Files;
 use varve_tls::ClientTls;
@@ -21,7 +22,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Address and credentials of an [`AdminClient`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// HTTP address of any node of the cluster.
+    /// HTTP address of any node of the cluster. The default scheme is `https` if a certificate file
+    /// is set, and `http` otherwise.
     pub url: String,
     /// Bearer token of a user with the admin permission.
     pub token: Option<String>,
@@ -50,7 +52,13 @@ impl AdminClient {
         let identity = options.identity_file.as_deref().map(|path| (path, path));
         let tls = ClientTls::read(&mut Files::default(), options.ca_file.as_deref(), identity)?;
         let builder = tls.http_client().read_timeout(REQUEST_TIMEOUT);
-        Ok(Self { url: options.url, token: options.token, http: builder.build()? })
+        let uses_tls = options.ca_file.is_some() || identity.is_some();
+        let url = match options.url {
+            url if url.contains(":/") => url,
+            address if uses_tls => format!("https://{address}"),
+            address => format!("http://{address}"),
+        };
+        Ok(Self { url, token: options.token, http: builder.build()? })
     }
 
     /// Returns the nodes of the cluster and its current problems.
@@ -97,6 +105,12 @@ impl AdminClient {
     /// Sets the number of replicas per partition. Does not wait for the partitions to move.
     pub async fn set_replication(&self, factor: u32) -> Result<(), ClientError> {
         self.post("/replication", &[("factor", factor.to_string())]).await
+    }
+
+    /// Returns the usage and limits of `tenant`, or of all tenants, as the API encodes them.
+    pub async fn tenant_report(&self, tenant: Option<&TenantId>) -> Result<Value, ClientError> {
+        let path = tenant.map(|tenant| format!("/{tenant}")).unwrap_or_default();
+        self.tenants(Method::GET, &path, &[]).await
     }
 
     /// Requests `path` under `/api/v1/admin/tenants`, and returns the `data` of the response.
@@ -171,7 +185,9 @@ impl AdminClient {
         }
         let url = &self.url;
         let response = request.send().await.map_err(|error| match error.is_builder() {
-            true => format!("invalid URL {url:?}: expected a URL such as http://127.0.0.1:9009"),
+            true => format!(
+                "invalid URL {url:?}: expected HOST:PORT or a URL such as http://127.0.0.1:9009"
+            ),
             false => format!("failed to reach {url}: {}", with_causes(&error)),
         })?;
         let status = response.status();

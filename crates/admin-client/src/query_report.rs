@@ -26,8 +26,8 @@ pub(crate) fn format_queries(activity: &QueryActivity, limit: usize) -> String {
     let header = ["tenant", "dashboard", "panel", "cpu", "read", "requests", "blocked", "query"];
     report.add(&title("query"), header, queries, |row| {
         let [cpu, _, read, count, _, blocked] = totals(row);
-        let [tenant, dashboard, panel, query] =
-            [&row.tenant, &row.dashboard, &row.panel, &row.query].map(|text| cell(text));
+        let [tenant, panel, query] = [&row.tenant, &row.panel, &row.query].map(|text| cell(text));
+        let dashboard = origin(&row.dashboard, row.from_rules > 0, row.from_builtins > 0);
         [tenant, dashboard, panel, cpu, read, count, blocked, query]
     });
 
@@ -91,13 +91,22 @@ fn request(first: &str, query: &QueryRecord) -> [String; 8] {
     [
         cell(first),
         cell(&query.tenant),
-        cell(&query.dashboard),
+        origin(&query.dashboard, query.is_rule, query.is_builtin),
         cell(&query.user),
         seconds(cost.seconds),
         seconds(cost.cpu_seconds),
         format_bytes(cost.bytes_read),
         cell(&text),
     ]
+}
+
+/// Returns the cell of the `dashboard` column, which also marks Varve's own queries.
+fn origin(dashboard: &str, is_rule: bool, is_builtin: bool) -> String {
+    cell(match (is_rule, is_builtin) {
+        (true, _) => "(rule)",
+        (_, true) => "(built-in)",
+        _ => dashboard,
+    })
 }
 
 fn seconds(value: f64) -> String {

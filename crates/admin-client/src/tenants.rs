@@ -46,7 +46,7 @@ pub async fn list(client: &AdminClient) -> Result<String, ClientError> {
     let mut list: TenantList = client.tenants(Method::GET, "", &[]).await?;
     list.tenants.sort_by_key(|tenant| Reverse(tenant.usage.active_series));
     let header =
-        ["tenant", "active series", "samples/s", "rejected", "stored", "query cores", "state"];
+        ["tenant", "active series", "samples/s", "refused", "stored", "query cores", "state"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(list.tenants.iter().map(|tenant| {
         [
@@ -86,7 +86,7 @@ pub async fn show(client: &AdminClient, tenant: &TenantId) -> Result<String, Cli
         row("  accepted samples", usage.accepted_samples.to_string()),
     ];
     let rejected: BTreeMap<_, _> = usage.rejected_samples.iter().collect();
-    rows.extend(rejected.iter().map(|(why, n)| row(&format!("  rejected: {why}"), n.to_string())));
+    rows.extend(rejected.iter().map(|(why, n)| row(&format!("  refused: {why}"), n.to_string())));
     let (evaluations, failed) = (usage.rule_evaluations, usage.failed_rule_evaluations);
     rows.extend([
         row("  queries", usage.queries.to_string()),
@@ -186,16 +186,16 @@ impl Tenant {
             ("max_series", self.usage.active_series as f64),
             ("ingestion_rate", self.usage.max_distributor_samples_per_second),
         ];
-        let near =
-            used.iter().find(|(key, n)| self.limit(key).is_some_and(|l| *n > NEAR_LIMIT * l));
-        match (&self.deletion, near) {
+        let shares = used.iter().filter_map(|(key, n)| Some((key, n / self.limit(key)?)));
+        match (&self.deletion, shares.max_by(|a, b| a.1.total_cmp(&b.1))) {
             (Some(deletion), _) if deletion.state == "scheduled" => {
                 format!("deletion scheduled for {}", deletion.purge_time())
             }
             (Some(deletion), _) => deletion.state.clone(),
-            (None, Some((key, _))) => format!("near {key}"),
-            (None, None) if self.is_empty() => "no data".to_owned(),
-            (None, None) => "ok".to_owned(),
+            (None, Some((key, share))) if share >= 1.0 => format!("at {key}"),
+            (None, Some((key, share))) if share > NEAR_LIMIT => format!("near {key}"),
+            (None, _) if self.is_empty() => "no data".to_owned(),
+            (None, _) => "ok".to_owned(),
         }
     }
 }

@@ -35,6 +35,10 @@ pub struct Alert {
     pub keep_firing_since_ms: Option<i64>,
     /// The time at which the alert was last sent to the Alertmanagers in its current state.
     pub sent_ms: Option<i64>,
+    /// Whether the alert is sent with its tenant as a label, or `None` before the alert is first sent.
+    /// The choice is final, because Alertmanager would resolve the alert with the previous labels.
+    #[serde(default = "without_tenant_label")]
+    pub has_tenant_label: Option<bool>,
 }
 
 /// The result of one evaluation for an alert whose condition holds.
@@ -128,13 +132,14 @@ pub fn update(alerts: &mut Alerts, conditions: &Conditions, at: i64, durations: 
             resolved_ms: None,
             keep_firing_since_ms: None,
             sent_ms: None,
+            has_tenant_label: None,
         };
         alerts.insert(labels.clone(), alert);
     }
     alerts.retain(|labels, alert| {
         if conditions.contains_key(labels) {
             if alert.fired_ms.is_none() && at - alert.active_ms >= durations.for_ms {
-                alert.fired_ms = Some(at);
+                (alert.fired_ms, alert.has_tenant_label) = (Some(at), None);
             }
             return true;
         }
@@ -171,6 +176,11 @@ pub fn resolve_all(alerts: &mut Alerts, at: i64) {
     for alert in alerts.values_mut().filter(|alert| alert.is_active()) {
         alert.resolve(at);
     }
+}
+
+/// Release 0.1.0 sent all alerts without the tenant label.
+fn without_tenant_label() -> Option<bool> {
+    Some(false)
 }
 
 fn serialize_labels<S: Serializer>(labels: &Labels, to: S) -> Result<S::Ok, S::Error> {

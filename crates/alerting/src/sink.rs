@@ -12,6 +12,8 @@ use crate::alerts::Alert;
 pub struct OutgoingAlert {
     /// The labels that identify the alert within its tenant.
     pub labels: Labels,
+    /// Whether the tenant is added as a label.
+    pub has_tenant_label: bool,
     /// The expanded annotations.
     pub annotations: BTreeMap<String, String>,
     /// The time at which the alert began to fire.
@@ -26,6 +28,9 @@ pub struct OutgoingAlert {
 pub trait AlertSink: Send + Sync {
     /// Queues the alerts of a tenant without waiting. Delivery is not guaranteed.
     fn send(&self, tenant: &str, alerts: Vec<OutgoingAlert>);
+
+    /// Returns whether an alert that is sent for the first time gets its tenant as a label.
+    fn labels_tenants(&self) -> bool;
 }
 
 impl dyn AlertSink + '_ {
@@ -50,6 +55,7 @@ impl dyn AlertSink + '_ {
             alert.sent_ms = Some(at);
             OutgoingAlert {
                 labels: alert.labels.clone(),
+                has_tenant_label: *alert.has_tenant_label.get_or_insert(self.labels_tenants()),
                 annotations: alert.annotations.clone(),
                 starts_ms: alert.fired_ms.unwrap_or(at),
                 ends_ms: alert.resolved_ms.unwrap_or(until),

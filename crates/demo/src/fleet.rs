@@ -1,30 +1,19 @@
-//! The simulated clusters, their scrape targets and their series.
+//! The list of simulated clusters.
 
-use varve_model::{DAY_MS, Labels, METRIC_NAME, Metadata, MetricType, Series, TenantId};
+use varve_model::{Series, TenantId};
 
-use crate::signal::Signal;
+use crate::cluster::{Cluster, Fault, SeriesSpec};
+use crate::signal::{HISTORY_MS, Moment};
 
-/// Length of the history.
-const HISTORY_MS: i64 = 31 * DAY_MS;
-/// Time between the start of the incident and the start of the demo.
-const INCIDENT_AGE_MS: i64 = 25 * 60_000;
-/// The cluster that has the incident and an almost full disk.
-const UNHEALTHY_CLUSTER: &str = "eu-west";
-const DISK_BYTES: f64 = 500e9;
-
-/// The name, type and description of a metric.
-type Metric = (&'static str, MetricType, &'static str);
-
-const UP: Metric = ("up", MetricType::Gauge, "Whether the last scrape succeeded.");
-const SCRAPED: Metric =
-    ("scrape_samples_post_metric_relabeling", MetricType::Gauge, "Samples in the last scrape.");
-const REQUESTS: Metric = ("http_requests_total", MetricType::Counter, "Completed HTTP requests.");
-const LATENCY: Metric =
-    ("http_request_duration_seconds", MetricType::Histogram, "Duration of HTTP requests.");
-const MEMORY: Metric =
-    ("process_resident_memory_bytes", MetricType::Gauge, "Memory used by the process.");
-const DISK_SIZE: Metric = ("node_filesystem_size_bytes", MetricType::Gauge, "Size of the disk.");
-const DISK_FREE: Metric = ("node_filesystem_avail_bytes", MetricType::Gauge, "Free disk space.");
+/// The name of each region, the phase of its load cycles, and the fault of its first cluster.
+const REGIONS: [(&str, f64, Option<Fault>); 5] = [
+    ("eu-west-1", 0.0, Some(Fault::Incident)),
+    ("eu-central-1", 0.3, None),
+    ("us-east-1", 5.0, Some(Fault::FullDisk)),
+    ("us-west-2", 4.2, None),
+    ("ap-southeast-2", 2.6, Some(Fault::StoppedReplica)),
+];
+const CLUSTERS_PER_REGION: u32 = 4;
 
 /// The simulated clusters of all tenants.
 pub struct Fleet {
@@ -35,92 +24,41 @@ pub struct Fleet {
     pub(crate) clusters: Vec<Cluster>,
 }
 
-/// A Kubernetes cluster that runs a web shop.
-pub(crate) struct Cluster {
-    pub(crate) tenant: &'static str,
-    name: &'static str,
-    /// The shift of the load cycles in radians, which represents the cluster's time zone.
-    phase: f64,
-    series: Vec<(Labels, Signal)>,
-}
-
 impl Fleet {
     /// Creates clusters whose history ends at `now_ms`, in milliseconds since the epoch.
     pub fn new(now_ms: i64) -> Self {
-        let clusters = vec![
-            Cluster::new(TenantId::ANONYMOUS, UNHEALTHY_CLUSTER, 400.0, 0.0),
-            Cluster::new(TenantId::ANONYMOUS, "us-east", 650.0, 1.6),
-            Cluster::new(TenantId::ANONYMOUS, "ap-south", 250.0, 4.7),
-            Cluster::new("staging", "staging", 20.0, 0.5),
-        ];
+        let mut clusters = Vec::new();
+        for (region, phase, fault) in REGIONS {
+            for number in 1..=CLUSTERS_PER_REGION {
+                let name = format!("prod-{region}-{number:02}");
+                let fault = fault.filter(|_| number == 1);
+                clusters.push(Cluster::new(TenantId::ANONYMOUS, name, phase, fault));
+            }
+        }
+        let mut staging = Cluster::new("staging", "staging-eu-west-1-01".to_owned(), 0.5, None);
+        // Only the default tenant has rules.
+        staging.recorded.clear();
+        clusters.push(staging);
         Self { history_start: now_ms - HISTORY_MS, history_end: now_ms, clusters }
     }
 
-    /// Returns the series of `cluster`, with a sample at each of the `timestamps`.
-    pub(crate) fn scrape(&self, cluster: &Cluster, timestamps: &[i64]) -> Vec<Series> {
-        let scrape = |(labels, signal): &(Labels, Signal)| {
-            let mut series = Series { labels: labels.clone(), ..Series::default() };
-            for &timestamp in timestamps {
-                let time = seconds(timestamp - self.history_start);
-                signal.append(&mut series, timestamp, time, cluster.phase);
+    /// Samples series of `cluster` at the ascending `timestamps`. Omits the series that begin later.
+    pub(crate) fn sample<'a>(
+        &self,
+        cluster: &Cluster,
+        specs: impl IntoIterator<Item = &'a SeriesSpec>,
+        timestamps: &[i64],
+    ) -> Vec<Series> {
+        let moment = |&timestamp: &i64| Moment::new(timestamp, self.history_start, cluster.phase);
+        let moments: Vec<_> = timestamps.iter().map(moment).collect();
+        let sample = |spec: &SeriesSpec| {
+            let first = timestamps.partition_point(|&time| time <= self.history_end - spec.age_ms);
+            let mut series = Series { labels: spec.labels.clone(), ..Series::default() };
+            for moment in &moments[first..] {
+                spec.signal.append(&mut series, moment);
             }
-            series
+            (first < moments.len()).then_some(series)
         };
-        cluster.series.iter().map(scrape).collect()
+        specs.into_iter().filter_map(sample).collect()
     }
-}
-
-impl Cluster {
-    /// Creates a cluster whose frontend serves `rate` requests per second.
-    fn new(tenant: &'static str, name: &'static str, rate: f64, phase: f64) -> Self {
-        let mut cluster = Self { tenant, name, phase, series: Vec::new() };
-        for (job, rate) in [("frontend", rate), ("checkout", rate / 5.0)] {
-            let has_incident = name == UNHEALTHY_CLUSTER && job == "checkout";
-            let errors = Signal::Incident {
-                rate: rate * 0.004,
-                extra_rate: if has_incident { rate * 0.2 } else { 0.0 },
-                since: seconds(HISTORY_MS - INCIDENT_AGE_MS),
-            };
-            let mut series = vec![
-                (REQUESTS, Some("200"), Signal::Counter { rate }),
-                (REQUESTS, Some("500"), errors),
-                (MEMORY, None, Signal::Gauge { mean: 2e8 + rate * 1e6 }),
-            ];
-            series.extend((job == "frontend").then_some((LATENCY, None, Signal::Latency { rate })));
-            cluster.add_target(job, &series);
-        }
-        let used = if name == UNHEALTHY_CLUSTER { 0.93 } else { 0.3 + rate / 2000.0 };
-        let free = Signal::Sawtooth { full: DISK_BYTES, period: seconds(HISTORY_MS) / used };
-        let disk = [(DISK_SIZE, None, Signal::Constant(DISK_BYTES)), (DISK_FREE, None, free)];
-        cluster.add_target("node", &disk);
-        cluster
-    }
-
-    /// Adds the series of a target, each with an optional `code` label, and the scrape's own series.
-    fn add_target(&mut self, job: &str, series: &[(Metric, Option<&str>, Signal)]) {
-        let report = [
-            (UP, None, Signal::Constant(1.0)),
-            (SCRAPED, None, Signal::Constant(series.len() as f64)),
-        ];
-        let instance = format!("{job}-0.{}", self.name);
-        for &((metric, ..), code, signal) in series.iter().chain(&report) {
-            let mut labels = Labels::empty().builder();
-            labels.set(METRIC_NAME, metric).set("job", job).set("instance", &instance);
-            labels.set("cluster", self.name).set("prometheus", "monitoring/k8s");
-            if let Some(code) = code {
-                labels.set("code", code);
-            }
-            self.series.push((labels.build(), signal));
-        }
-    }
-}
-
-/// Returns the name and the metadata of each metric.
-pub(crate) fn metadata() -> impl Iterator<Item = (&'static str, Metadata)> {
-    let metrics = [UP, SCRAPED, REQUESTS, LATENCY, MEMORY, DISK_SIZE, DISK_FREE].into_iter();
-    metrics.map(|(name, kind, help)| (name, Metadata { kind, help: help.into(), unit: "".into() }))
-}
-
-fn seconds(ms: i64) -> f64 {
-    ms as f64 / 1000.0
 }

@@ -9,13 +9,14 @@ use varve_bucket::{Catalog, Change};
 use varve_model::{DAY_MS, TenantId, TimeRange, WINDOW_MS};
 use varve_runtime::random_bytes;
 
-use crate::fleet::{Cluster, metadata};
+use crate::cluster::Cluster;
+use crate::metrics::metadata;
 use crate::{DemoError, Fleet};
 
 /// Interval between older samples. A five-minute range still contains two samples.
 const OLD_INTERVAL_MS: i64 = 120_000;
 /// Interval between the samples of the last two hours.
-const RECENT_INTERVAL_MS: i64 = 15_000;
+const RECENT_INTERVAL_MS: i64 = 30_000;
 
 impl Fleet {
     /// Uploads the history and commits it to `catalog`. The blocks are built in `scratch_dir`, which
@@ -72,7 +73,8 @@ impl Fleet {
         if timestamps.is_empty() {
             return Ok(None);
         }
-        let mut all: Vec<_> = clusters.iter().flat_map(|c| self.scrape(c, &timestamps)).collect();
+        let sample = |c: &Cluster| self.sample(c, c.scraped.iter().chain(&c.recorded), &timestamps);
+        let mut all: Vec<_> = clusters.iter().flat_map(sample).collect();
         all.sort_by(|a, b| block_order(&a.labels, &b.labels));
         let mut writer = BlockWriter::create(dir, spec)?;
         for series in all {

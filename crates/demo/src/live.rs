@@ -1,15 +1,17 @@
-//! Simulates the clients of a running server: one sender per cluster, and a dashboard.
+//! Simulates the clients of a running server: an HA pair per cluster, and a dashboard.
 
 use std::time::Duration;
 
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use varve_model::TenantId;
 use varve_runtime::{Clock, SystemClock};
 use varve_wire::prompb;
 
-use crate::fleet::metadata;
-use crate::{DemoError, EXAMPLE_QUERIES, Fleet};
+use crate::cluster::{Cluster, Fault, with_labels};
+use crate::metrics::metadata;
+use crate::{DemoError, EXAMPLE_QUERIES, Fleet, SERIES_LIMIT};
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 const DASHBOARD_INTERVAL: Duration = Duration::from_secs(30);
@@ -18,6 +20,8 @@ const COMPACTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum time until the server must report the senders and a firing alert.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Age of the last scrape of the stopped replica at the start of the demo.
+const STOPPED_REPLICA_AGE_MS: i64 = 8 * 60_000;
 
 /// The live traffic of a [`Fleet`].
 pub struct Simulation {
@@ -35,7 +39,8 @@ impl Simulation {
         let client = varve_tls::http_client().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
         let simulation = Self { fleet, client, api_url: format!("{url}/api/v1") };
         let deadline = Instant::now() + STARTUP_TIMEOUT;
-        while let Err(error) = simulation.populate().await {
+        let mut last_write = None;
+        while let Err(error) = simulation.populate(&mut last_write).await {
             if Instant::now() >= deadline {
                 return Err(format!("failed to start the simulation: {error}").into());
             }
@@ -52,8 +57,10 @@ impl Simulation {
             log_failure("compact the history", send(request).await.map(drop));
         };
         let write = async {
+            let mut ticks = interval(WRITE_INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             loop {
-                sleep(WRITE_INTERVAL).await;
+                ticks.tick().await;
                 log_failure("write simulated samples", self.write().await);
             }
         };
@@ -67,32 +74,65 @@ impl Simulation {
     }
 
     /// Sends one round of requests. Fails if a page of the web UI would still be empty.
-    async fn populate(&self) -> Result<(), DemoError> {
-        self.write().await?;
+    async fn populate(&self, last_write: &mut Option<Instant>) -> Result<(), DemoError> {
+        let has_stopped_replica = |cluster: &&Cluster| cluster.fault == Some(Fault::StoppedReplica);
+        if last_write.is_none() {
+            for cluster in self.fleet.clusters.iter().filter(has_stopped_replica) {
+                self.write_scrape(cluster, 1, self.fleet.history_end - STOPPED_REPLICA_AGE_MS)
+                    .await?;
+            }
+        }
+        if last_write.is_none_or(|time| time.elapsed() >= WRITE_INTERVAL) {
+            self.write().await?;
+            *last_write = Some(Instant::now());
+        }
         let alerts: Value = send(self.get("alerts")).await?.json().await?;
         let mut alerts = alerts["data"]["alerts"].as_array().into_iter().flatten();
-        if !alerts.any(|alert| alert["state"] == "firing") {
-            return Err("no alert is firing".into());
+        if !alerts.any(|alert| alert["labels"]["alertname"] == "HighErrorRate") {
+            return Err("the incident's alert is not firing".into());
         }
         let senders: Value = send(self.get("senders")).await?.json().await?;
-        if senders["data"].as_array().is_none_or(Vec::is_empty) {
-            return Err("no sender is listed".into());
+        let clusters = self.fleet.clusters.iter().filter(|c| c.tenant == TenantId::ANONYMOUS);
+        if senders["data"].as_array().map_or(0, Vec::len) < 2 * clusters.count() {
+            return Err("some senders are not listed".into());
         }
         self.refresh_dashboard().await
     }
 
     async fn write(&self) -> Result<(), DemoError> {
         for cluster in &self.fleet.clusters {
-            let mut body = prompb::request_v1(&self.fleet.scrape(cluster, &[SystemClock.now_ms()]));
-            body.metadata = metadata().map(|(name, m)| prompb::metadata_v1(name, &m)).collect();
-            let request = self
-                .post("write")
-                .header("X-Scope-OrgID", cluster.tenant)
-                .header("Content-Type", "application/x-protobuf")
-                .header("Content-Encoding", "snappy");
-            send(request.body(prompb::compress(&body))).await?;
+            self.write_scrape(cluster, 0, SystemClock.now_ms()).await?;
+            if cluster.fault != Some(Fault::StoppedReplica) {
+                self.write_scrape(cluster, 1, SystemClock.now_ms()).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Sends one scrape of all targets from one server of the cluster's HA pair.
+    async fn write_scrape(
+        &self,
+        cluster: &Cluster,
+        replica: u8,
+        timestamp: i64,
+    ) -> Result<(), DemoError> {
+        let replica = format!("prometheus-kube-prometheus-stack-prometheus-{replica}");
+        let mut all = self.fleet.sample(cluster, &cluster.scraped, &[timestamp]);
+        for series in &mut all {
+            series.labels = with_labels(&series.labels, &[("prometheus_replica", &replica)]);
+        }
+        let mut body = prompb::request_v1(&all);
+        body.metadata = metadata().map(|(name, m)| prompb::metadata_v1(name, &m)).collect();
+        let request = self
+            .post("write")
+            .header("X-Scope-OrgID", cluster.tenant)
+            .header("Content-Type", "application/x-protobuf")
+            .header("Content-Encoding", "snappy");
+        match send(request.body(prompb::compress(&body))).await {
+            // The refusal is part of the incident. The server has stored all other samples.
+            Err(error) if error.to_string().contains(SERIES_LIMIT.0) => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     async fn refresh_dashboard(&self) -> Result<(), DemoError> {

@@ -73,16 +73,24 @@ impl Federation {
     /// Starts a request.
     ///
     /// `allow_partial` overrides whether the result may omit unreachable clusters. `replica_labels`
-    /// overrides the labels that distinguish the servers of an HA pair.
+    /// overrides the labels that distinguish the servers of an HA pair. With `local_history`, the local
+    /// cluster is the only store of its member, and has no time bounds.
     pub fn request(
         self: &Arc<Self>,
         origin: Origin,
         allow_partial: Option<bool>,
         replica_labels: Option<Vec<String>>,
+        local_history: bool,
     ) -> Arc<Request> {
         let allow_partial = allow_partial.unwrap_or(self.config.strategy == Strategy::BestEffort);
         let replica_labels = replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
-        Arc::new(Request::new(Arc::clone(self), origin, allow_partial, replica_labels))
+        Arc::new(Request::new(
+            Arc::clone(self),
+            origin,
+            allow_partial,
+            replica_labels,
+            local_history,
+        ))
     }
 
     /// Counts a call to a cluster by outcome.

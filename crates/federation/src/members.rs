@@ -51,6 +51,14 @@ impl MemberLayout {
         self.stores.contains(&None)
     }
 
+    /// Returns the periods in which each store serves `request`.
+    fn timeline(&self, request: &Request) -> Arc<Timeline> {
+        match request.local_history && self.is_local() {
+            true => Arc::new(Timeline::new(&[None])),
+            false => Arc::clone(&self.timeline),
+        }
+    }
+
     /// Returns the member as one store. `own` provides the series of the local cluster.
     fn store(&self, request: &Arc<Request>, own: &Store, evaluator: &Evaluator) -> Store {
         let from_samples = |series: &Arc<dyn SeriesSource>| SampleDelegate {
@@ -65,13 +73,14 @@ impl MemberLayout {
             let (request, samples) = (Arc::clone(request), from_samples(&series));
             Store { series, delegate: Arc::new(RemoteDelegate { request, cluster, samples }) }
         };
-        if let Some(only) = self.timeline.only_store([TimeRange::ALL].into_iter()) {
+        let timeline = self.timeline(request);
+        if let Some(only) = timeline.only_store([TimeRange::ALL].into_iter()) {
             return store(&self.stores[only]);
         }
         let (series, stores) =
             self.stores.iter().map(store).map(|one| (one.series, one.delegate)).unzip();
-        let series: Arc<dyn SeriesSource> = Arc::new(BoundedSource::new(&self.timeline, series));
-        let (timeline, combined) = (Arc::clone(&self.timeline), Arc::new(from_samples(&series)));
+        let series: Arc<dyn SeriesSource> = Arc::new(BoundedSource::new(&timeline, series));
+        let combined = Arc::new(from_samples(&series));
         let delegate = BoundedDelegate { timeline, stores, combined, evaluator: evaluator.clone() };
         Store { series, delegate: Arc::new(delegate) }
     }
@@ -84,7 +93,10 @@ impl MemberLayout {
                 None => Arc::clone(own),
             }
         };
-        Arc::new(BoundedLists::new(&self.timeline, self.stores.iter().map(store).enumerate()))
+        Arc::new(BoundedLists::new(
+            &self.timeline(request),
+            self.stores.iter().map(store).enumerate(),
+        ))
     }
 }
 
@@ -92,11 +104,6 @@ impl Federation {
     /// Returns the label that queries add to the local series, if `federation.label` is set.
     pub fn own_label(&self) -> Option<&SourceLabel> {
         Some(&self.local_member().label).filter(|label| !label.name().is_empty())
-    }
-
-    /// Returns the timeline of the local cluster alone, which also bounds its rule results.
-    fn local_timeline(&self) -> Arc<Timeline> {
-        Arc::new(self.local_member().timeline.of_first_store())
     }
 
     fn local_member(&self) -> &MemberLayout {
@@ -137,6 +144,11 @@ impl Delegate for MemberDelegate {
 }
 
 impl Request {
+    /// Returns the timeline of the local cluster alone, which also bounds its rule results.
+    fn local_timeline(&self) -> Arc<Timeline> {
+        Arc::new(self.federation.local_member().timeline(self).of_first_store())
+    }
+
     /// Returns the series of all clusters. `own` provides the local cluster's series.
     pub fn source(self: &Arc<Self>, own: &Store, evaluator: &Evaluator) -> DividedSource {
         let members = &self.federation.members;
@@ -145,7 +157,7 @@ impl Request {
         };
         let (results, others) = selectors.divide(&own.series);
         let results: Arc<dyn SeriesSource> =
-            Arc::new(BoundedSource::new(&self.federation.local_timeline(), vec![results]));
+            Arc::new(BoundedSource::new(&self.local_timeline(), vec![results]));
         let context = Arc::new(StoreContext {
             request: Arc::clone(self),
             own: own.clone(),
@@ -180,7 +192,7 @@ impl Request {
             )
         };
         let own: Arc<dyn ListSource> =
-            Arc::new(BoundedLists::new(&self.federation.local_timeline(), [(0, own)]));
+            Arc::new(BoundedLists::new(&self.local_timeline(), [(0, own)]));
         Arc::new(FederatedLists::new(selectors, &own, union))
     }
 }

@@ -21,6 +21,7 @@ pub struct Request {
     pub(crate) origin: Origin,
     allow_partial: bool,
     pub(crate) replica_labels: Vec<String>,
+    pub(crate) local_history: bool,
     state: Mutex<State>,
 }
 
@@ -46,8 +47,16 @@ impl Request {
         origin: Origin,
         allow_partial: bool,
         replica_labels: Vec<String>,
+        local_history: bool,
     ) -> Self {
-        Self { federation, origin, allow_partial, replica_labels, state: Mutex::default() }
+        Self {
+            federation,
+            origin,
+            allow_partial,
+            replica_labels,
+            local_history,
+            state: Mutex::default(),
+        }
     }
 
     /// Returns whether a cluster failed after some of its data was used. The caller must then run

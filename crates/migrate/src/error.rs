@@ -87,8 +87,8 @@ pub enum MigrateError {
     /// An import cannot be undone, because a block contains both its samples and other samples.
     #[error(
         "failed to undo the import in tenant {tenant}: compaction has merged its samples with \
-         other data in block {block}; use /api/v1/admin/tsdb/delete_series to delete samples by \
-         selector and time range"
+         other data in block {block}; if that data comes from another import, pass both IDs; \
+         otherwise, use /api/v1/admin/tsdb/delete_series to delete samples by selector and time range"
     )]
     Merged {
         /// The tenant that owns the block.

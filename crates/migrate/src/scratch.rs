@@ -44,6 +44,11 @@ impl Scratch {
         &self.path
     }
 
+    /// Returns the free space of the file system, if it is known.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        rustix::fs::statvfs(&self.path).ok().map(|fs| fs.f_bavail.saturating_mul(fs.f_frsize))
+    }
+
     /// Creates an empty subdirectory.
     pub(crate) fn create_dir(&self) -> Result<TempDir> {
         TempDir::create(self.path.join(Ulid::from_bytes(random_bytes()).to_string()))

@@ -51,7 +51,7 @@ pub fn internal_query(
         lookback: None,
         start_timestamps: None,
         max_source_resolution: None,
-        clusters: ClusterOptions { partial_response: Some(partial_response), replica_labels: None },
+        clusters: ClusterOptions { partial_response: Some(partial_response), ..Default::default() },
         limits: querier.query_limits(tenant),
         stats: Stats::None,
         analyze: false,

@@ -105,6 +105,9 @@ pub struct ClusterOptions {
     /// Labels that distinguish the replicas of an HA pair. Series that differ only in these labels
     /// are deduplicated. An empty list disables deduplication.
     pub replica_labels: Option<Vec<String>>,
+    /// Whether the local cluster serves all times alone. This excludes the sources that share its
+    /// label value, such as the old system during a migration.
+    pub local_history: bool,
 }
 
 /// Cost limits of one query. Zero means no limit.

@@ -64,7 +64,8 @@ impl Aggregates {
     /// Fails if the chunk cannot be decoded.
     pub fn counter(&self) -> Result<Counter, ChunkError> {
         let Some(chunk) = &self.counter else { return Ok(Counter::default()) };
-        let mut samples = float::Samples::open(&chunk.data)?.collect::<Result<Vec<_>, _>>()?;
+        let decoded = float::decode_unordered(&chunk.data)?;
+        let mut samples: Vec<_> = decoded.times.into_iter().zip(decoded.values).collect();
         let last = samples.pop().map_or(0.0, |(_, value)| value);
         Ok(Counter { samples, last })
     }

@@ -73,31 +73,37 @@ impl<'a> BitReader<'a> {
         self.bytes.len() * 8 - self.at
     }
 
-    /// Reads `n` bits as an unsigned number. `n` is at most 64.
-    pub(crate) fn bits(&mut self, n: u32) -> Result<u64, ChunkError> {
+    /// Returns the next 64 bits without consuming them. Bits after the end are zero.
+    #[inline]
+    pub(crate) fn peek(&self) -> u64 {
+        let rest = &self.bytes[self.at / 8..];
+        let window = rest.first_chunk().copied().unwrap_or_else(|| padded(rest));
+        (u128::from_be_bytes(window) << (self.at % 8) >> 64) as u64
+    }
+
+    /// Skips `n` bits.
+    #[inline]
+    pub(crate) fn consume(&mut self, n: u32) -> Result<(), ChunkError> {
         if self.left() < n as usize {
             return Err(ChunkError::Truncated);
         }
-        if n == 0 {
-            return Ok(0);
-        }
-        let rest = &self.bytes[self.at / 8..];
-        let mut window = [0; 16];
-        let len = rest.len().min(window.len());
-        window[..len].copy_from_slice(&rest[..len]);
-        let window = u128::from_be_bytes(window) << (self.at % 8);
         self.at += n as usize;
-        Ok((window >> (128 - n)) as u64)
+        Ok(())
+    }
+
+    /// Reads `n` bits as an unsigned number. `n` is at most 64.
+    #[inline]
+    pub(crate) fn bits(&mut self, n: u32) -> Result<u64, ChunkError> {
+        let value = self.peek().unbounded_shr(64 - n);
+        self.consume(n).map(|()| value)
     }
 
     /// Reads a unary prefix and returns its number of one bits. The prefix ends after a zero bit or
-    /// after `max` one bits.
+    /// after `max` one bits. `max` is at most 64.
+    #[inline]
     pub(crate) fn ones(&mut self, max: u32) -> Result<u32, ChunkError> {
-        let mut n = 0;
-        while n < max && self.bits(1)? == 1 {
-            n += 1;
-        }
-        Ok(n)
+        let n = self.peek().leading_ones().min(max);
+        self.consume(max.min(n + 1)).map(|()| n)
     }
 
     /// Reads an unsigned LEB128 varint.
@@ -120,4 +126,12 @@ impl<'a> BitReader<'a> {
     pub(crate) fn varint(&mut self) -> Result<i64, ChunkError> {
         self.uvarint().map(unzigzag)
     }
+}
+
+/// Appends zeros to fewer than 16 bytes.
+#[cold]
+fn padded(bytes: &[u8]) -> [u8; 16] {
+    let mut window = [0; 16];
+    window[..bytes.len()].copy_from_slice(bytes);
+    window
 }

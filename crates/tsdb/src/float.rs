@@ -47,70 +47,53 @@ fn put_dod(out: &mut BitWriter, dod: i64) {
     }
 }
 
+/// Reads a delta-of-delta. Each branch consumes a constant number of bits, so the processor can start
+/// the next read before this one ends.
+#[inline]
 fn dod(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
-    Ok(match bits.ones(4)? {
-        0 => 0,
-        n @ 1..4 => {
-            let width = WIDTHS[n as usize - 1];
-            extend(bits.bits(width)?, width)
+    let next = bits.peek();
+    let mut take = |prefix: u32, width: u32| {
+        bits.consume(prefix + width).map(|()| extend(next << prefix >> (64 - width), width))
+    };
+    match next >> 60 {
+        ..0b1000 => bits.consume(1).map(|()| 0),
+        0b1000..0b1100 => take(2, WIDTHS[0]),
+        0b1100..0b1110 => take(3, WIDTHS[1]),
+        0b1110 => take(4, WIDTHS[2]),
+        _ => bits.consume(4).and_then(|()| Ok(bits.bits(64)? as i64)),
+    }
+}
+
+/// Decodes a chunk without checking the order of its timestamps.
+pub(crate) fn decode_unordered(data: &[u8]) -> Result<FloatSamples, ChunkError> {
+    let (count, data) = data.split_first_chunk::<2>().ok_or(ChunkError::Truncated)?;
+    let count = usize::from(u16::from_be_bytes(*count));
+    if count == 0 {
+        return Ok(FloatSamples::default());
+    }
+    // A sample takes at least two bits, which bounds the memory for a corrupt count.
+    if count > 4 * data.len() {
+        return Err(ChunkError::Truncated);
+    }
+    let mut header = BitReader::new(data);
+    let (mut time, mut column) = (header.varint()?, Xor::first(f64::from_bits(header.bits(64)?)));
+    let mut step = if count > 1 { header.uvarint()? as i64 } else { 0 };
+    let (mut times, mut values) = (vec![time; count], vec![column.value(); count]);
+    // Only inlined functions use this reader, so it stays in registers.
+    let mut bits = header;
+    for i in 1..count {
+        if i > 1 {
+            step = step.wrapping_add(dod(&mut bits)?);
         }
-        _ => bits.bits(64)? as i64,
-    })
-}
-
-/// An iterator over the samples of a chunk. The iterator does not check the order of timestamps.
-pub(crate) struct Samples<'a> {
-    bits: BitReader<'a>,
-    left: u16,
-    /// The timestamp and value of the previous sample.
-    last: Option<(i64, Xor)>,
-    step: Option<i64>,
-}
-
-impl<'a> Samples<'a> {
-    pub(crate) fn open(data: &'a [u8]) -> Result<Self, ChunkError> {
-        let (count, data) = data.split_first_chunk::<2>().ok_or(ChunkError::Truncated)?;
-        let left = u16::from_be_bytes(*count);
-        Ok(Self { bits: BitReader::new(data), left, last: None, step: None })
+        time = time.wrapping_add(step);
+        column.read(&mut bits)?;
+        (times[i], values[i]) = (time, column.value());
     }
-
-    fn read(&mut self) -> Result<(i64, f64), ChunkError> {
-        let bits = &mut self.bits;
-        let (time, column) = match self.last {
-            None => (bits.varint()?, Xor::first(f64::from_bits(bits.bits(64)?))),
-            Some((time, mut column)) => {
-                let step = match self.step {
-                    None => bits.uvarint()? as i64,
-                    Some(step) => step.wrapping_add(dod(bits)?),
-                };
-                self.step = Some(step);
-                column.read(bits)?;
-                (time.wrapping_add(step), column)
-            }
-        };
-        self.last = Some((time, column));
-        Ok((time, column.value()))
-    }
-}
-
-impl Iterator for Samples<'_> {
-    type Item = Result<(i64, f64), ChunkError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.left = self.left.checked_sub(1)?;
-        Some(self.read())
-    }
+    Ok(FloatSamples { times, values, starts: Vec::new() })
 }
 
 /// Decodes a chunk, checking that its timestamps increase.
 pub(crate) fn decode(data: &[u8]) -> Result<FloatSamples, ChunkError> {
-    let mut out = FloatSamples::default();
-    for sample in Samples::open(data)? {
-        let (time, value) = sample?;
-        if out.times.last().is_some_and(|last| time <= *last) {
-            return Err(ChunkError::Times);
-        }
-        out.push(time, value, 0);
-    }
-    Ok(out)
+    let samples = decode_unordered(data)?;
+    if samples.times.is_sorted_by(|a, b| a < b) { Ok(samples) } else { Err(ChunkError::Times) }
 }

@@ -53,11 +53,13 @@ impl Xor {
     }
 
     /// Reads the next value into the column.
+    #[inline(always)]
     pub(crate) fn read(&mut self, bits: &mut BitReader<'_>) -> Result<(), ChunkError> {
-        match bits.ones(2)? {
-            0 => return Ok(()),
-            1 => {}
+        match bits.peek() >> 62 {
+            0b00 | 0b01 => return bits.consume(1),
+            0b10 => bits.consume(2)?,
             _ => {
+                bits.consume(2)?;
                 let leading = bits.bits(5)? as u32;
                 let significant = match bits.bits(6)? as u32 {
                     0 => 64,

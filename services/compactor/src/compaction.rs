@@ -18,12 +18,13 @@ use varve_block::{
     Layout, compact,
 };
 use varve_bucket::Change;
-use varve_bucket::catalog::{Cause, ListedDeletion, QuarantinedBlock};
+use varve_bucket::catalog::{Cause, ListedDeletion};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::{failpoint, random_bytes};
 
 use crate::Compactor;
+use crate::damage::QuarantinedBlock;
 use crate::erase::DeletionImpact;
 use crate::plan::{Job, Pass, size};
 use crate::tenant_run::TenantRun;

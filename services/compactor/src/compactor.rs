@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Notify, Semaphore};
 use ulid::Ulid;
-use varve_bucket::catalog::{Catalog, QuarantinedBlock, gc};
+use varve_bucket::catalog::{Catalog, gc};
 use varve_model::{Error, TenantId, TimeRange, format};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
 
 use crate::agreement::Publication;
-use crate::damage::Recheck;
+use crate::damage::{QuarantinedBlock, Recheck};
 use crate::health::Findings;
 use crate::metrics::Metrics;
 use crate::ownership::Ownership;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::catalog::{Damage, QuarantinedBlock};
+use varve_bucket::catalog::Damage;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
@@ -15,6 +15,15 @@ use crate::compaction::Outcome;
 const UNDECODABLE: &str = "checksums are correct, but decoding failed twice";
 /// Maximum interval between two verifications of a quarantined block.
 const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// An unreadable block and the reason for quarantining it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuarantinedBlock {
+    /// The block ID.
+    pub id: Ulid,
+    /// Human-readable reason why the block cannot be read.
+    pub reason: String,
+}
 
 /// When a quarantined block is verified next, and the interval that preceded that time.
 pub(crate) type Recheck = (Instant, Duration);
@@ -52,11 +61,7 @@ impl Compactor {
             }
         };
         self.failed_once.lock().remove(&block.id);
-        Ok(Outcome::Quarantined(QuarantinedBlock {
-            id: block.id,
-            range_end: block.range.end,
-            reason,
-        }))
+        Ok(Outcome::Quarantined(QuarantinedBlock { id: block.id, reason }))
     }
 
     /// Verifies the tenant's quarantined blocks and releases the intact ones. The interval between

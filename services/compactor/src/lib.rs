@@ -49,6 +49,7 @@ mod tests;
 pub use agreement::{PublishedRetention, SkippedDelay, published_retentions, skip_retention_delay};
 pub use compactor::{CompactionSummary, Compactor, Deps, ShipFn, StartError, start};
 pub use config::Config;
+pub use damage::QuarantinedBlock;
 pub use health::{Problem, Progress, damage_problems};
 pub use ownership::{Membership, MembershipFn};
 pub use restore::{Restored, restore_expired};

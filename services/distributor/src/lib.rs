@@ -25,6 +25,7 @@ mod plan;
 mod progress;
 mod rate;
 mod refusal;
+mod relabel_warnings;
 mod reply;
 mod retention_rule;
 mod sender_directory;

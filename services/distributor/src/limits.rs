@@ -11,6 +11,7 @@ use varve_model::{TenantError, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_service::BlockedQuery;
 
+use crate::relabel_warnings::merge_warnings;
 use crate::{RetentionRule, SeriesGrouping, series_groups};
 
 /// The entry of `rule_source_tenants` that allows all tenants.
@@ -140,7 +141,8 @@ limits! {
     ha_replica_labels: Vec<String> = vec!["prometheus_replica".into(), "__replica__".into()];
     /// Relabeling rules that modify or drop series before they are stored, like Prometheus'
     /// `write_relabel_configs`. Use them to stop a cardinality spike without changing the sender.
-    /// HA replica labels are removed before the rules run.
+    /// HA replica labels are removed before the rules run. Series that get the same labels are
+    /// merged, not summed.
     write_relabel_configs: Vec<varve_relabel::Rule> = Vec::new();
     /// Translation of OTLP metrics to series. The keys are the same as in Prometheus' `otlp`
     /// section.
@@ -319,7 +321,7 @@ impl OverridesConfig {
         patches.any(|patch| patch.otlp_native_delta_ingestion == Some(true))
     }
 
-    /// Returns a message for each valid limit that probably has no effect.
+    /// Returns a message for each valid limit that probably has no effect or can merge series.
     pub fn warnings(&self) -> Vec<String> {
         let patches = self.tenants.values().chain([&self.defaults]);
         let names =
@@ -330,7 +332,11 @@ impl OverridesConfig {
                  with dots in its name; for an OTLP metric, use its translated name"
             )
         });
-        dotted.collect()
+        let of_tenants = self
+            .tenants
+            .iter()
+            .flat_map(|(name, patch)| merge_warnings(&format!("tenant {name}"), patch));
+        dotted.chain(merge_warnings("the defaults", &self.defaults)).chain(of_tenants).collect()
     }
 }
 

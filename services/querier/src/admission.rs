@@ -107,6 +107,8 @@ impl Service {
             user: caller.user.clone(),
             dashboard: caller.dashboard.clone(),
             panel: caller.panel.clone(),
+            is_rule: caller.is_rule,
+            is_builtin: caller.is_builtin,
             trace_id: varve_runtime::trace::current_trace_id().unwrap_or_default(),
             ..QueryRecord::default()
         };

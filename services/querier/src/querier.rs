@@ -146,7 +146,10 @@ impl Querier for Service {
         let InstantQuery { query: q, time } = request;
         let this = &self.admit("query", &tenant, Subject::Query(&q, (time, time, 0)))?;
         let (limit, stats, sources) = (timeout_of(&q), q.stats, this.sources(&tenant, &q.clusters));
-        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
+        // The ruler's own checks do not show that a metric is in use.
+        if !this.caller.is_builtin || this.caller.owner.is_none() {
+            this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
+        }
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
         let run = this.run(&sources, tenant, query, (limit, stats));
         this.instrumented_with_timeout("query", limit, run).await

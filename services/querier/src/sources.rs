@@ -91,10 +91,10 @@ impl Service {
         tenant: &TenantId,
         clusters: &ClusterOptions,
     ) -> Option<Arc<Request>> {
-        let ClusterOptions { partial_response, replica_labels } = clusters;
+        let ClusterOptions { partial_response, replica_labels, local_history } = clusters;
         let federation = self.others.as_ref()?;
         let origin = Origin::new(tenant.clone(), self.caller.forwarded_headers());
-        Some(federation.request(origin, *partial_response, replica_labels.clone()))
+        Some(federation.request(origin, *partial_response, replica_labels.clone(), *local_history))
     }
 
     /// Returns whether requests read several tenants or federated clusters.

@@ -7,8 +7,8 @@ use varve_wire::v1::ClusterProblem;
 use crate::Ruler;
 use crate::rules::GroupKey;
 
-/// Maximum number of characters of an error in a problem. The rules API has the whole error.
-const MAX_ERROR_CHARS: usize = 300;
+/// Maximum number of characters of an error or a label set in a problem.
+const MAX_QUOTED_CHARS: usize = 300;
 
 impl Ruler {
     /// Returns one problem for each failing rule of this node. The problems alternate between the
@@ -28,11 +28,15 @@ impl Ruler {
     }
 }
 
+/// Shortens text that can contain input, and makes it safe to print to a terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(MAX_QUOTED_CHARS).collect()
+}
+
 fn problem(key: &GroupKey, rule: &str, error: &str) -> ClusterProblem {
     let GroupKey { tenant, name, each, .. } = key;
     let each = each.as_ref().map(|each| format!(" for {}={:?}", each.label, each.value));
-    // The error can contain input, and is printed to terminals.
-    let error: String = error.chars().filter(|c| !c.is_control()).take(MAX_ERROR_CHARS).collect();
+    let error = printable(error);
     ClusterProblem {
         summary: format!(
             "rule {rule:?} in group {name:?}{} of tenant {tenant} is failing: {error}",

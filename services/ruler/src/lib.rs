@@ -12,6 +12,7 @@ mod check;
 mod checkpoint;
 mod config;
 mod discovery;
+mod duplicates;
 mod failing_rules;
 mod for_each;
 mod group;

@@ -16,6 +16,7 @@ pub(crate) struct Metrics {
     pub(crate) active_alerts: IntGauge,
     pub(crate) alert_bytes: IntGauge,
     pub(crate) limited_rules: IntGauge,
+    pub(crate) duplicate_metrics: IntGauge,
     pub(crate) load_errors: IntGauge,
     pub(crate) invalid_objects: IntGauge,
     pub(crate) failed_listings: IntGauge,
@@ -79,6 +80,10 @@ impl Metrics {
                 "varve_ruler_limited_rules",
                 "Number of rules that cannot create alerts because of max_alerts or \
                  ruler.max_alert_memory.",
+            )?,
+            duplicate_metrics: gauge(
+                "varve_ruler_duplicate_metrics",
+                "Number of metrics that both a sender and a recording rule of this process write.",
             )?,
             load_errors: gauge(
                 "varve_ruler_failed_rule_files",

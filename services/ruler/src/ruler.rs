@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{join, join4};
+use futures::future::{join, join5};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Notify, watch};
@@ -188,8 +188,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 
 impl Ruler {
     /// Returns one problem for each failing Alertmanager, each error in loading the rules, each input
-    /// that groups have long been waiting for, each tenant that has reached a limit on alerts, and
-    /// each failing rule.
+    /// that groups have long been waiting for, each tenant that has reached a limit on alerts,
+    /// each failing rule, and each recorded metric that a sender also writes.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
             summary,
@@ -248,6 +248,7 @@ impl Ruler {
             .chain(waits)
             .chain(limited)
             .chain(self.failing_rule_problems())
+            .chain(self.duplicate_problems())
             .chain(self.kubernetes_problems())
             .collect()
     }
@@ -281,7 +282,13 @@ impl Ruler {
                 sleep(SYNC_INTERVAL).await;
             }
         };
-        let work = join4(sync, self.supervisor.run(), self.uploaded.poll(), self.poll_kubernetes());
+        let work = join5(
+            sync,
+            self.supervisor.run(),
+            self.uploaded.poll(),
+            self.poll_kubernetes(),
+            self.check_duplicates(),
+        );
         shutdown.token().run_until_cancelled(Box::pin(work)).await;
         self.supervisor.shut_down().await;
     }

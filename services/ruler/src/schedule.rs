@@ -8,7 +8,7 @@ use xxhash_rust::xxh64::xxh64;
 const NS_PER_MS: i64 = 1_000_000;
 
 /// The slots of a group, one per interval.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Schedule {
     /// Interval between slots, in nanoseconds.
     interval: i64,

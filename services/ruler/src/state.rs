@@ -52,9 +52,9 @@ impl SavedState {
     /// send times do not. The text is empty for a group without alerts.
     pub(crate) fn fingerprint(&self) -> String {
         let alert_fields = |alert: &Alert| {
-            let Alert { labels, active_ms, fired_ms, resolved_ms, keep_firing_since_ms, .. } =
-                alert;
-            format!("{:?}", (labels, active_ms, fired_ms, resolved_ms, keep_firing_since_ms))
+            let Alert { active_ms, fired_ms, resolved_ms, keep_firing_since_ms, .. } = alert;
+            let times = (active_ms, fired_ms, resolved_ms, keep_firing_since_ms);
+            format!("{:?}", (&alert.labels, alert.has_tenant_label, times))
         };
         let mut fingerprint = String::new();
         if self.rules.iter().any(|rule| !rule.alerts.is_empty()) {
@@ -212,6 +212,7 @@ mod tests {
         let [rule] = &parse(SAVED).rules[..] else { panic!("expected one rule") };
         assert_eq!(rule.signature.identity, "alert A {}");
         assert_eq!(rule.alerts.values().map(|alert| alert.active_ms).collect::<Vec<_>>(), [3]);
+        assert!(rule.alerts.values().all(|alert| alert.has_tenant_label == Some(false)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 use varve_runtime::memory::with_roles;
 
 use crate::cluster::ClusterCommand;
-use crate::config::{Config, ConfigFile, Role};
+use crate::config::{Config, ConfigCommand, ConfigFile, Role};
 use crate::demo::DemoFlags;
 use crate::rules::RulesCommand;
 use crate::tenants::TenantsCommand;
@@ -66,13 +66,6 @@ enum Command {
         /// Shell to generate the script for.
         shell: Shell,
     },
-}
-
-#[derive(Debug, Subcommand)]
-enum ConfigCommand {
-    /// Validate the configuration and the files that it references, then print the effective
-    /// configuration.
-    Check(RunFlags),
 }
 
 /// The flags that determine the configuration.
@@ -144,11 +137,7 @@ impl Cli {
             None => run::run(&self.run),
             Some(Command::Run(flags)) => run::run(&flags),
             Some(Command::Demo(flags)) => flags.execute(),
-            Some(Command::Config { command: ConfigCommand::Check(flags) }) => {
-                let config = flags.config()?;
-                run::check_config(&config)?;
-                print(&config.to_public_yaml()?)
-            }
+            Some(Command::Config { command }) => command.execute(),
             Some(Command::Cluster { command }) => command.execute(),
             Some(Command::Tenants { command }) => command.execute(),
             Some(Command::Rules { command }) => command.execute(),
@@ -164,6 +153,18 @@ impl Cli {
 }
 
 impl RunFlags {
+    /// Selects a configuration file that was passed as an argument. It replaces the file of the
+    /// environment variable, but conflicts with the flag.
+    pub(crate) fn set_config_file(&mut self, path: PathBuf) -> Result<(), Failure> {
+        let replaced = self.config_file.replace(path).map(PathBuf::into_os_string);
+        if replaced.is_some() && replaced != std::env::var_os("VARVE_CONFIG_FILE") {
+            return Err(
+                "pass the configuration file either as an argument or with --config-file".into()
+            );
+        }
+        Ok(())
+    }
+
     /// Returns the effective configuration and prints its warnings to standard error.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
         let Settings { value: config, warnings } = self.load_config()?;
@@ -182,6 +183,7 @@ impl RunFlags {
         let roles = combine()?.value.role_names();
         let Settings { value: mut config, mut warnings } = with_roles(&roles, combine)?;
         warnings.extend(config.read_objstore()?);
+        warnings.extend(config.missing_scheme_warning());
         warnings.extend(config.divide_memory());
         config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
         Ok(Settings { value: config, warnings })

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde_json::to_string_pretty;
 use varve_admin_client::{AdminClient, ClientOptions, commands};
 use varve_model::TenantId;
 
@@ -12,9 +13,9 @@ use crate::cli::{Failure, print};
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Show node health and current problems, with their impact and suggested fixes.
-    Status(ServerFlags),
+    Status(ReportFlags),
     /// Show the disk usage, memory usage and compaction progress of all nodes.
-    Nodes(ServerFlags),
+    Nodes(ReportFlags),
     /// Show the tenants, dashboards and queries that cause the most load, followed by the
     /// running and the slowest queries of all nodes.
     Queries {
@@ -25,10 +26,10 @@ pub(crate) enum ClusterCommand {
         #[arg(long, default_value_t = 5)]
         minutes: u32,
         /// Maximum number of rows per table.
-        #[arg(long, default_value_t = 10)]
+        #[arg(long, default_value_t = 10, conflicts_with = "json")]
         limit: usize,
         #[command(flatten)]
-        server: ServerFlags,
+        report: ReportFlags,
     },
     /// Cancel a running query on any node.
     CancelQuery {
@@ -84,10 +85,20 @@ pub(crate) enum ClusterCommand {
     },
 }
 
+/// Flags of the commands that only show information.
+#[derive(Debug, Args)]
+pub(crate) struct ReportFlags {
+    /// Print JSON with the fields of the HTTP API.
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) server: ServerFlags,
+}
+
 /// Address and credentials of the node that receives the request.
 #[derive(Debug, Args)]
 pub(crate) struct ServerFlags {
-    /// HTTP address of any node of the cluster.
+    /// URL or HOST:PORT of any node. HOST:PORT uses HTTPS only with --ca-file or --identity-file.
     #[arg(long = "url", env = "VARVE_URL", default_value = "http://127.0.0.1:9009")]
     url: String,
     /// Bearer token of a user with the admin permission.
@@ -109,11 +120,21 @@ impl ClusterCommand {
 
     async fn run(self) -> Result<String, Failure> {
         match self {
-            Self::Status(server) => commands::status(&server.client()?).await,
-            Self::Nodes(server) => commands::nodes(&server.client()?).await,
-            Self::Queries { tenant, minutes, limit, server } => {
+            Self::Status(ReportFlags { json: true, server }) => {
+                Ok(to_string_pretty(&server.client()?.status().await?)?)
+            }
+            Self::Status(ReportFlags { server, .. }) => commands::status(&server.client()?).await,
+            Self::Nodes(ReportFlags { json: true, server }) => {
+                Ok(to_string_pretty(&server.client()?.resources().await?)?)
+            }
+            Self::Nodes(ReportFlags { server, .. }) => commands::nodes(&server.client()?).await,
+            Self::Queries { tenant, minutes, limit, report } => {
                 let tenant = tenant.as_deref().map(TenantId::new).transpose()?;
-                commands::queries(&server.client()?, tenant.as_ref(), minutes, limit).await
+                let client = report.server.client()?;
+                match report.json {
+                    true => Ok(to_string_pretty(&client.queries(tenant.as_ref(), minutes).await?)?),
+                    false => commands::queries(&client, tenant.as_ref(), minutes, limit).await,
+                }
             }
             Self::CancelQuery { id, server } => {
                 commands::cancel_query(&server.client()?, &id).await

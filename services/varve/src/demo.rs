@@ -15,11 +15,11 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use varve_bucket::{Bucket, Catalog};
-use varve_demo::{EXAMPLE_QUERIES, Fleet, RULES, Simulation};
+use varve_demo::{CLUSTER_RULES, EXAMPLE_QUERIES, Fleet, RULES, SERIES_LIMIT, Simulation};
 use varve_runtime::config::{ListenAddress, parse};
 use varve_runtime::{Clock, LogFormat, SystemClock, init_tracing};
 
-use crate::cli::{Failure, print};
+use crate::cli::{Failure, print, print_warning};
 use crate::config::Config;
 use crate::run::{ReadyServer, serve, stop_signal};
 
@@ -56,19 +56,28 @@ impl DemoFlags {
     }
 }
 
-/// Writes the rule file to `dir` and returns the server's configuration.
+/// Writes the rule files to `dir` and returns the server's configuration.
 fn configure(dir: &Path, http_listen: &ListenAddress) -> Result<Config, Failure> {
-    let rules = dir.join("rules.yml");
-    std::fs::write(&rules, RULES)
-        .map_err(|e| format!("failed to write {}: {e}", rules.display()))?;
+    let write = |name: &str, rules: &str| {
+        let path = dir.join(name);
+        match std::fs::write(&path, rules) {
+            Ok(()) => Ok(path.to_string_lossy().into_owned()),
+            Err(error) => Err(format!("failed to write {}: {error}", path.display())),
+        }
+    };
+    let rules = write("rules.yml", RULES)?;
+    let cluster_rules = write("cluster-rules.yml", CLUSTER_RULES)?;
+    let (metric, limit) = SERIES_LIMIT;
     let settings = json!({
         "server": {"http_listen": http_listen, "grpc_listen": "127.0.0.1:0"},
         "cluster": {"node_name": "demo"},
         "tenants": {"poll_interval": "5s"},
         "store_gateway": {"cache": {"disk_size": "256MiB"}},
-        "ruler": {"rule_files": [rules.to_string_lossy()]},
+        "ruler": {"rule_files": [rules, {"path": cluster_rules, "for_each": "cluster"}]},
+        "limits": {"inline": {"defaults": {"max_series_per_metric_overrides": {metric: limit}}}},
     });
-    let config = Config { data_dir: dir.join("data"), ..parse(&settings.to_string())? };
+    let mut config = Config { data_dir: dir.join("data"), ..parse(&settings.to_string())? };
+    config.divide_memory().iter().for_each(|warning| print_warning(warning));
     config.validate()?;
     Ok(config)
 }

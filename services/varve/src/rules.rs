@@ -9,6 +9,7 @@ use varve_runtime::{Clock, SystemClock};
 
 use crate::cli::{Failure, print};
 use crate::cluster::ServerFlags;
+use crate::tools::parse_time;
 
 /// Subcommands of `varve rules`.
 #[derive(Debug, Subcommand)]
@@ -18,7 +19,8 @@ pub(crate) enum RulesCommand {
     Backfill {
         /// Rule file to evaluate [default: the rules that the server has loaded].
         file: Option<PathBuf>,
-        /// Start of the time range, such as 2026-01-31T00:00:00Z, or in Unix seconds.
+        /// Start of the time range: a UTC date such as 2026-01-31, an RFC 3339 time or a Unix
+        /// timestamp.
         #[arg(long)]
         start: String,
         /// End of the time range, in the same format [default: now].
@@ -52,7 +54,9 @@ impl RulesCommand {
             result => result.map_err(|e| format!("failed to read {}: {e}", path.display())),
         };
         let rules = file.map(read).transpose()?;
-        let end = end.unwrap_or_else(|| (SystemClock.now_ms() / 1_000).to_string());
+        let start = parse_time("--start", &start)?;
+        let end = end.map(|end| parse_time("--end", &end)).transpose()?;
+        let end = end.unwrap_or_else(|| SystemClock.now_ms() / 1_000 * 1_000);
         let options = BackfillOptions { tenant, start, end, groups, rules, for_each, replace };
         let runtime = tokio::runtime::Runtime::new()?;
         runtime.block_on(async { backfill(&server.client()?, options, print).await })

@@ -1,25 +1,26 @@
 //! Flags of `varve tenants`. The commands are implemented in `varve-admin-client`.
 
 use clap::Subcommand;
+use serde_json::to_string_pretty;
 use varve_admin_client::tenants;
 use varve_model::TenantId;
 use varve_runtime::config::HumanDuration;
 
 use crate::cli::{Failure, print};
-use crate::cluster::ServerFlags;
+use crate::cluster::{ReportFlags, ServerFlags};
 
 /// Subcommands of `varve tenants`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TenantsCommand {
     /// List all tenants with their usage in the whole cluster, largest first.
-    List(ServerFlags),
+    List(ReportFlags),
     /// Show the usage and all effective limits of one tenant.
     Show {
         /// Tenant name.
         #[arg(value_parser = TenantId::new)]
         tenant: TenantId,
         #[command(flatten)]
-        server: ServerFlags,
+        report: ReportFlags,
     },
     /// Delete a tenant and all of its data after a grace period. Without --yes, only shows which
     /// data would be deleted.
@@ -55,8 +56,14 @@ impl TenantsCommand {
 
     async fn run(self) -> Result<String, Failure> {
         match self {
-            Self::List(server) => tenants::list(&server.client()?).await,
-            Self::Show { tenant, server } => tenants::show(&server.client()?, &tenant).await,
+            Self::List(ReportFlags { json: true, server }) => {
+                Ok(to_string_pretty(&server.client()?.tenant_report(None).await?)?)
+            }
+            Self::List(ReportFlags { server, .. }) => tenants::list(&server.client()?).await,
+            Self::Show { tenant, report: ReportFlags { json: true, server } } => {
+                Ok(to_string_pretty(&server.client()?.tenant_report(Some(&tenant)).await?)?)
+            }
+            Self::Show { tenant, report } => tenants::show(&report.server.client()?, &tenant).await,
             Self::Delete { tenant, grace_period, yes, server } => {
                 tenants::delete(&server.client()?, &tenant, grace_period, yes).await
             }

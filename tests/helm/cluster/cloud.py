@@ -72,13 +72,23 @@ def reset_buckets():
     _request("PUT", f"{AZURE}/metrics?restype=container")
 
 
+def upload(bucket, directory):
+    """Creates an S3 bucket with the files below `directory`."""
+    _request("PUT", f"{S3}/{bucket}")
+    for path in directory.rglob("*"):
+        if path.is_file():
+            _request("PUT", f"{S3}/{bucket}/{path.relative_to(directory)}", path.read_bytes())
+
+
 def has_blocks(store):
     listing = "list-type=2" if store == S3 else "restype=container&comp=list"
     return ".parquet" in _request("GET", f"{store}/metrics?{listing}").text
 
 
-def _request(method, url):
+def _request(method, url, body=None):
     headers = {"Authorization": f"Bearer {azure_token()}"} if url.startswith(AZURE) else {}
-    response = requests.request(method, url, headers=headers, verify=str(CA_CERT), timeout=60)
+    response = requests.request(
+        method, url, data=body, headers=headers, verify=str(CA_CERT), timeout=60
+    )
     response.raise_for_status()
     return response

@@ -32,9 +32,13 @@ class Kubelet:
 
     def execute(self, name, *command):
         """Runs a command in a pod's first container, like `kubectl exec`."""
+        return self.container(name).execute(*command)
+
+    def container(self, name):
+        """Returns the first container of a running pod."""
         for pod in self._running_pods():
             if pod.name == name and pod.containers:
-                return pod.containers[0].execute(*command)
+                return pod.containers[0]
         raise RuntimeError(f"pod {name} is not running")
 
     def _running_pods(self):

@@ -55,16 +55,26 @@ class Pod:
         for thread in [background(lambda c=c: self._stop(c)) for c in self.containers]:
             thread.join()
         self._link.delete()
+        self._confirm_deletion()
+
+    def _confirm_deletion(self):
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}}
         api.call("DELETE", api.path("pods", self.manifest), options)
 
     def _run_to_completion(self):
+        self._report_readiness(True)
+        for container in self.containers:
+            while container.process.poll() is None:
+                if self._stopping.wait(0.2):
+                    container.signal("KILL")
         statuses = [container.process.wait() for container in self.containers]
         for status in statuses:
             self._on_exit(self.name, status)
         self._link.delete()
         status = {"phase": "Failed" if any(statuses) else "Succeeded"}
         api.call("PATCH", f"{api.path('pods', self.manifest)}/status", {"status": status})
+        if self._stopping.is_set():
+            self._confirm_deletion()
 
     def _start_containers(self):
         spec = self.manifest["spec"]

@@ -48,7 +48,7 @@ use environment::{Environment, Programs};
 use incidents::Incident;
 use options::Options;
 use report::Report;
-use schedule::Schedule;
+use schedule::{Fault, Schedule};
 
 /// Interval between updates of the active faults.
 const TICK: Duration = Duration::from_millis(200);
@@ -60,13 +60,19 @@ fn fleet_agrees_with_prometheus_through_faults() {
     let Some(programs) = Programs::require() else { return };
     let options = Options::for_faults();
     let mut random = StdRng::seed_from_u64(options.seed);
-    let mut schedule = Schedule::generate(options.scale, options.minutes, &mut random);
+    let upgrades = options.previous_binary.is_some();
+    let mut schedule = Schedule::generate(options.scale, options.minutes, upgrades, &mut random);
     let incidents = incidents::generate(&schedule, &mut random);
     if options.is_control_run {
-        schedule.faults.clear();
+        schedule.faults.retain(|(fault, _)| matches!(fault, Fault::Rollout(..)));
     }
     with_fleet(&programs, &options, &schedule, incidents, |fleet, schedule| {
-        global_endpoint::query_during(&options.binary, fleet, schedule, run_until_clean)
+        let mut outcome =
+            global_endpoint::query_during(&options.binary, fleet, schedule, run_until_clean);
+        let section = outcome.section("Cluster format");
+        section.compared += options.zones.len();
+        section.differences.extend(fleet.nodes.with_old_format());
+        outcome
     });
 }
 

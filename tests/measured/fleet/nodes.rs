@@ -5,14 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use varve_model::format;
 use varve_testkit::Container;
+use varve_tests::guide::{merge, parse_yaml, yaml_example};
 use varve_tests::http;
 use varve_tests::network::Network;
 use varve_tests::varve::{Varve, status};
 
 use super::chart::Pod;
 use super::options::Options;
-use super::schedule::{Fault, NODES};
+use super::schedule::{Fault, NODES, Release};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Memory limit of a node in a container, in MiB.
@@ -47,8 +49,29 @@ struct Node {
     startup: Duration,
 }
 
+/// The binaries and the configuration from which each [`Release`] is installed.
+struct Releases {
+    current: String,
+    previous: String,
+    config: String,
+}
+
+impl Releases {
+    /// Makes `varve` run `release` from its next start.
+    fn install(&self, varve: &mut Varve, release: Release) {
+        let mut config = parse_yaml(&self.config);
+        if release != Release::Current {
+            merge(&mut config, yaml_example("docs/operations/upgrades.md", "max_format: "));
+        }
+        varve.set_config(&config.to_string());
+        let binary = if release == Release::Previous { &self.previous } else { &self.current };
+        varve.set_binary(Path::new(binary));
+    }
+}
+
 pub(super) struct Nodes {
     nodes: Vec<Node>,
+    releases: Releases,
     /// The zone of each node.
     zones: &'static [usize],
     /// The nodes that the load balancer avoids, because they are cut off from the majority.
@@ -70,9 +93,14 @@ impl Nodes {
         containers: &[Arc<Container>],
         pod: &Pod,
     ) -> Self {
+        let releases = Releases {
+            current: options.binary.clone(),
+            previous: options.previous_binary.as_ref().unwrap_or(&options.binary).clone(),
+            config: pod.config.clone(),
+        };
         let node = |(index, machine): (usize, _)| {
             let name = format!("varve-{index}");
-            let mut varve = Varve::new(&options.binary, &name, dir)
+            let mut varve = Varve::new(&releases.previous, &name, dir)
                 .on_machine(machine)
                 .config(&pod.config)
                 .bucket(&pod.bucket_url)
@@ -88,6 +116,7 @@ impl Nodes {
         let nodes = network.machines().iter().enumerate().map(node).collect();
         Self {
             nodes,
+            releases,
             zones: options.zones,
             isolated: Vec::new(),
             broken_links: Vec::new(),
@@ -103,10 +132,17 @@ impl Nodes {
                 self.unexpected_exits.push(format!("varve-{index} exited with {status}"));
                 node.state = State::Stopped;
             }
+            let rollout = faults.iter().find_map(|fault| match fault {
+                Fault::Rollout(node, release) if *node == index => Some(*release),
+                _ => None,
+            });
             if faults.contains(&Fault::Outage) || faults.contains(&Fault::Crash(index)) {
                 node.kill();
             } else if faults.contains(&Fault::Shutdown(index)) {
                 node.terminate();
+            } else if let Some(release) = rollout {
+                node.terminate();
+                self.releases.install(&mut node.varve, release);
             } else {
                 node.keep_running();
             }
@@ -171,6 +207,13 @@ impl Nodes {
     pub(super) fn unready(&self) -> impl Iterator<Item = String> {
         let unready = self.nodes.iter().enumerate().filter(|(_, node)| node.state != State::Ready);
         unready.map(|(index, _)| format!("varve-{index}"))
+    }
+
+    /// Describes each node that does not write the newest cluster format.
+    pub(super) fn with_old_format(&self) -> impl Iterator<Item = String> {
+        let formats = self.nodes.iter().map(|node| node.varve.metric("varve_cluster_format"));
+        let old = formats.enumerate().filter(|(_, own)| *own != f64::from(format::supported()));
+        old.map(|(index, own)| format!("varve-{index} writes format {own}"))
     }
 
     /// Returns the output of `varve cluster status` for the first node, or `None` if it fails.

@@ -26,6 +26,8 @@ pub(super) struct Options {
     pub(super) has_limits: bool,
     /// Path of the Varve binary.
     pub(super) binary: String,
+    /// Path of the binary of the previous release, with which the nodes start.
+    pub(super) previous_binary: Option<String>,
     /// Whether the incidents happen without the faults.
     pub(super) is_control_run: bool,
 }
@@ -41,7 +43,8 @@ impl Options {
             None => (Scale::TENTH, SHORT_MINUTES),
         };
         let is_control_run = variable("VARVE_FLEET_CONTROL").is_some();
-        Self { is_control_run, ..Self::new(scale, minutes) }
+        let previous_binary = variable("VARVE_UPGRADE_FROM");
+        Self { is_control_run, previous_binary, ..Self::new(scale, minutes) }
     }
 
     /// Returns the options of the noisy tenant scenario.
@@ -66,6 +69,7 @@ impl Options {
             zones: &ONE_NODE_PER_ZONE,
             has_limits: false,
             binary: variable("VARVE_FLEET_BINARY").unwrap_or_else(|| BINARY.to_owned()),
+            previous_binary: None,
             is_control_run: false,
         }
     }

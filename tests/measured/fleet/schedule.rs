@@ -41,12 +41,23 @@ pub(super) enum Fault {
     Crash(usize),
     /// The node receives SIGTERM. If the node still runs when the fault ends, it is killed.
     Shutdown(usize),
+    /// Like [`Self::Shutdown`], but the node returns with another release.
+    Rollout(usize, Release),
     /// The nodes of the zone reach each other and the bucket, but no node of another zone.
     ZoneCutOff(usize),
     /// The packets from the first node to the second node are lost.
     BrokenLink(usize, usize),
     /// A noisy tenant overloads all nodes.
     Overload,
+}
+
+/// The binary and the format setting of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    Previous,
+    /// The current release with the `cluster.max_format` of the upgrade guide.
+    Reversible,
+    Current,
 }
 
 pub(super) struct Schedule {
@@ -102,11 +113,29 @@ fn episodes(random: &mut StdRng) -> Vec<Episode> {
     all
 }
 
+/// Returns an episode that restarts one node at a time with `release`.
+fn rollout(release: Release) -> Episode {
+    let restart =
+        |node| (Fault::Rollout(node, release), 1.5 * node as f64..1.5 * node as f64 + 0.5);
+    Episode { minutes: 1.5 * NODES as f64 - 1.0, faults: (0..NODES).map(restart).collect() }
+}
+
 impl Schedule {
     /// Fills `minutes` with episodes in a random order. The first two episodes are always
     /// included, even if the schedule then becomes longer.
-    pub(super) fn generate(scale: Scale, minutes: f64, random: &mut StdRng) -> Self {
-        let mut spare = minutes - LEAD_IN - LEAD_OUT + PAUSE;
+    ///
+    /// With `upgrades`, the schedule starts with an upgrade from the previous release. A rollback and
+    /// the final upgrade follow after half of the episodes.
+    pub(super) fn generate(
+        scale: Scale,
+        minutes: f64,
+        upgrades: bool,
+        random: &mut StdRng,
+    ) -> Self {
+        let releases = [Release::Reversible, Release::Previous, Release::Current];
+        let rollouts = upgrades.then(|| releases.map(rollout));
+        let reserved: f64 = rollouts.iter().flatten().map(|one| one.minutes + PAUSE).sum();
+        let mut spare = minutes - LEAD_IN - LEAD_OUT + PAUSE - reserved;
         let mut selected = Vec::new();
         loop {
             let count = selected.len();
@@ -121,6 +150,11 @@ impl Schedule {
             }
         }
         selected.shuffle(random);
+        if let Some([upgrade, rollback, last]) = rollouts {
+            let middle = selected.len() / 2;
+            selected.splice(middle..middle, [rollback, last]);
+            selected.insert(0, upgrade);
+        }
         let extension = spare.max(0.0) / selected.len() as f64;
         let (mut start, mut faults) = (LEAD_IN, Vec::new());
         for episode in selected {
@@ -233,7 +267,8 @@ mod tests {
             (0..50).flat_map(|seed| [(seed, 22.5), (seed, 30.0), (seed, 55.5), (seed, 240.0)])
         {
             let scale = Scale::REAL_TIME;
-            let schedule = Schedule::generate(scale, minutes, &mut StdRng::seed_from_u64(seed));
+            let schedule =
+                Schedule::generate(scale, minutes, false, &mut StdRng::seed_from_u64(seed));
             let kinds: HashSet<_> = schedule.faults.iter().map(|f| discriminant(&f.0)).collect();
             assert_eq!(kinds.len(), 7, "{schedule}");
             assert_eq!(schedule.length_ms, scale.minutes(minutes), "{schedule}");

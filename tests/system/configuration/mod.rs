@@ -30,7 +30,7 @@ fn run_check(dir: &Path, yaml: &str, args: &[&str], env: &[(&str, &str)]) -> Out
     let file = dir.join("varve.yaml");
     std::fs::write(&file, yaml).expect("write the configuration file");
     Command::new(BINARY)
-        .args(["config", "check", "--config-file"])
+        .args(["config", "check", "--print", "--config-file"])
         .arg(&file)
         .args(args)
         .envs(env.iter().copied())
@@ -74,7 +74,7 @@ fn configuration_file_can_be_a_pipe() {
     writer.write_all(b"ruler: {concurrency: 3}").expect("write the configuration");
     drop(writer);
     let output = Command::new(BINARY)
-        .args(["config", "check", "--config-file", "/dev/stdin"])
+        .args(["config", "check", "--print", "--config-file", "/dev/stdin"])
         .stdin(reader)
         .output()
         .expect("run varve");

@@ -20,7 +20,7 @@ This page lists every key of the YAML configuration file (`--config-file`). \
 [Flags and environment variables](cli.md) take precedence over the file. Unknown keys are rejected.
 
 Run `varve config check` to validate the file and the rule, limits, auth and certificate files that \
-it references. The command prints the effective configuration.
+it references. With `--print`, the command prints the effective configuration.
 
 A dotted key on this page denotes nested YAML, and `[]` denotes the elements of a list:
 

@@ -6,6 +6,7 @@ mod backfill_storage;
 mod bucket_outage;
 mod client;
 mod cluster_status;
+mod duplicates;
 mod for_each;
 mod generator;
 mod late_data;

@@ -167,12 +167,12 @@ fn usage_of_many_tenants_matches_an_independent_count() {
     }
     let table = cli(&cluster.all[1], &["list"]).expect("list the tenants");
     let row = table.lines().find(|line| line.starts_with("limited ")).expect("a row");
-    assert!(row.contains("4 of 4 (100%)") && row.ends_with("near max_series"), "{row}");
+    assert!(row.contains("4 of 4 (100%)") && row.ends_with("at max_series"), "{row}");
     let unknown = cli(&cluster.all[1], &["show", "misspelled"]).expect("show a tenant");
     assert!(unknown.contains("no data"), "{unknown}");
     let details = cli(&cluster.all[1], &["show", "limited"]).expect("show a tenant");
     assert!(
-        details.contains("rejected: series_limit") && details.contains("retention"),
+        details.contains("refused: series_limit") && details.contains("retention"),
         "{details}"
     );
     let own: Value = call(&cluster.all[0], "wide", ("GET", "/api/v1/status/tenant"), "").json();

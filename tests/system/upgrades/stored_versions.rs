@@ -27,10 +27,9 @@ fn file_versions(path: &str, bytes: &[u8]) -> Option<Vec<(Data, u8)>> {
         b"VRVHEAD" => Some(vec![(Data::SealManifest, digit)]),
         b"VRVSERS" => Some(vec![(Data::SealSeries, digit)]),
         b"VRVCHNK" => {
-            // The first chunk has a checksum and two lengths. Exemplar chunks have no columns.
-            let lengths = bytes.get(12..)?;
-            let column = byte_after_varints(lengths, 2).filter(|_| lengths[0] != 0);
-            let chunk = column.map(|header| (Data::Chunk, header >> 4));
+            let index = u64::from_le_bytes(*bytes.last_chunk::<36>()?.first_chunk()?);
+            let chunk = first_column(bytes.get(8..index as usize)?)
+                .map(|header| (Data::Chunk, header >> 4));
             Some(chunk.into_iter().chain([(Data::SealChunks, digit)]).collect())
         }
         b"VARVELO" => {
@@ -45,6 +44,19 @@ fn file_versions(path: &str, bytes: &[u8]) -> Option<Vec<(Data, u8)>> {
         _ if path.contains("push-groups/") => field(Data::PushedGroup, bytes, "format"),
         _ if path.contains("tenant-deletions/") => field(Data::TenantDeletion, bytes, "format"),
         _ => None,
+    }
+}
+
+/// Returns the header of the first column in the chunks of a seal. Exemplar chunks have no columns.
+fn first_column(mut chunks: &[u8]) -> Option<u8> {
+    loop {
+        // A chunk starts with a checksum and two lengths.
+        chunks = chunks.get(4..)?;
+        let [times, values] = [(); 2].map(|()| prost::decode_length_delimiter(&mut chunks).ok());
+        if times? > 0 {
+            return chunks.first().copied();
+        }
+        chunks = chunks.get(values?..)?;
     }
 }
 

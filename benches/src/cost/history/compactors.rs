@@ -26,11 +26,11 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The resources that a process used, from its start to the end of its work.
 #[derive(Clone, Copy, Debug, Default)]
-struct ResourceUsage {
-    wall: Duration,
-    cpu: Duration,
+pub(super) struct ResourceUsage {
+    pub(super) wall: Duration,
+    pub(super) cpu: Duration,
     /// Peak resident memory in bytes, including mapped files. `anonymous` excludes them.
-    peak: u64,
+    pub(super) peak: u64,
     anonymous: u64,
 }
 
@@ -146,7 +146,7 @@ fn describe_blocks(bucket: &Path) -> io::Result<String> {
 }
 
 /// Samples the resource usage of process `pid` while `work` runs.
-fn measure_usage(
+pub(super) fn measure_usage(
     pid: u32,
     started: Instant,
     work: impl FnOnce() -> io::Result<()>,

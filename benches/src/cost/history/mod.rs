@@ -9,6 +9,7 @@
 //!                      ├▶ rollups ─┘                     ├▶ report
 //!                      ├▶ rate_interval ─▶ runner ───────┤
 //!                      ├▶ compactors ─▶ bytes ───────────┤
+//!                      ├▶ imports ───────────────────────┤
 //!                      └▶ cold ──────────────────────────┘
 //! ```
 
@@ -16,6 +17,7 @@ mod bytes;
 mod cold;
 mod compactors;
 mod dataset;
+mod imports;
 mod months;
 mod populate;
 mod queries;
@@ -39,7 +41,7 @@ pub struct Params {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "compactors,months,rollups,rate-interval,bytes,cold-month,cold-year"
+        default_value = "compactors,grafana,months,rollups,rate-interval,bytes,cold-month,cold-year,imports"
     )]
     pub parts: Vec<Part>,
     /// Series counts to test. The parts other than months and bytes use the first count.
@@ -60,6 +62,9 @@ pub struct Params {
     /// Number of pods in the rate-interval part. Each pod has 12 request counters.
     #[arg(long, default_value_t = 20)]
     pub rate_pods: u32,
+    /// Number of active series in the imports part.
+    #[arg(long, default_value_t = 3000)]
+    pub import_series: u32,
     /// Number of warm repetitions of each query. Queries slower than about one second are
     /// repeated fewer times.
     #[arg(long, default_value_t = 5)]
@@ -84,11 +89,16 @@ pub enum Part {
     ColdMonth,
     /// First queries over a year on a bucket with latency, compared with Thanos.
     ColdYear,
+    /// Imports of raw blocks, compared with the vmctl in the directory of VictoriaMetrics.
+    Imports,
+    /// Queries over a month with the steps and ranges that Grafana chooses by default.
+    Grafana,
 }
 
 impl Part {
     /// All parts, in report order.
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 9] = [
+        Self::Grafana,
         Self::Months,
         Self::Rollups,
         Self::RateInterval,
@@ -96,6 +106,7 @@ impl Part {
         Self::ColdYear,
         Self::Compactors,
         Self::Bytes,
+        Self::Imports,
     ];
 
     fn name(self) -> &'static str {
@@ -107,6 +118,8 @@ impl Part {
             Self::Bytes => "bytes",
             Self::ColdMonth => "cold-month",
             Self::ColdYear => "cold-year",
+            Self::Imports => "imports",
+            Self::Grafana => "grafana",
         }
     }
 }
@@ -174,6 +187,8 @@ pub fn run(bench: &Bench, params: &Params) -> io::Result<()> {
         let sections = match part {
             Part::Compactors => compactors::run(builds, params),
             Part::Months => months::run(bench, params),
+            Part::Grafana => months::run_as_grafana(bench, params),
+            Part::Imports => imports::run(bench, params),
             Part::Rollups => rollups::run(builds, params),
             Part::RateInterval => rate_interval::run(builds, params),
             Part::Bytes => bytes::run(bench, params),

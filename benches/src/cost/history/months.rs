@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Params;
 use super::dataset::Dataset;
 use super::populate::prepared;
-use super::queries::{QUERIES, QueryScope};
+use super::queries::{GRAFANA_QUERIES, QUERIES, Query, QueryScope};
 use super::report::{Section, cells};
 use super::runner::{self, Measurements, QueryTarget};
 use crate::cost::bench::{Bench, log_progress};
@@ -15,10 +15,15 @@ use crate::cost::server::Server;
 use crate::cost::setup::Kind;
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
-    params.months().map(|data| month(bench, params, &data)).collect()
+    params.months().map(|data| month(bench, params, &data, &QUERIES)).collect()
 }
 
-fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> {
+pub(super) fn run_as_grafana(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
+    let section = month(bench, params, &params.churning_month(), &GRAFANA_QUERIES)?;
+    Ok(vec![Section { title: format!("{}, Grafana's default steps", section.title), ..section }])
+}
+
+fn month(bench: &Bench, params: &Params, data: &Dataset, queries: &[Query]) -> io::Result<Section> {
     let mut servers = Vec::new();
     for kind in bench.rotated_servers(0) {
         let setup = prepared(bench, data, kind)?;
@@ -31,11 +36,11 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     let blocks = data.blocks(bench)?;
     let all = runner::measure(
         &targets,
-        &QUERIES,
+        queries,
         &QueryScope::covering(data, &blocks),
         params.repetitions,
     )?;
-    let section = section(data, blocks.samples(), &servers, &all);
+    let section = section(data, queries, blocks.samples(), &servers, &all);
     let measurements_of =
         |kind: Kind| all.iter().find(|measurements| measurements.name == kind.name());
     for peer in [Kind::Baseline, Kind::Prometheus] {
@@ -47,7 +52,13 @@ fn month(bench: &Bench, params: &Params, data: &Dataset) -> io::Result<Section> 
     Ok(section)
 }
 
-fn section(data: &Dataset, samples: u64, servers: &[Server], all: &[Measurements]) -> Section {
+fn section(
+    data: &Dataset,
+    queries: &[Query],
+    samples: u64,
+    servers: &[Server],
+    all: &[Measurements],
+) -> Section {
     let mut header = cells(["Query", "Step"]);
     for measurements in all {
         header.extend(
@@ -56,7 +67,7 @@ fn section(data: &Dataset, samples: u64, servers: &[Server], all: &[Measurements
         );
     }
     let mut rows = Vec::new();
-    for (i, query) in QUERIES.iter().enumerate() {
+    for (i, query) in queries.iter().enumerate() {
         let mut row = query.cells();
         for measurements in all {
             let timing = &measurements.timings[i];

@@ -56,7 +56,10 @@ pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resul
     empty_dir(&setup.dir)?;
     let started = Instant::now();
     match setup.kind {
-        Kind::Varve | Kind::Baseline => import(&blocks, &setup)?,
+        Kind::Varve | Kind::Baseline => {
+            let mut import = import_command(&blocks.dir, &setup);
+            Process::start(&mut import, &setup.dir.join("import.log"))?.wait()?;
+        }
         Kind::Prometheus => blocks.link(&setup.dir.join("data"))?,
         Kind::Victoria => {
             let server = Server::start(setup.clone())?;
@@ -104,13 +107,14 @@ pub(super) fn prepared(bench: &Bench, data: &Dataset, kind: Kind) -> io::Result<
     }
 }
 
-fn import(blocks: &Blocks, setup: &Setup) -> io::Result<()> {
+/// Returns the command that imports the blocks in `source` into a Varve server's bucket.
+pub(super) fn import_command(source: &Path, setup: &Setup) -> Command {
     let data = setup.dir.join("data");
     let mut command = Command::new(&setup.program);
-    command.args(["tools", "import"]).arg(&blocks.dir);
+    command.args(["tools", "import"]).arg(source);
     command.arg("--bucket-url").arg(format!("file://{}", data.join("bucket").display()));
     command.arg("--data-dir").arg(&data);
-    Process::start(&mut command, &setup.dir.join("import.log"))?.wait()
+    command
 }
 
 /// Sends all blocks through remote write, one series at a time.

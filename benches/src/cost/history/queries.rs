@@ -47,6 +47,33 @@ pub(super) const QUERIES: [Query; 10] = [
     ),
 ];
 
+/// Grafana's step for 30 days in a panel that is about 1,400 pixels wide, in seconds.
+const GRAFANA_STEP: u32 = 1800;
+
+/// The [`QUERIES`] with Grafana's step, `$__interval` and `$__rate_interval`. No rollup serves them.
+pub(super) const GRAFANA_QUERIES: [Query; 10] = [
+    range_query(GRAFANA_STEP, "sum by (job) (rate(container_cpu_usage_seconds_total[31m]))"),
+    range_query(GRAFANA_STEP, QUERIES[1].expr),
+    range_query(GRAFANA_STEP, QUERIES[2].expr),
+    range_query(GRAFANA_STEP, "sum by (code) (rate({__name__=~\".+_http_requests_total\"}[31m]))"),
+    range_query(
+        GRAFANA_STEP,
+        "histogram_quantile(0.99, sum by (le) (rate(checkout_http_request_duration_seconds_bucket[31m])))",
+    ),
+    range_query(GRAFANA_STEP, "sum(rate(warehouse_robots_moved_total[31m]))"),
+    range_query(GRAFANA_STEP, QUERIES[6].expr),
+    range_query(
+        GRAFANA_STEP,
+        "max by (namespace) (max_over_time(process_resident_memory_bytes[30m]))",
+    ),
+    range_query(GRAFANA_STEP, "avg by (service) (avg_over_time(go_goroutines[30m]))"),
+    range_query(
+        GRAFANA_STEP,
+        "sum(increase(checkout_http_requests_total{code=~\"5..\"}[31m])) \
+         / sum(increase(checkout_http_requests_total[31m]))",
+    ),
+];
+
 /// Returns the queries that one-hour rollups can serve.
 pub(super) fn hourly() -> Vec<Query> {
     QUERIES.into_iter().filter(|query| query.step.is_multiple_of(HOUR)).collect()

@@ -29,11 +29,7 @@ pub(super) fn prepare_compaction(
     let bucket = dir.join("bucket");
     blocks.link(&bucket)?;
     for meta in &blocks.metas {
-        // The file is a hard link shared with other servers, so replace it instead of overwriting
-        // it.
-        let path = bucket.join(&meta.ulid).join(META_JSON);
-        std::fs::remove_file(&path)?;
-        std::fs::write(path, serde_json::to_vec(&with_labels(meta))?)?;
+        replace_meta(&bucket.join(&meta.ulid).join(META_JSON), meta, "a")?;
     }
     let mut command = Command::new(program);
     command.arg("compact").arg(format!("--data-dir={}", dir.join("data").display()));
@@ -46,16 +42,18 @@ pub(super) fn prepare_compaction(
     Ok(command)
 }
 
-/// Adds the metadata that a Thanos sidecar adds when it uploads a block.
-fn with_labels(meta: &BlockMeta) -> BlockMeta {
+/// Replaces the file at `path` with `meta` and the fields that the sidecar of `replica` adds.
+pub(super) fn replace_meta(path: &Path, meta: &BlockMeta, replica: &str) -> io::Result<()> {
     let thanos = ThanosMeta {
         version: Some(1),
-        labels: Some(BTreeMap::from([("replica".to_owned(), "a".to_owned())])),
+        labels: Some(BTreeMap::from([("replica".to_owned(), replica.to_owned())])),
         downsample: Downsample::default(),
         source: "sidecar".to_owned(),
         files: None,
     };
-    BlockMeta { thanos: Some(thanos), ..meta.clone() }
+    // The file is a hard link that other servers share.
+    std::fs::remove_file(path)?;
+    std::fs::write(path, serde_json::to_vec(&BlockMeta { thanos: Some(thanos), ..meta.clone() })?)
 }
 
 /// Returns a bucket directory with the compacted and downsampled dataset. Reuses the data of an

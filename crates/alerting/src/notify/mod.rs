@@ -147,8 +147,8 @@ impl Notifier {
         *self.routing.write() = Arc::new(updated);
     }
 
-    /// Adds the label `varve_tenant` to all later alerts, so that equal alerts of two tenants do not
-    /// resolve each other. The alerts of the tenant `anonymous` never have the label.
+    /// Adds the label `varve_tenant` to the alerts that begin to fire from now on, so that equal alerts
+    /// of two tenants do not resolve each other. The tenant `anonymous` never gets the label.
     pub fn label_tenants(&self) {
         self.labels_tenants.store(true, Ordering::Relaxed);
     }
@@ -202,7 +202,7 @@ impl AlertSink for Notifier {
                     labels.set(name, value);
                 }
             }
-            if self.labels_tenants.load(Ordering::Relaxed) {
+            if alert.has_tenant_label {
                 let is_anonymous = tenant == TenantId::anonymous().as_str();
                 labels.set(TENANT_LABEL, if is_anonymous { "" } else { tenant });
             }
@@ -222,6 +222,10 @@ impl AlertSink for Notifier {
                 }
             }
         }
+    }
+
+    fn labels_tenants(&self) -> bool {
+        self.labels_tenants.load(Ordering::Relaxed)
     }
 }
 

@@ -46,6 +46,8 @@ struct Sender {
     /// Number of refused samples by reason.
     refused: BTreeMap<String, u64>,
     last_refusal: String,
+    /// Whether samples were refused in the last five minutes.
+    recently_refused: bool,
 }
 
 impl Sender {
@@ -64,6 +66,7 @@ impl Sender {
             samples: sender.samples,
             refused: sender.refused.into_iter().collect(),
             last_refusal: sender.last_refusal,
+            recently_refused: sender.recently_refused,
         }
     }
 }

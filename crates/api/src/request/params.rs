@@ -46,7 +46,8 @@ impl Form {
         }
     }
 
-    /// Parses the Thanos-compatible parameters `partial_response`, `dedup` and `replicaLabels[]`.
+    /// Parses `local_history`, and the Thanos-compatible parameters `partial_response`, `dedup` and
+    /// `replicaLabels[]`.
     pub(crate) fn clusters(&self) -> Result<ClusterOptions, ApiError> {
         let flag = |name: &str| {
             let text = Some(self.get(name)).filter(|text| !text.is_empty());
@@ -57,7 +58,11 @@ impl Form {
             Some(false) => Some(Vec::new()),
             _ => Some(labels).filter(|labels| !labels.is_empty()),
         };
-        Ok(ClusterOptions { partial_response: flag("partial_response")?, replica_labels })
+        Ok(ClusterOptions {
+            partial_response: flag("partial_response")?,
+            replica_labels,
+            local_history: flag("local_history")?.unwrap_or(false),
+        })
     }
 
     /// Parses a time parameter into milliseconds since the epoch. Returns `None` if it is missing.

@@ -27,10 +27,10 @@ async fn series_and_label_routes_apply_selectors_and_limits() {
         assert_eq!((got.status.as_u16(), got.body), (200, want), "{uri}");
     }
     get(&router, "/api/v1/labels?match[]=up&start=1&end=2&limit=5").await;
-    let want = "anonymous labels SeriesQuery { selectors: [[__name__=\"up\"]], range: Some(TimeRange { start: 999, end: 2000 }), limit: 6, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    let want = "anonymous labels SeriesQuery { selectors: [[__name__=\"up\"]], range: Some(TimeRange { start: 999, end: 2000 }), limit: 6, clusters: ClusterOptions { partial_response: None, replica_labels: None, local_history: false } }";
     assert_eq!(calls.last(), want);
     post_form(&router, "/api/v1/series", "match[]=up").await;
-    let want = "anonymous series SeriesQuery { selectors: [[__name__=\"up\"]], range: None, limit: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    let want = "anonymous series SeriesQuery { selectors: [[__name__=\"up\"]], range: None, limit: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None, local_history: false } }";
     assert_eq!(calls.last(), want);
     for (path, name) in [("l", "l"), ("U__a_2e_b", "a.b"), ("a%2Fb", "a/b")] {
         get(&router, &format!("/api/v1/label/{path}/values")).await;
@@ -105,6 +105,6 @@ async fn metadata_applies_both_limits() {
         assert_eq!(got.body, ok(&want), "{params}");
     }
     get(&router, "/api/v1/metadata?metric=a").await;
-    let want = "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None } }";
+    let want = "anonymous metadata MetadataQuery { metric: Some(\"a\"), limit: 0, limit_per_metric: 0, clusters: ClusterOptions { partial_response: None, replica_labels: None, local_history: false } }";
     assert_eq!(calls.last(), want);
 }

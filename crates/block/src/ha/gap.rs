@@ -42,8 +42,14 @@ pub fn fill_gaps(stored: &[Point], candidates: &[Point]) -> Vec<bool> {
     if stored.is_empty() {
         return vec![true; candidates.len()];
     }
-    let mut follows_accepted = false;
+    let (mut follows_accepted, mut earlier) = (false, 0);
     let fills = |candidate: &Point| {
+        earlier += stored[earlier..].iter().take_while(|p| p.time <= candidate.time).count();
+        // Nearly all samples of a second replica end here. The full rule rejects them too.
+        if !candidate.is_marker() && candidate.period().is_none() && is_regular(stored, earlier) {
+            follows_accepted = false;
+            return false;
+        }
         let around = Neighbors::of(stored, candidate.time);
         let interval = around.steady_interval().filter(|interval| *interval <= LOOKBACK);
         let interval = interval
@@ -63,6 +69,18 @@ pub fn fill_gaps(stored: &[Point], candidates: &[Point]) -> Vec<bool> {
         is_accepted
     };
     candidates.iter().map(fills).collect()
+}
+
+/// Returns whether the closest samples on both sides of the index `at` are scrapes whose steps differ
+/// by at most 10%. Such samples have a steady interval and no gap.
+fn is_regular(stored: &[Point], at: usize) -> bool {
+    let closest =
+        at.checked_sub(NEIGHBORS / 2).and_then(|i| stored[i..].first_chunk::<NEIGHBORS>());
+    closest.is_some_and(|points| {
+        let steps = points.windows(2).map(|p| distance(p[0].time, p[1].time));
+        let (min, max) = steps.fold((u32::MAX, 0), |(min, max), s| (min.min(s), max.max(s)));
+        max <= LOOKBACK && max - min <= min / 10 && !points.iter().any(Point::is_marker)
+    })
 }
 
 /// Returns whether `duration` is at least `percent` percent of `interval`.

@@ -66,17 +66,6 @@ impl From<&BlockEntry> for BlockKey {
     }
 }
 
-/// An unreadable block and the reason for quarantining it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuarantinedBlock {
-    /// The block ID.
-    pub id: Ulid,
-    /// End of the block's range, in milliseconds since the epoch.
-    pub range_end: i64,
-    /// Human-readable reason why the block cannot be read.
-    pub reason: String,
-}
-
 /// Blocks that were checked and contain no deleted samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CleanBlocks {

@@ -55,7 +55,7 @@ mod tenant;
 mod warm_up;
 mod wipe;
 
-pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey, QuarantinedBlock};
+pub use change::{BlockKey, Cause, Change, CleanBlocks, CommitOutcome, CutKey};
 pub use config::CatalogConfig;
 pub use damage::Damage;
 pub use deletions::MAX_DELETIONS;

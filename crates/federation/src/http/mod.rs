@@ -32,6 +32,7 @@ use crate::lists::{ListQuery, ListResult};
 use crate::{ClusterConfig, ConfigError, Evaluator, Origin};
 
 const COVERAGE_HEADER: &str = "x-varve-coverage";
+const TENANT_HEADER: &str = "X-Scope-OrgID";
 /// Maximum number of bytes read from an error response.
 const MAX_ERROR_BODY: usize = 1024;
 /// The warning for a list that reached the requested limit, which is not missing data.
@@ -72,6 +73,21 @@ fn request_error_kind(name: &str) -> Option<ErrorKind> {
     }
 }
 
+/// Returns the tenant that `config` sets directly or as a header. Removes that header, because each
+/// request adds its own.
+fn take_tenant(
+    config: &ClusterConfig,
+    headers: &mut HeaderMap,
+) -> Result<Option<TenantId>, ConfigError> {
+    let Some(value) = headers.remove(TENANT_HEADER) else { return config.tenant() };
+    let tenant = TenantId::new(&String::from_utf8_lossy(value.as_bytes()));
+    let tenant = tenant.map_err(|e| config.error("X-Scope-OrgID header", &e))?;
+    if config.tenant()?.is_some_and(|other| other != tenant) {
+        return Err(config.error("tenant", &"the X-Scope-OrgID header names another tenant"));
+    }
+    Ok(Some(tenant))
+}
+
 /// The envelope of a successful API response.
 #[derive(Deserialize)]
 struct Data<T> {
@@ -83,7 +99,8 @@ struct Data<T> {
 impl HttpClient {
     /// Creates a client without connecting.
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
-        let (headers, cluster) = (config.header_map()?, config.clone());
+        let (mut headers, cluster) = (config.header_map()?, config.clone());
+        let tenant = take_tenant(config, &mut headers)?;
         let client = watch_files("certificates", move |files| {
             let builder = cluster.read_tls(files)?.http_client();
             builder.connect_timeout(CONNECT_TIMEOUT).build().map_err(|e| e.to_string())
@@ -95,7 +112,7 @@ impl HttpClient {
             name: config.name().to_owned(),
             base,
             headers,
-            tenant: config.tenant()?,
+            tenant,
             declined_at: Mutex::default(),
         })
     }
@@ -113,7 +130,7 @@ impl HttpClient {
         let tenant = self.tenant.as_ref().unwrap_or(&origin.tenant);
         let request = request.headers(origin.headers(&self.headers));
         let request =
-            request.header("X-Scope-OrgID", tenant.as_str()).header(OWN_DATA_HEADER, "true");
+            request.header(TENANT_HEADER, tenant.as_str()).header(OWN_DATA_HEADER, "true");
         let span = Span::start_call("federated request");
         span.set_text("varve.cluster", &self.name);
         let mut headers = Vec::new();
@@ -195,8 +212,7 @@ impl HttpClient {
     pub(crate) async fn check_endpoint(&self, path: &str, timeout: Duration) -> Result<(), String> {
         let tenant = self.tenant.clone().unwrap_or_else(TenantId::anonymous);
         let request = self.client().get(format!("{}/api/v1/{path}", self.base));
-        let request =
-            request.headers(self.headers.clone()).header("X-Scope-OrgID", tenant.as_str());
+        let request = request.headers(self.headers.clone()).header(TENANT_HEADER, tenant.as_str());
         let mut response = request.timeout(timeout).send().await.map_err(|e| root_cause(&e))?;
         let status = response.status();
         // Read the body, so that the connection can be reused.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use varve_model::date::parse_rfc3339;
 
-/// A time in RFC 3339 format, such as `2026-03-01T00:00:00Z`.
+/// A time in RFC 3339 format, such as `2026-03-01T00:00:00Z`, or a date, which means midnight UTC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(with = "String"))]
@@ -24,8 +24,10 @@ impl TryFrom<String> for Timestamp {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let invalid = || format!("{text:?} is not an RFC 3339 time such as 2026-03-01T00:00:00Z");
-        Ok(Self { ms: parse_rfc3339(&text).ok_or_else(invalid)?, text })
+        let invalid =
+            || format!("{text:?} is not an RFC 3339 time such as 2026-03-01T00:00:00Z, or a date");
+        let ms = parse_rfc3339(&text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
+        Ok(Self { ms: ms.ok_or_else(invalid)?, text })
     }
 }
 

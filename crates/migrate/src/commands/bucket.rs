@@ -72,6 +72,27 @@ pub async fn list_blocks(context: Context, tenants: Vec<TenantId>) -> Result<(),
     table::lines(&rows).try_for_each(|line| (context.print)(&line))
 }
 
+/// Prints the blocks of [`list_blocks`] as a JSON array, with one catalog entry per line.
+///
+/// # Errors
+/// Fails if a catalog cannot be read.
+pub async fn list_blocks_as_json(
+    context: Context,
+    tenants: Vec<TenantId>,
+) -> Result<(), CommandError> {
+    let blocks = blocks(&context.catalog, tenants).await?;
+    (context.print)("[")?;
+    for (i, (tenant, block)) in blocks.iter().enumerate() {
+        let separator = if i + 1 < blocks.len() { "," } else { "" };
+        (context.print)(&format!("  {}{separator}", block_json(tenant, block)))?;
+    }
+    (context.print)("]")
+}
+
+fn block_json(tenant: &TenantId, block: &BlockEntry) -> serde_json::Value {
+    serde_json::json!({ "tenant": tenant.as_str(), "block": block })
+}
+
 /// Prints the catalog entry of the block `id` as JSON.
 ///
 /// # Errors
@@ -85,8 +106,7 @@ pub async fn inspect_block(
     let found =
         blocks(&context.catalog, tenants).await?.into_iter().find(|(_, block)| block.id == id);
     let (tenant, block) = found.ok_or_else(|| format!("no catalog lists block {id}"))?;
-    let json = serde_json::json!({ "tenant": tenant.as_str(), "block": block });
-    (context.print)(&serde_json::to_string_pretty(&json)?)
+    (context.print)(&serde_json::to_string_pretty(&block_json(&tenant, &block))?)
 }
 
 /// Reads every byte of the blocks of `tenants` and verifies its checksum. Changes nothing.

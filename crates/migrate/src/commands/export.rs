@@ -15,7 +15,7 @@ use crate::{Location, Scratch};
 /// Exports to `destination`, a directory or a bucket URL, and prints one line for each block.
 ///
 /// # Errors
-/// Fails if the tenant has no catalog, or if reading or writing fails. Also fails, after
+/// Fails if the tenant has no matching samples, or if reading or writing fails. Also fails, after
 /// exporting everything else, if quarantined blocks overlap the time range.
 pub async fn export(
     context: Context,
@@ -35,7 +35,7 @@ pub async fn export(
     }
     let range = TimeRange::new(options.start.unwrap_or(i64::MIN), options.end.unwrap_or(i64::MAX));
     if latest.blocks(range).await?.iter().any(BlockEntry::is_imported_rollup) {
-        print("the time range has imported downsampled data, which is not exported")?;
+        print("imported downsampled data is exported only with --format parquet --resolution 1h")?;
     }
     let scratch = Scratch::create(&data_dir.join("export"))?;
     let export = Export::new(catalog, Arc::new(SystemClock), scratch, destination, options);
@@ -59,6 +59,9 @@ pub async fn export(
         print(&format!("skipped {}, {} samples: {reason}", block.id, block.samples))?;
     }
     match quarantined.len() {
+        0 if samples == 0 => {
+            Err("found no raw samples to export; check --match, --start and --end".into())
+        }
         0 => Ok(()),
         n => Err(format!("{n} blocks cannot be read; the export lacks their samples").into()),
     }

@@ -37,7 +37,7 @@ pub struct TenantLimits {
 }
 
 /// Imports `source`. Prints the plan and any warnings first, then the progress, and finally
-/// the skipped blocks and a summary.
+/// the skipped blocks and a summary. On return, queries include the imported samples.
 ///
 /// # Errors
 /// Fails if the source cannot be read or the plan is refused. Also fails, after importing
@@ -56,13 +56,14 @@ pub async fn import(
     let source = match source {
         ImportSource::Blocks(path) => Source::Blocks(Location::open(&path, &bucket_client)?),
         ImportSource::Server(endpoint) => {
-            let arguments =
-                format!("{endpoint} {:?} {} {dry_run}", endpoint.headers, options.range.start);
-            let run_id = resume.insert(ResumeFile::open(&data_dir, &arguments)?).run_id.clone();
+            let file = ResumeFile::open(&data_dir, &endpoint, &options)?;
+            let run_id = resume.insert(file).run_id.clone();
             let (range, matchers) = (options.range, options.series_matchers.clone());
             Source::Server(Box::new(Server::connect(*endpoint, range, matchers, run_id).await?))
         }
     };
+    // Running queriers can use their cached catalog for this long.
+    let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
     let (name, clock) = (source.to_string(), &SystemClock);
     let import = Import::new(source, catalog, ingesters, check_tenant, clock, scratch, options);
     let import = Arc::new(import);
@@ -99,14 +100,17 @@ pub async fn import(
     totals.print(&skipped, dry_run, print)?;
     let Totals { counts, already_imported, failed, .. } = totals;
     if counts.samples + counts.windows > 0 && !dry_run {
+        tokio::time::sleep(staleness.unwrap_or_default()).await;
         let id = import.id();
         print(&format!("to undo this import: varve tools undo-import {id} {bucket_flag}"))?;
     }
     if !failed.is_empty() {
         let blocks = failed.len();
-        return Err(
-            format!("failed to import {blocks} blocks; run the command again to retry").into()
-        );
+        return Err(format!(
+            "failed to import {blocks} blocks; run the command again to retry, or omit a damaged \
+             block with --skip-block"
+        )
+        .into());
     }
     resume.map(ResumeFile::remove).transpose()?;
     match counts.samples + counts.windows + counts.duplicates + counts.deleted {

@@ -116,6 +116,9 @@ impl Totals {
                  --restore-deleted to import them"
             ))?;
         }
+        if *already_imported > 0 {
+            print("to restore imported samples that retention has since removed, pass --reimport")?;
+        }
         print(&format!(
             "{} {} from {imported} blocks; {already_imported} already imported, {} skipped",
             amount(*counts),

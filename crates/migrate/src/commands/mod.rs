@@ -16,7 +16,9 @@ use std::path::PathBuf;
 
 use varve_bucket::{BucketConfig, Catalog};
 
-pub use self::bucket::{check_bucket, inspect_block, list_blocks, select_tenants, verify_blocks};
+pub use self::bucket::{
+    check_bucket, inspect_block, list_blocks, list_blocks_as_json, select_tenants, verify_blocks,
+};
 pub use self::export::export;
 pub use self::import::{ImportSource, TenantLimits, import};
 pub use self::parquet_export::export_parquet;

@@ -31,9 +31,6 @@ pub async fn export_parquet(
         Location::create(&destination, &bucket_client, catalog.bucket(), &options.tenant).await?;
     let (tenant, source) = (&options.tenant, catalog.bucket().url());
     print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
-    if catalog.refresh(tenant).await?.all_blocks().await?.iter().any(|b| b.is_imported_rollup()) {
-        print("the tenant has imported downsampled data, which is not exported")?;
-    }
     if ingesters.is_none() {
         print("samples that ingesters have not shipped are omitted (--bucket-only)")?;
     }
@@ -70,17 +67,20 @@ async fn export_days(export: &ParquetExport, print: PrintFn) -> Result<(), Comma
             }
             DayOutcome::Written { record, kept_rows } => {
                 rows += record.rows;
-                incomplete_days += usize::from(!record.quarantined_blocks.is_empty());
-                let kept = match kept_rows {
-                    0 => String::new(),
-                    n => format!(", including {n} archived rows that Varve no longer has"),
-                };
-                match record.quarantined_blocks.join(", ").as_str() {
-                    "" => format!("{} rows{kept}", record.rows),
-                    ids => {
-                        format!("{} rows{kept}, without the quarantined blocks {ids}", record.rows)
-                    }
+                incomplete_days += usize::from(!record.is_complete());
+                let mut status = format!("{} rows", record.rows);
+                if kept_rows > 0 {
+                    status +=
+                        &format!(", including {kept_rows} archived rows that Varve no longer has");
                 }
+                if !record.quarantined_blocks.is_empty() {
+                    let ids = record.quarantined_blocks.join(", ");
+                    status += &format!(", without the quarantined blocks {ids}");
+                }
+                if let Some(needed) = record.omitted_resolution {
+                    status += &format!(", without downsampled series; use --resolution {needed}");
+                }
+                status
             }
             DayOutcome::Expired { available, archived_rows } => {
                 rows += archived_rows;

@@ -4,12 +4,15 @@
 
 use std::path::{Path, PathBuf};
 
+use reqwest::Url;
 use ulid::Ulid;
 use varve_runtime::random_bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::MigrateError;
+use crate::endpoint::selector;
 use crate::error::Result;
+use crate::import::ImportOptions;
+use crate::{Endpoint, MigrateError};
 
 /// A file that holds the ID of an unfinished import.
 pub(super) struct ResumeFile {
@@ -18,8 +21,14 @@ pub(super) struct ResumeFile {
 }
 
 impl ResumeFile {
-    /// Reads the file for the import with the given `arguments`, or creates it with a new ID.
-    pub(super) fn open(dir: &Path, arguments: &str) -> Result<Self> {
+    /// Reads the file for an import from `source`, or creates it with a new ID.
+    pub(super) fn open(dir: &Path, source: &Endpoint, options: &ImportOptions) -> Result<Self> {
+        let ImportOptions { tenant, destination_tenant, series_matchers, range, dry_run, .. } =
+            options;
+        // A proxy can select the data by user or header. The end defaults to the current time.
+        let user = Url::parse(&source.url).map(|url| url.username().to_owned()).ok();
+        let selection = (tenant, destination_tenant, selector(series_matchers), range.start);
+        let arguments = format!("{source} {user:?} {:?} {selection:?} {dry_run}", source.headers);
         let path = dir.join(format!("import-{:016x}.resume", xxh3_64(arguments.as_bytes())));
         let saved = std::fs::read_to_string(&path).ok().filter(|id| Ulid::from_string(id).is_ok());
         let run_id = saved.unwrap_or_else(|| Ulid::from_bytes(random_bytes()).to_string());
@@ -29,6 +38,31 @@ impl ResumeFile {
 
     /// Records that the import has finished.
     pub(super) fn remove(self) -> Result<()> {
-        std::fs::remove_file(&self.path).map_err(MigrateError::io("remove", &self.path))
+        match std::fs::remove_file(&self.path) {
+            // A concurrent import of the same data has finished first.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(MigrateError::io("remove", &self.path)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unfinished_import_of_the_same_user_and_headers_resumes() {
+        let dir = tempfile::tempdir().expect("create a directory");
+        let open = |url: &str, header: &str| {
+            let source = Endpoint::new(url, &[header.to_owned()], None, None).expect("an endpoint");
+            ResumeFile::open(dir.path(), &source, &ImportOptions::default()).expect("open")
+        };
+        let first = open("http://ann:old@server", "Tenant: a");
+        let id = first.run_id.clone();
+        assert_eq!(open("http://ann:new@server", "Tenant: a").run_id, id);
+        assert_ne!(open("http://bob:old@server", "Tenant: a").run_id, id);
+        assert_ne!(open("http://ann:old@server", "Tenant: b").run_id, id);
+        first.remove().expect("remove");
+        assert_ne!(open("http://ann:old@server", "Tenant: a").run_id, id);
     }
 }

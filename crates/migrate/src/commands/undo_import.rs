@@ -54,6 +54,11 @@ pub async fn undo_import(
             blocks.len(),
             raw.map(|block| block.samples).sum::<u64>(),
         ))?;
+        let remaining = catalog.refresh(tenant).await?.all_blocks().await?;
+        let mut others = remaining.iter().flat_map(|block| block.provenance.imports());
+        if others.any(|id| !imports.contains(id) && imports.iter().any(|undone| undone < id)) {
+            print("later imports have skipped these samples; repeat any import that needs them")?;
+        }
     }
     Ok(())
 }

@@ -7,12 +7,14 @@ use serde_json::Value;
 use crate::commands::CommandError;
 
 /// The variables and Prometheus queries of a dashboard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Dashboard {
     pub(super) title: String,
     /// The variable definitions, as JSON.
     pub(super) variables: Vec<Value>,
     pub(super) queries: Vec<PanelQuery>,
+    /// One message for each part whose queries cannot be read.
+    pub(super) omitted: Vec<String>,
 }
 
 /// One query of a panel.
@@ -21,6 +23,8 @@ pub(super) struct PanelQuery {
     pub(super) panel: String,
     /// The PromQL expression, with dashboard variables unexpanded.
     pub(super) text: String,
+    /// The variables for which the panel or its row is repeated.
+    pub(super) repeats: Vec<String>,
 }
 
 /// Reads all dashboards with Prometheus queries from `dir` and its subdirectories.
@@ -38,18 +42,21 @@ pub(super) fn read(dir: &Path) -> Result<Vec<Dashboard>, CommandError> {
         let text = std::fs::read(&path).map_err(|e| format!("failed to read {file}: {e}"))?;
         let mut json: Value =
             serde_json::from_slice(&text).map_err(|e| format!("failed to parse {file}: {e}"))?;
-        // Grafana's HTTP API wraps the dashboard in an object.
-        if json["dashboard"].is_object() {
-            json = json["dashboard"].take();
-        }
-        let mut queries = Vec::new();
-        collect(&json, &mut queries);
-        if queries.is_empty() {
-            continue;
+        // Grafana's HTTP APIs wrap the dashboard in an object.
+        if let Some(key) = ["dashboard", "spec"].into_iter().find(|key| json[key].is_object()) {
+            json = json[key].take();
         }
         let title = json["title"].as_str().map_or_else(|| file.to_string(), str::to_owned);
         let variables = json["templating"]["list"].as_array().cloned().unwrap_or_default();
-        all.push(Dashboard { title, variables, queries });
+        let mut dashboard = Dashboard { title, variables, ..Dashboard::default() };
+        collect(&json, &json["__elements"], &mut dashboard);
+        if json["elements"].is_object() {
+            let message = "schema v2 is not supported; export the dashboard in the classic model";
+            dashboard.omitted.push(message.to_owned());
+        }
+        if !dashboard.queries.is_empty() || !dashboard.omitted.is_empty() {
+            all.push(dashboard);
+        }
     }
     match all.is_empty() {
         true => {
@@ -59,22 +66,35 @@ pub(super) fn read(dir: &Path) -> Result<Vec<Dashboard>, CommandError> {
     }
 }
 
-fn find_json_files(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            find_json_files(&path, files)?;
-        } else if path.extension().is_some_and(|kind| kind == "json") {
-            files.push(path);
+fn find_json_files(path: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    if path.metadata()?.is_dir() {
+        for entry in std::fs::read_dir(path)? {
+            find_json_files(&entry?.path(), files)?;
         }
+    } else if path.extension().is_some_and(|kind| kind == "json") {
+        files.push(path.to_owned());
     }
     Ok(())
 }
 
-/// Collects the queries of all panels, including panels nested in rows.
-fn collect(parent: &Value, queries: &mut Vec<PanelQuery>) {
+/// Collects the queries of all panels, including panels nested in rows. `library` has the exported
+/// library panels by UID.
+fn collect(parent: &Value, library: &Value, dashboard: &mut Dashboard) {
     let list = |name: &str| parent[name].as_array().into_iter().flatten();
-    for panel in list("panels").chain(list("rows")) {
+    let mut row = parent;
+    for mut panel in list("panels").chain(list("rows")) {
+        // The panels of an expanded row follow the row.
+        if panel["type"] == "row" {
+            row = panel;
+        }
+        if let Some(uid) = panel["libraryPanel"]["uid"].as_str()
+            && panel["targets"].is_null()
+        {
+            panel = &library[uid]["model"];
+            dashboard.omitted.extend(panel.is_null().then(|| {
+                format!("library panel {uid} is missing; export the dashboard for another instance")
+            }));
+        }
         let name = panel["title"].as_str().unwrap_or_default();
         for target in panel["targets"].as_array().into_iter().flatten() {
             let source = [&target["datasource"], &panel["datasource"]]
@@ -82,9 +102,11 @@ fn collect(parent: &Value, queries: &mut Vec<PanelQuery>) {
                 .find_map(|source| source["type"].as_str());
             let text = target["expr"].as_str().unwrap_or_default();
             if source.is_none_or(|kind| kind == "prometheus") && !text.is_empty() {
-                queries.push(PanelQuery { panel: name.to_owned(), text: text.to_owned() });
+                let repeats = [row, panel].into_iter().filter_map(|one| one["repeat"].as_str());
+                let (text, repeats) = (text.to_owned(), repeats.map(str::to_owned).collect());
+                dashboard.queries.push(PanelQuery { panel: name.to_owned(), text, repeats });
             }
         }
-        collect(panel, queries);
+        collect(panel, library, dashboard);
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Difference {
 
 impl Difference {
     /// Compares two results. Returns `None` if they are equal within `tolerance` after removing the
-    /// `ignored` labels. Several old series, such as replicas, may correspond to one new series.
+    /// `ignored` labels. If they include a replica label, several old series may match one new series.
     pub(super) fn between(
         old: Vec<Series>,
         new: Vec<Series>,
@@ -40,11 +40,12 @@ impl Difference {
     ) -> Option<Self> {
         let (old, mut new) = (by_labels(old, ignored), by_labels(new, ignored));
         let mut difference = Self::default();
+        let has_replicas = ignored.iter().any(|name| name.contains("replica"));
         for (labels, replicas) in old {
             let mut others = new.remove(&labels).unwrap_or_default();
             let extra = others.split_off(others.len().min(replicas.len()));
             for (at, points) in replicas.into_iter().enumerate() {
-                match others.get(at).or(others.first()) {
+                match others.get(at).or(others.first().filter(|_| has_replicas)) {
                     Some(other) => difference.compare(&labels, points, other, tolerance),
                     None => difference.add_unmatched(&labels, [points, Points::new()]),
                 }
@@ -69,7 +70,7 @@ impl Difference {
             if self.points.0 == 0 {
                 let [old, new] =
                     [old, new].map(|v| v.map_or("no value".to_owned(), Value::to_string));
-                self.first = format!("{labels} at {}: {old} and {new}", utc(*time));
+                self.first = format!("{labels} at {}: {old} (old) and {new} (new)", utc(*time));
             }
             self.points.0 += 1;
         }

@@ -16,13 +16,17 @@ use self::dashboards::PanelQuery;
 use self::difference::Difference;
 use self::report::Report;
 use self::server::{Range, Series, Server};
-use self::variables::Variables;
+use self::variables::{Variables, refers_to};
 use crate::Endpoint;
 use crate::commands::{CommandError, PrintFn};
 use crate::endpoint::selector;
 
 /// Length of the period whose raw samples are compared at once.
 const SAMPLES_PERIOD_MS: i64 = 3_600_000;
+/// Without this parameter, Thanos omits the data of an unreachable store.
+const COMPLETE_RESPONSE: (&str, &str) = ("partial_response", "false");
+/// Without this parameter, Varve may read a period from the old server, which would always match.
+const LOCAL_HISTORY: (&str, &str) = ("local_history", "true");
 
 /// Options for [`compare`]. All times are in milliseconds.
 #[derive(Clone, Debug)]
@@ -31,7 +35,11 @@ pub struct CompareOptions {
     pub old: Endpoint,
     /// The server under test.
     pub new: Endpoint,
-    /// Directory that is searched recursively for Grafana dashboards in JSON.
+    /// Additional parameters of each request to the old server.
+    pub old_params: Vec<(String, String)>,
+    /// Additional parameters of each request to the new server.
+    pub new_params: Vec<(String, String)>,
+    /// A Grafana dashboard in JSON, or a directory that is searched recursively for dashboards.
     pub dashboards: Option<PathBuf>,
     /// Values that replace the dashboard variables of the same name.
     pub variables: BTreeMap<String, String>,
@@ -41,7 +49,7 @@ pub struct CompareOptions {
     pub end_ms: i64,
     /// Length of the compared time range.
     pub range_ms: i64,
-    /// Query step. Values below one second are raised to one second.
+    /// Query step, at least one second.
     pub step_ms: i64,
     /// Maximum difference between two values, relative to the larger one.
     pub tolerance: f64,
@@ -57,6 +65,8 @@ enum Outcome {
     Match,
     Different,
     Empty,
+    /// Neither server accepts the query, which is not valid PromQL.
+    Invalid,
     Unresolved,
     Failed,
 }
@@ -66,7 +76,9 @@ struct Comparison {
     servers: [Server; 2],
     range: Range,
     /// The number of queries with each [`Outcome`].
-    counts: [usize; 5],
+    counts: [usize; 6],
+    /// Whether a query with the value has returned data, for each overridden variable in use.
+    has_data: BTreeMap<String, bool>,
     report: Report,
     print: PrintFn,
 }
@@ -74,27 +86,32 @@ struct Comparison {
 /// Runs every query on both servers, and prints each difference and a summary.
 ///
 /// # Errors
-/// Fails if a server is unreachable, any results differ, or no query has returned data. Also fails
-/// if the dashboards cannot be read or the report cannot be written.
+/// Fails if a server is unreachable, any results differ, a valid query could not be compared, or no
+/// query has returned data. Also fails if the dashboards cannot be read or the report cannot be
+/// written.
 pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), CommandError> {
-    let servers = [("old", &options.old), ("new", &options.new)];
-    let servers = servers.map(|(name, endpoint)| Server { name, endpoint: endpoint.clone() });
+    let servers = [
+        Server::new("old", &options.old, &[COMPLETE_RESPONSE], &options.old_params),
+        Server::new("new", &options.new, &[COMPLETE_RESPONSE, LOCAL_HISTORY], &options.new_params),
+    ];
+    let step = options.step_ms;
+    if step < 1_000 {
+        return Err("--step must be at least 1s".into());
+    }
     // Rollups give exact results only at multiples of the step.
-    let step = options.step_ms.max(1_000);
     let end = options.end_ms.div_euclid(step) * step;
     let range = Range { start: end - options.range_ms / step * step, end, step };
-    for server in &servers {
-        server.query("vector(1)", end).await?;
-    }
-    let (counts, report) = Default::default();
-    let mut comparison = Comparison { options, servers, range, counts, report, print };
-    comparison.compare_dashboards().await?;
+    let (counts, has_data, report) = Default::default();
+    let mut comparison = Comparison { options, servers, range, counts, has_data, report, print };
+    comparison.check_servers().await?;
+    let incomplete = comparison.compare_dashboards().await?;
     comparison.compare_samples().await?;
 
-    let [equal, different, empty, unresolved, failed] = comparison.counts;
+    let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
     let summary = format!(
         "{} queries: {equal} match, {different} differ, {empty} have no data on either server, \
-         {unresolved} have unresolved variables, {failed} failed on both servers",
+         {unresolved} have unresolved variables, {failed} failed on both servers, {invalid} are \
+         invalid",
         comparison.counts.iter().sum::<usize>()
     );
     if let Some(path) = &comparison.options.report {
@@ -102,9 +119,19 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
             .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
     }
     print(&summary)?;
-    match (equal, different) {
-        (0, 0) => Err("no data was compared; check the tenant headers, --end and --var".into()),
-        (_, 0) => Ok(()),
+    if let Some((name, _)) = comparison.has_data.iter().find(|(_, has_data)| !**has_data) {
+        return Err(format!("no query with the variable {name} has data; check --var").into());
+    }
+    match (equal, different, unresolved + failed) {
+        (_, 0, _) if incomplete > 0 => {
+            Err(format!("failed to read panels of {incomplete} dashboards; see the errors above")
+                .into())
+        }
+        (0, 0, _) => Err("no data was compared; check the tenant headers, --end and --var".into()),
+        (_, 0, 0) => Ok(()),
+        (_, 0, left) => {
+            Err(format!("failed to compare {left} queries; see the errors above").into())
+        }
         _ => Err(format!("the results of {different} queries differ").into()),
     }
 }
@@ -112,32 +139,65 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
 type Response = Result<Vec<Series>, String>;
 
 impl Comparison {
-    async fn compare_dashboards(&mut self) -> Result<(), CommandError> {
+    /// Fails unless both servers evaluate a trivial query.
+    async fn check_servers(&self) -> Result<(), CommandError> {
+        for server in &self.servers {
+            server.query("vector(1)", self.range.end).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of dashboards with panels that cannot be read.
+    async fn compare_dashboards(&mut self) -> Result<usize, CommandError> {
         let dashboards = self.options.dashboards.as_deref().map(dashboards::read).transpose()?;
         let (dashboards, range) = (dashboards.unwrap_or_default(), self.range);
         let defined = || dashboards.iter().flat_map(|dashboard| &dashboard.variables);
-        let is_unknown =
-            |name: &&String| !name.starts_with("__") && !defined().any(|one| one["name"] == **name);
+        let queries = || dashboards.iter().flat_map(|dashboard| &dashboard.queries);
+        let is_unknown = |name: &&String| {
+            !name.starts_with("__")
+                && !defined().any(|one| one["name"] == **name)
+                && !queries().any(|query| refers_to(&query.text, name))
+        };
         if let Some(name) = self.options.variables.keys().find(is_unknown) {
             return Err(format!("invalid --var: no dashboard has the variable {name}").into());
         }
         for dashboard in &dashboards {
             let variables =
                 Variables::new(dashboard, &self.options.variables, &self.servers[0], range).await;
-            for PanelQuery { panel, text } in &dashboard.queries {
-                let title = format!("{} / {panel}", dashboard.title);
-                let query = match variables.interpolate(text) {
-                    Ok(query) => query,
-                    Err(name) => {
-                        let detail = format!("failed to resolve ${name}; pass --var {name}=VALUE");
-                        self.record(Outcome::Unresolved, [&title, text, &detail], None)?;
-                        continue;
-                    }
-                };
-                let [old, new] = &self.servers;
-                let responses =
-                    tokio::join!(old.query_range(&query, range), new.query_range(&query, range));
-                self.evaluate([&title, &query], responses).await?;
+            for message in &dashboard.omitted {
+                (self.print)(&format!("{}: {message}", dashboard.title))?;
+            }
+            for query in &dashboard.queries {
+                self.compare_panel(&dashboard.title, query, &variables).await?;
+            }
+        }
+        Ok(dashboards.iter().filter(|dashboard| !dashboard.omitted.is_empty()).count())
+    }
+
+    async fn compare_panel(
+        &mut self,
+        dashboard: &str,
+        PanelQuery { panel, text, repeats }: &PanelQuery,
+        variables: &Variables,
+    ) -> Result<(), CommandError> {
+        let (title, range) = (format!("{dashboard} / {panel}"), self.range);
+        let queries = match variables.expand(text, repeats) {
+            Ok(queries) => queries,
+            Err(name) => {
+                let detail = format!("failed to resolve ${name}; pass --var {name}=VALUE");
+                return self.record(Outcome::Unresolved, [&title, text, &detail], None);
+            }
+        };
+        for query in queries {
+            let [old, new] = &self.servers;
+            let responses =
+                tokio::join!(old.query_range(&query, range), new.query_range(&query, range));
+            let outcome = self.evaluate([&title, &query], responses).await?;
+            for (name, value) in &self.options.variables {
+                if query.contains(value) && !text.contains(value) {
+                    *self.has_data.entry(name.clone()).or_default() |=
+                        matches!(outcome, Outcome::Match | Outcome::Different);
+                }
             }
         }
         Ok(())
@@ -147,6 +207,8 @@ impl Comparison {
     async fn compare_samples(&mut self) -> Result<(), CommandError> {
         let Range { start, end, .. } = self.range;
         for selector in self.options.sample_selectors.clone() {
+            parse_expr(&format!("{selector}[1s]"), &Options::all())
+                .map_err(|error| format!("invalid --samples {selector}: {error}"))?;
             for from in (start..end).step_by(SAMPLES_PERIOD_MS as usize) {
                 let to = end.min(from + SAMPLES_PERIOD_MS);
                 let query = format!("{selector}[{}s]", (to - from) / 1000);
@@ -171,7 +233,7 @@ impl Comparison {
         &mut self,
         [title, query]: [&str; 2],
         responses: (Response, Response),
-    ) -> Result<(), CommandError> {
+    ) -> Result<Outcome, CommandError> {
         let (outcome, detail, difference) = match responses {
             (Ok(old), Ok(new)) => {
                 let (is_empty, CompareOptions { ignored_labels, tolerance, .. }) =
@@ -187,11 +249,16 @@ impl Comparison {
                 }
             }
             (Err(_), Err(error)) => {
-                (Outcome::Failed, format!("failed on both servers: {error}"), None)
+                self.check_servers().await?;
+                match parse_expr(query, &Options::all()) {
+                    Ok(_) => (Outcome::Failed, format!("failed on both servers: {error}"), None),
+                    Err(error) => (Outcome::Invalid, format!("invalid query: {error}"), None),
+                }
             }
             (Err(error), Ok(_)) | (Ok(_), Err(error)) => (Outcome::Different, error, None),
         };
-        self.record(outcome, [title, query, &detail], difference)
+        self.record(outcome, [title, query, &detail], difference)?;
+        Ok(outcome)
     }
 
     /// Returns whether a selector of `query` has series. A query such as `x or vector(0)` has a

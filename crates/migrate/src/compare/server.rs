@@ -31,8 +31,10 @@ pub(super) struct Series {
 #[derive(Debug)]
 pub(super) struct Server {
     /// The name of the server in error messages: `old` or `new`.
-    pub(super) name: &'static str,
-    pub(super) endpoint: Endpoint,
+    name: &'static str,
+    endpoint: Endpoint,
+    /// The parameters of every request.
+    params: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -48,6 +50,18 @@ struct QueryData {
 }
 
 impl Server {
+    /// Creates a client whose `params` override the `defaults`.
+    pub(super) fn new(
+        name: &'static str,
+        endpoint: &Endpoint,
+        defaults: &[(&str, &str)],
+        params: &[(String, String)],
+    ) -> Self {
+        let defaults = defaults.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+        let params = defaults.chain(params.iter().cloned()).collect();
+        Self { name, endpoint: endpoint.clone(), params }
+    }
+
     /// Runs a range query.
     pub(super) async fn query_range(
         &self,
@@ -82,17 +96,17 @@ impl Server {
         query: &str,
         times: &[(&str, String)],
     ) -> Result<Vec<Series>, String> {
-        // Without this parameter, Thanos omits the data of an unreachable store.
-        let common = [("query", query.to_owned()), ("partial_response", "false".to_owned())];
+        let query = [("query", query.to_owned())];
         let request = self.endpoint.client.post(self.endpoint.api(route));
-        Ok(self.send::<QueryData>(request.form(&[&common, times].concat())).await?.result)
+        Ok(self.send::<QueryData>(request.form(&[&query, times].concat())).await?.result)
     }
 
     async fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, String> {
         let failed = |cause: &dyn std::fmt::Display| {
             format!("query failed on the {} server: {cause}", self.name)
         };
-        let response = request.send().await.map_err(|e| failed(&with_causes(&e.without_url())))?;
+        let response = request.query(&self.params).send().await;
+        let response = response.map_err(|e| failed(&with_causes(&e.without_url())))?;
         let status = response.status();
         let body: ApiResponse<T> = response.json().await.map_err(|_| failed(&status))?;
         body.data.ok_or_else(|| failed(&body.error))

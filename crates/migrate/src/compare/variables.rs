@@ -10,8 +10,34 @@ use super::server::{Range, Series, Server};
 use crate::endpoint::selector;
 
 /// The variables of a dashboard by name. An unresolved variable has no value.
-#[derive(Debug)]
-pub(super) struct Variables(BTreeMap<String, Option<String>>);
+#[derive(Clone, Debug)]
+pub(super) struct Variables(BTreeMap<String, Option<Selection>>);
+
+/// The value of a variable.
+#[derive(Clone, Debug)]
+struct Selection {
+    /// The selected options of a variable that allows several.
+    options: Vec<String>,
+    /// The text that replaces the variable in every format, instead of the options.
+    literal: Option<String>,
+}
+
+impl Selection {
+    fn literal(text: impl Into<String>) -> Self {
+        Self { options: Vec::new(), literal: Some(text.into()) }
+    }
+
+    /// Returns the text for one of Grafana's variable formats. The default is a regular expression.
+    fn format(&self, format: &str) -> String {
+        match (&self.literal, format, &self.options[..]) {
+            (Some(text), ..) => text.clone(),
+            (_, "csv" | "raw", all) => all.join(","),
+            (_, "pipe", all) => all.join("|"),
+            (_, _, [one]) => escape(one),
+            (_, _, all) => format!("({})", Vec::from_iter(all.iter().map(|o| escape(o))).join("|")),
+        }
+    }
+}
 
 impl Variables {
     /// Resolves the built-in variables and the variables of `dashboard` that `overrides` does not set.
@@ -30,6 +56,7 @@ impl Variables {
             ("__interval", seconds(range.step)),
             ("__interval_ms", range.step.to_string()),
             ("__rate_interval", seconds(rate)),
+            ("__rate_interval_ms", rate.to_string()),
             ("__range", seconds(length)),
             ("__range_s", (length / 1000).to_string()),
             ("__range_ms", length.to_string()),
@@ -37,7 +64,9 @@ impl Variables {
             ("__to", range.end.to_string()),
         ];
         let builtin = builtin.into_iter().map(|(name, value)| (name.to_owned(), value));
-        let known = builtin.chain(overrides.clone()).map(|(name, value)| (name, Some(value)));
+        let known = builtin
+            .chain(overrides.clone())
+            .map(|(name, value)| (name, Some(Selection::literal(value))));
         let mut variables = Self(known.collect());
         let names = dashboard.variables.iter().filter_map(|one| Some((one["name"].as_str()?, one)));
         let mut left: Vec<_> = names.filter(|(name, _)| !overrides.contains_key(*name)).collect();
@@ -54,7 +83,7 @@ impl Variables {
     }
 
     /// Returns the saved selection as far as it is still valid, or else the first option.
-    async fn resolve(&self, variable: &Value, server: &Server, range: Range) -> Option<String> {
+    async fn resolve(&self, variable: &Value, server: &Server, range: Range) -> Option<Selection> {
         let mut saved: Vec<&str> = match &variable["current"]["value"] {
             Value::String(one) => vec![one],
             Value::Array(several) => several.iter().filter_map(Value::as_str).collect(),
@@ -64,10 +93,11 @@ impl Variables {
             (self.interpolate(definition(variable)).ok()?, variable["includeAll"] == true);
         let options = match variable["type"].as_str() {
             Some("constant" | "textbox") => {
-                return Some(saved.first().map_or(query, |one| (*one).to_owned()));
+                return Some(Selection::literal(saved.first().copied().unwrap_or(&query)));
             }
             Some("interval") if saved.iter().any(|one| one.starts_with("$__auto")) => {
-                return Some(format!("{}s", (range.end - range.start).max(300_000) / 30_000));
+                let seconds = (range.end - range.start).max(300_000) / 30_000;
+                return Some(Selection::literal(format!("{seconds}s")));
             }
             Some("custom" | "interval") => {
                 let value = |one: &str| one.rsplit(" : ").next().unwrap_or(one).trim().to_owned();
@@ -79,10 +109,12 @@ impl Variables {
         saved.retain(|one| {
             !one.is_empty() && options.as_ref().is_none_or(|all| all.iter().any(|o| o == one))
         });
+        let is_known = options.is_some();
         let options = options.iter().flatten().map(String::as_str);
         let chosen: Vec<&str> = if is_all || (has_all && saved.is_empty()) {
             if let Some(custom) = variable["allValue"].as_str().filter(|all| !all.is_empty()) {
-                return Some(custom.to_owned());
+                let options = options.map(str::to_owned).collect();
+                return Some(Selection { options, ..Selection::literal(custom) });
             }
             options.collect()
         } else if saved.is_empty() {
@@ -91,41 +123,60 @@ impl Variables {
             saved
         };
         match chosen[..] {
-            [] => None,
-            [one] if !has_all && variable["multi"] != true => Some(one.to_owned()),
-            [one] => Some(escape(one)),
-            _ => Some(format!("({})", Vec::from_iter(chosen.into_iter().map(escape)).join("|"))),
+            // Grafana selects an empty value if the variable has no options.
+            [] => is_known.then(|| Selection::literal("")),
+            [one] if !has_all && variable["multi"] != true => Some(Selection::literal(one)),
+            _ => {
+                let options = chosen.into_iter().map(str::to_owned).collect();
+                Some(Selection { options, literal: None })
+            }
         }
+    }
+
+    /// Returns the query of each copy of a panel that is repeated for the variables `repeats`.
+    ///
+    /// # Errors
+    /// Returns the name of the first unresolved variable.
+    pub(super) fn expand(&self, text: &str, repeats: &[String]) -> Result<Vec<String>, String> {
+        let [name, inner @ ..] = repeats else { return Ok(vec![self.interpolate(text)?]) };
+        let selection = self.0.get(name).and_then(Option::as_ref);
+        let Some(selection) = selection.filter(|s| !s.options.is_empty() && refers_to(text, name))
+        else {
+            return self.expand(text, inner);
+        };
+        let (mut copy, mut queries) = (self.clone(), Vec::new());
+        for option in &selection.options {
+            let one = Selection { options: vec![option.clone()], literal: None };
+            copy.0.insert(name.clone(), Some(one));
+            queries.extend(copy.expand(text, inner)?);
+        }
+        Ok(queries)
     }
 
     /// Replaces `$name`, `${name}`, `${name:format}` and `[[name]]` in `text` with their values.
     ///
     /// # Errors
     /// Returns the name of the first unresolved variable.
-    pub(super) fn interpolate(&self, text: &str) -> Result<String, String> {
+    fn interpolate(&self, text: &str) -> Result<String, String> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find(['$', '[']) {
             out.push_str(&rest[..at]);
             rest = &rest[at..];
-            let enclosed = |open: &str, close: &str| {
-                let (name, after) = rest.strip_prefix(open)?.split_once(close)?;
-                Some((name.split(':').next().unwrap_or(name), after))
-            };
-            let plain = || {
-                let name = rest.strip_prefix('$')?;
-                let end = name.find(|c: char| !c.is_alphanumeric() && c != '_');
-                Some(name.split_at(end.unwrap_or(name.len())))
-            };
-            let reference = enclosed("${", "}").or_else(|| enclosed("[[", "]]")).or_else(plain);
-            let value =
-                reference.and_then(|(name, after)| Some((self.0.get_key_value(name)?, after)));
-            match value {
-                Some(((name, value), after)) => {
-                    out.push_str(value.as_ref().ok_or_else(|| name.clone())?);
+            let reference = parse_reference(rest);
+            match reference.and_then(|found| Some((found, self.0.get(found.0)?))) {
+                Some(((name, format, after), value)) => {
+                    out.push_str(&value.as_ref().ok_or(name)?.format(format));
                     rest = after;
                 }
                 None => {
+                    // In `label_replace`, an undefined name can refer to a capture group.
+                    if let Some((name, ..)) = reference
+                        && name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+                        && !text.contains("label_replace")
+                    {
+                        return Err(name.to_owned());
+                    }
                     out.push_str(&rest[..1]);
                     rest = &rest[1..];
                 }
@@ -133,6 +184,28 @@ impl Variables {
         }
         Ok(out + rest)
     }
+}
+
+/// Returns whether `text` uses the variable `name`.
+pub(super) fn refers_to(text: &str, name: &str) -> bool {
+    let starts = text.match_indices(['$', '[']);
+    starts.filter_map(|(at, _)| parse_reference(&text[at..])).any(|(found, ..)| found == name)
+}
+
+/// Returns the name and format of the variable at the start of `text`, and the remaining text.
+fn parse_reference(text: &str) -> Option<(&str, &str, &str)> {
+    let enclosed = |open: &str, close: &str| {
+        let (name, after) = text.strip_prefix(open)?.split_once(close)?;
+        let (name, format) = name.split_once(':').unwrap_or((name, ""));
+        Some((name, format, after))
+    };
+    let plain = || {
+        let name = text.strip_prefix('$')?;
+        let end = name.find(|c: char| !c.is_alphanumeric() && c != '_');
+        let (name, after) = name.split_at(end.unwrap_or(name.len()));
+        Some((name, "", after))
+    };
+    enclosed("${", "}").or_else(|| enclosed("[[", "]]")).or_else(plain)
 }
 
 /// Escapes a value for a regular expression in a PromQL string. Like Grafana, keeps hyphens, so that
@@ -179,7 +252,10 @@ async fn query_options(
     };
     if let Some(pattern) = variable["regex"].as_str().filter(|pattern| !pattern.is_empty()) {
         let regex = match pattern.strip_prefix('/').and_then(|inner| inner.rsplit_once('/')) {
-            Some((inner, _flags)) => compile_search(inner, &RequestMemory::default()),
+            Some((inner, flags)) => {
+                let mode = if flags.contains('i') { "(?i)" } else { "" };
+                compile_search(&format!("{mode}{inner}"), &RequestMemory::default())
+            }
             None => compile_regex(pattern),
         };
         let regex = regex.ok()?;

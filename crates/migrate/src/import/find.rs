@@ -33,6 +33,12 @@ impl SourceBlock {
         TimeRange::new(self.meta.min_time.saturating_sub(1), self.meta.max_time.saturating_sub(1))
     }
 
+    /// Returns the size of the block, or 0 if the source does not record it.
+    pub(super) fn bytes(&self) -> u64 {
+        let files = self.meta.thanos.iter().flat_map(|thanos| thanos.files.iter().flatten());
+        files.map(|file| file.size_bytes).fold(0, u64::saturating_add)
+    }
+
     /// Returns the name of the tenant directory that contains the block, if any.
     pub(super) fn directory(&self) -> Option<&str> {
         self.path.split_once('/').map(|(directory, _)| directory)
@@ -44,24 +50,33 @@ impl SourceBlock {
     }
 }
 
-/// The content of a directory that is named like a block.
+/// The content of a directory of the source.
 pub(super) enum BlockDir {
     Complete(Box<SourceBlock>),
     /// A directory without `meta.json`, by its path.
     Incomplete(String),
     /// A directory with an invalid `meta.json`, by its path and the error.
     Invalid(String, String),
+    /// A directory with further blocks next to the top-level blocks, by its path.
+    Nested(String),
 }
 
 /// Returns the block directories in path order. If the source has tenant directories, `tenant`
 /// selects one of them.
 pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result<Vec<BlockDir>> {
-    let mut dirs = blocks(source, "").await?;
-    let mut tenants = if dirs.is_empty() { source.dirs("").await? } else { Vec::new() };
-    tenants.retain(|name| tenant.is_none_or(|tenant| tenant.as_str() == name));
-    for name in tenants {
-        dirs.extend(blocks(source, &name).await?.into_iter().map(|id| format!("{name}/{id}")));
+    let (top_level, others): (Vec<_>, Vec<_>) =
+        source.dirs("").await?.into_iter().partition(|name| is_block(name));
+    let (mut dirs, mut nested) = (Vec::new(), Vec::new());
+    for name in others {
+        if tenant.map_or(top_level.is_empty(), |tenant| tenant.as_str() == name) {
+            dirs.extend(blocks(source, &name).await?.into_iter().map(|id| format!("{name}/{id}")));
+        } else if !top_level.is_empty() {
+            // A directory such as `lost+found` can be unreadable.
+            let has_blocks = blocks(source, &name).await.is_ok_and(|ids| !ids.is_empty());
+            nested.extend(has_blocks.then_some(BlockDir::Nested(name)));
+        }
     }
+    let (dirs, nested) = if dirs.is_empty() { (top_level, nested) } else { (dirs, Vec::new()) };
     if dirs.is_empty() {
         let detail =
             "no blocks found at the top level or in tenant directories; pass the directory that \
@@ -70,13 +85,18 @@ pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result
         return Err(MigrateError::Location { location: source.to_string(), detail });
     }
     let read_meta = |path| read_meta(source, path);
-    stream::iter(dirs).map(read_meta).buffered(META_CONCURRENCY).try_collect().await
+    let found = stream::iter(dirs).map(read_meta).buffered(META_CONCURRENCY);
+    found.chain(stream::iter(nested).map(Ok)).try_collect().await
+}
+
+fn is_block(name: &str) -> bool {
+    Ulid::from_string(name).is_ok()
 }
 
 /// Returns the subdirectories of `path` whose names are ULIDs.
 async fn blocks(source: &Location, path: &str) -> Result<Vec<String>> {
     let mut dirs = source.dirs(path).await?;
-    dirs.retain(|name| Ulid::from_string(name).is_ok());
+    dirs.retain(|name| is_block(name));
     Ok(dirs)
 }
 

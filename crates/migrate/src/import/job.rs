@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use ulid::Ulid;
 use varve_bucket::CutKey;
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TenantId, TimeRange, TimeRanges, window_end};
@@ -54,6 +55,8 @@ pub(super) struct Destination {
     pub(super) restored: PastDeletions,
     /// The time ranges of the imported rollups, by source hash.
     pub(super) rollups: HashMap<u64, TimeRanges>,
+    /// The ID of this import, if committed jobs must run again.
+    pub(super) reimport: Option<Ulid>,
 }
 
 /// Returns the end of the day that contains `t`. Like windows, days exclude their start and include
@@ -139,7 +142,7 @@ fn source_hash(parts: &[Part], destination: &Destination, options: &ImportOption
 }
 
 /// Returns the key under which a job is committed. The same source gets a new key for a part of its
-/// time range, after an undo in that range, or to restore deleted samples.
+/// time range, after an undo in that range, to restore deleted samples, or for a reimport.
 fn cut(mut hash: Xxh3, range: TimeRange, is_partial: bool, destination: &Destination) -> CutKey {
     if is_partial {
         [range.start, range.end].iter().for_each(|time| hash.update(&time.to_le_bytes()));
@@ -149,6 +152,7 @@ fn cut(mut hash: Xxh3, range: TimeRange, is_partial: bool, destination: &Destina
     if let Some(version) = destination.restored.newest_version(range) {
         hash.update(&version.to_le_bytes());
     }
+    destination.reimport.iter().for_each(|id| hash.update(&id.to_bytes()));
     CutKey {
         partition: PARTITION,
         window_end: window_end(range.end),
@@ -163,8 +167,23 @@ fn hull(ranges: impl Iterator<Item = TimeRange>) -> TimeRange {
 }
 
 impl Job {
+    /// Returns whether this job can start while `running` share `space` bytes of scratch space.
+    /// Neighboring jobs never run together, so that the later job sees the other's samples.
+    pub(super) fn can_join(&self, running: &[&Self], space: u64) -> bool {
+        let blocks = running.iter().flat_map(|job| &job.blocks).chain(&self.blocks);
+        // A job stores its sorted input and its output.
+        let fits = blocks.map(SourceBlock::bytes).fold(0, u64::saturating_add) <= space / 2;
+        running.iter().all(|other| fits && !other.is_near(self))
+    }
+
+    /// Returns whether two jobs have the same tenant and final external labels.
+    pub(super) fn is_same_stream(&self, other: &Self) -> bool {
+        let labels = |job: &Self| job.relabeling.external_labels(&job.blocks[0].meta);
+        self.tenant == other.tenant && labels(self) == labels(other)
+    }
+
     /// Returns whether the samples of one job can affect the gaps that the other job fills.
-    pub(super) fn is_near(&self, other: &Self) -> bool {
+    fn is_near(&self, other: &Self) -> bool {
         let TimeRange { start, end } = self.range;
         let context =
             TimeRange::new(start.saturating_sub(CONTEXT_MS), end.saturating_add(CONTEXT_MS));

@@ -66,6 +66,12 @@ impl LabelSample {
         self.metrics.values().map(|metric| &metric.name)
     }
 
+    /// Returns the sampled series of a metric.
+    pub(super) fn series(&self, name: &str) -> impl Iterator<Item = &Labels> {
+        let metric = self.metrics.get(&rank(name));
+        metric.into_iter().flat_map(|metric| &metric.series).map(|series| &series.labels)
+    }
+
     /// Compares the sampled series with one live series.
     pub(super) fn compare(&mut self, live: &Labels) {
         let Some(metric) = self.metrics.get_mut(&rank(live.metric_name())) else { return };

@@ -8,6 +8,9 @@ use super::relabel::Relabeling;
 use super::streams::Stream;
 use super::{ImportOptions, Plan};
 
+/// Words in the names of labels that distinguish different data, such as `k8s_cluster`.
+const ORIGIN_WORDS: [&str; 5] = ["cluster", "env", "environment", "region", "tenant"];
+
 /// Adds the refusals and warnings for the `streams` of one tenant to `plan`.
 pub(super) fn check(
     streams: &[Stream],
@@ -31,6 +34,14 @@ pub(super) fn check(
             plan.warnings.push(format!("--external-label {name}={value} replaces {}", list(name)));
         }
     }
+    // In the data of Thanos Receive, Cortex and servers, these are series labels.
+    let flags = options.replica_labels.iter().filter(|name| **name != options.tenant_label);
+    for name in flags.filter(|name| names_origin(name)) {
+        plan.refuse(format!(
+            "--replica-label {name} would merge different clusters or tenants; if the label does \
+             distinguish replicas, add it to the limit ha_replica_labels instead"
+        ));
+    }
     let names: BTreeSet<&String> = streams.iter().flat_map(|stream| stream.labels.keys()).collect();
     for name in names {
         let is_varied = values(name).iter().filter(|value| !value.is_empty()).count() > 1;
@@ -47,6 +58,10 @@ pub(super) fn check(
             ));
         }
     }
+}
+
+fn names_origin(label: &str) -> bool {
+    !label.contains("replica") && label.split('_').any(|word| ORIGIN_WORDS.contains(&word))
 }
 
 /// Returns whether a stream without the label `name` and a stream with that label were written at

@@ -18,6 +18,7 @@
 
 mod deleted;
 mod downsampled;
+mod earlier_imports;
 mod find;
 mod gaps;
 mod job;
@@ -143,6 +144,9 @@ impl Import {
             }
         }
         plan.add_streams(&streams, &self.options, &destinations);
+        for jobs in plan.jobs.chunk_by(|a, b| a.tenant == b.tenant) {
+            plan.refusals.extend(self.check_earlier_imports(jobs).await?);
+        }
         Ok(plan)
     }
 
@@ -153,9 +157,10 @@ impl Import {
     ) -> Result<Destination> {
         let mut rollups: HashMap<u64, TimeRanges> = HashMap::new();
         for block in self.catalog.refresh(tenant).await?.all_blocks().await? {
-            if let Some(times) =
-                block.provenance.source_hash().map(|hash| rollups.entry(hash).or_default())
+            if let Some(hash) = block.provenance.source_hash()
+                && block.quarantine_reason.is_none()
             {
+                let times = rollups.entry(hash).or_default();
                 *times = times.union(&block.range.into());
             }
         }
@@ -168,27 +173,25 @@ impl Import {
                 false => PastDeletions::default(),
             },
             rollups,
+            reimport: self.options.reimport.then_some(self.id),
         })
     }
 
     /// Runs `jobs` and calls `on_finished` as each one ends. A failed job does not affect the
     /// others.
-    pub async fn run(
-        self: Arc<Self>,
-        mut jobs: Vec<Job>,
-        mut on_finished: impl FnMut(&Job, Outcome),
-    ) {
-        // Start at a random job, so that concurrent imports rarely work on the same one.
-        let begin = (jobs.len() as f64 * random_fraction()) as usize % jobs.len().max(1);
-        jobs.rotate_left(begin);
+    pub async fn run(self: Arc<Self>, jobs: Vec<Job>, mut on_finished: impl FnMut(&Job, Outcome)) {
         jobs.iter().for_each(|job| self.progress.plan(job));
-        let mut pending: Vec<&Job> = jobs.iter().collect();
+        // Start at a random job, so that concurrent imports rarely work on the same one.
+        let begin = (jobs.len() as f64 * random_fraction()) as usize;
+        let mut order: Vec<usize> = (begin..jobs.len()).chain(0..begin).collect();
+        // Neighbors cannot run together, so take every second job first.
+        order.sort_by_key(|index| index % 2);
+        let mut pending: Vec<&Job> = order.into_iter().map(|index| &jobs[index]).collect();
         let (mut running, mut results) = (Vec::<&Job>::new(), FuturesUnordered::new());
+        let space = self.scratch.free_bytes().unwrap_or(u64::MAX);
         loop {
-            // Neighboring jobs never run together, so that the later job sees the other's samples.
             while running.len() < self.options.jobs.max(1)
-                && let Some(at) =
-                    pending.iter().position(|job| !running.iter().any(|r| r.is_near(job)))
+                && let Some(at) = pending.iter().position(|job| job.can_join(&running, space))
             {
                 let (job, import) = (pending.remove(at), Arc::clone(&self));
                 running.push(job);

@@ -34,6 +34,8 @@ pub struct ImportOptions {
     pub replica_labels: Vec<String>,
     /// Whether samples that were deleted from Varve are imported.
     pub restore_deleted: bool,
+    /// Whether blocks that an earlier import has committed are read again.
+    pub reimport: bool,
     /// Number of concurrent jobs; 0 is treated as 1. See [`JOB_MEMORY`].
     pub jobs: usize,
     /// Whether to count the samples that would be imported, without writing to the bucket.
@@ -58,6 +60,7 @@ impl Default for ImportOptions {
             external_labels: BTreeMap::new(),
             replica_labels: Vec::new(),
             restore_deleted: false,
+            reimport: false,
             jobs: 1,
             dry_run: false,
         }

@@ -129,7 +129,6 @@ fn summarize(
     parts: &[Part],
 ) -> PlannedStream {
     let parts = || parts.iter().filter(|part| part.resolution == resolution);
-    let files = parts().filter_map(|part| part.block.meta.thanos.as_ref()?.files.as_ref());
     PlannedStream {
         source_labels: stream.labels.clone(),
         tenant: stream.tenant.clone(),
@@ -137,6 +136,6 @@ fn summarize(
         resolution,
         times: parts().flat_map(|part| part.times.as_slice()).copied().collect(),
         blocks: parts().count(),
-        bytes: files.flatten().map(|file| file.size_bytes).sum(),
+        bytes: parts().map(|part| part.block.bytes()).fold(0, u64::saturating_add),
     }
 }

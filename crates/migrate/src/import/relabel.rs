@@ -64,6 +64,19 @@ impl Relabeling {
         (builder.build(), replica)
     }
 
+    /// Returns an external label of `block` that replaces a different value in `labels`.
+    pub(super) fn overriding<'a>(
+        &self,
+        labels: &Labels,
+        block: &'a BlockMeta,
+    ) -> Option<(&'a str, &'a str)> {
+        public_labels(block).find(|(name, value)| {
+            !["", value].contains(&labels.get(name))
+                && !self.drops(name)
+                && !self.external_labels.contains_key(*name)
+        })
+    }
+
     /// Returns whether `name` is a replica label, which imported series lose.
     pub(super) fn drops(&self, name: &str) -> bool {
         self.replica_labels.iter().any(|label| label == name)

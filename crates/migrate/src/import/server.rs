@@ -89,7 +89,9 @@ impl Server {
         let matchers = if self.matchers.is_empty() { &all[..] } else { &self.matchers };
         let failed = |error: varve_model::Error| {
             let prefix = format!("failed to read from {}: ", config.url);
-            failure(&self.endpoint, error.message.replace(&prefix, ""))
+            let cause = error.message.replace(&prefix, "");
+            // The URL can contain a password.
+            failure(&self.endpoint, cause.replace(&config.url, &self.endpoint.to_string()))
         };
         let request = varve_federation::fetch(&config, matchers, range);
         let response = tokio::time::timeout(READ_TIMEOUT, request).await;

@@ -53,7 +53,8 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
         {
             continue;
         }
-        let chosen = options.destination_tenant.clone().or_else(|| options.tenant.clone());
+        let chosen = options.destination_tenant.clone();
+        let chosen = chosen.or_else(|| options.tenant.clone().filter(|_| !has_tenants));
         let tenant = match chosen.map_or_else(|| TenantId::new(&name), Ok) {
             Ok(tenant) => tenant,
             Err(error) => {
@@ -64,8 +65,12 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
                 continue;
             }
         };
-        let origin = match block.label(ORG_ID_LABEL) {
-            id if !has_tenants && !id.is_empty() => Some(id.to_owned()),
+        let origin = match (block.label(ORG_ID_LABEL), block.label(&options.tenant_label)) {
+            (id, _) if !has_tenants && !id.is_empty() => Some(id.to_owned()),
+            // The directory may be the prefix of a Thanos Receive bucket.
+            (_, id) if block.directory().is_some() && !["", &name].contains(&id) => {
+                Some(format!("{name}/{id}"))
+            }
             _ => has_tenants.then_some(name),
         };
         origins.entry(tenant.clone()).or_default().extend(origin);
@@ -81,7 +86,8 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
     for (tenant, origins) in origins.into_iter().filter(|(_, origins)| origins.len() > 1) {
         plan.refuse(format!(
             "the tenants {} would be merged into tenant {tenant}; select one with --tenant or \
-             --select, or name their external label with --tenant-label",
+             --select, name their external label with --tenant-label, or add their directory to \
+             the source",
             Vec::from_iter(origins).join(", ")
         ));
     }
@@ -105,7 +111,9 @@ fn complete_blocks(
     for dir in dirs {
         let path = match &dir {
             BlockDir::Complete(block) => &block.path,
-            BlockDir::Incomplete(path) | BlockDir::Invalid(path, _) => path,
+            BlockDir::Incomplete(path) | BlockDir::Invalid(path, _) | BlockDir::Nested(path) => {
+                path
+            }
         };
         let id = path.rsplit('/').next().unwrap_or_default().to_owned();
         if options.skipped_blocks.contains(&id) {
@@ -117,6 +125,10 @@ fn complete_blocks(
             BlockDir::Complete(block) => blocks.push(*block),
             BlockDir::Incomplete(path) => plan
                 .skip(&path, "meta.json is missing: the block's upload or deletion did not finish"),
+            BlockDir::Nested(path) => plan.warnings.push(format!(
+                "the blocks in the directory {path} are omitted, because the source also has \
+                 blocks at its top level; import them separately with --tenant {path}"
+            )),
             BlockDir::Invalid(path, error) => plan.refuse(format!(
                 "the period of block {path} would be omitted: {error}; repair the block, or pass \
                  --skip-block {id}"

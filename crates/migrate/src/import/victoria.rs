@@ -70,7 +70,14 @@ impl VictoriaMetrics {
         let mut markers: HashMap<Labels, Vec<i64>> = HashMap::new();
         let mut sums = matchers.to_vec();
         sums.retain(|matcher| matcher.name() != METRIC_NAME);
-        sums.push(Matcher::new(MatchOp::Regex, METRIC_NAME, ".+_sum")?);
+        let name = matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
+        sums.push(match name.map(Matcher::value) {
+            Some(name) => {
+                let family = name.strip_suffix("_count").or(name.strip_suffix("_sum"));
+                Matcher::equal(METRIC_NAME, &format!("{}_sum", family.unwrap_or(name)))
+            }
+            None => Matcher::new(MatchOp::Regex, METRIC_NAME, ".+_sum")?,
+        });
         let mut visit_sum = |series: Series| {
             let Series { labels, floats, .. } = &series;
             let stale = floats.times.iter().zip(&floats.values).filter(|(_, v)| is_stale(**v));

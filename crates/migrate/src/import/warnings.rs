@@ -3,7 +3,7 @@
 //! The checks read the index of the newest block of each source server. They compare a sample of
 //! its series with the *live* series, which are the series that were not imported.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -19,8 +19,17 @@ use crate::error::Result;
 /// Length of the period whose series are sampled from a running server.
 const SAMPLED_MS: i64 = 5 * 60_000;
 
+/// The findings in the index of one source block.
+struct SourceLabels {
+    sample: LabelSample,
+    /// The replica labels from the options that the series have.
+    matched: BTreeSet<String>,
+    /// A warning about the first series whose label is replaced by an external label.
+    overridden: Option<String>,
+}
+
 impl Import {
-    /// Returns warnings about unreachable ingesters, series that differ from live series only by
+    /// Returns warnings about unreachable ingesters, series that differ from stored series only by
     /// external labels, and replica labels that match nothing.
     pub async fn warnings(self: &Arc<Self>, jobs: &[Job]) -> Vec<String> {
         let failures = self.ingesters.failures.iter().map(|failure| {
@@ -36,20 +45,17 @@ impl Import {
         let mut unmatched: BTreeSet<&String> = self.options.replica_labels.iter().collect();
         unmatched.retain(|name| !external.contains(name.as_str()));
 
-        // The groups of one stream differ only in their resolution, and the finest comes first.
-        let newest = jobs.chunk_by(|a, b| a.group == b.group).filter_map(|group| group.last());
-        let mut newest: Vec<&Job> = newest.collect();
-        newest.dedup_by_key(|job| {
-            (job.tenant.clone(), job.relabeling.external_labels(&job.blocks[0].meta))
-        });
-        for job in newest {
-            let warning = self.check_labels(job, &mut unmatched).await.unwrap_or_else(|error| {
-                Some(format!(
-                    "failed to compare the labels of {} with live series: {error}",
-                    job.name()
-                ))
-            });
-            warnings.extend(warning);
+        for jobs in jobs.chunk_by(Job::is_same_stream) {
+            // The groups of one stream differ only in their resolution, and the finest comes first.
+            let job = &jobs[jobs.partition_point(|job| job.group == jobs[0].group) - 1];
+            let found =
+                self.check_labels(job, jobs, &mut unmatched).await.unwrap_or_else(|error| {
+                    vec![format!(
+                        "failed to compare the labels of {} with live series: {error}",
+                        job.name()
+                    )]
+                });
+            warnings.extend(found);
         }
         let external = match Vec::from_iter(external).join(", ") {
             names if names.is_empty() => "none".to_owned(),
@@ -64,16 +70,19 @@ impl Import {
         warnings
     }
 
-    /// Compares the newest block of `job` with the live series. Removes the labels that its series
-    /// have from `unmatched`.
+    /// Compares the newest block of `job` with the live series, and with earlier imports in the
+    /// period of its `stream`. Removes the labels that its series have from `unmatched`.
     async fn check_labels(
         self: &Arc<Self>,
         job: &Job,
+        stream: &[Job],
         unmatched: &mut BTreeSet<&String>,
-    ) -> Result<Option<String>> {
+    ) -> Result<Vec<String>> {
         let (import, owned) = (Arc::clone(self), job.clone());
-        let (mut sample, matched) = spawn_blocking(move || import.sample(&owned)).await??;
+        let SourceLabels { mut sample, matched, overridden } =
+            spawn_blocking(move || import.sample(&owned)).await??;
         unmatched.retain(|name| !matched.contains(*name));
+        let earlier = self.compare_earlier_imports(stream, &sample).await?;
         let matcher = name_matcher(sample.names())?;
         for ingester in &self.ingesters.reachable {
             let compare = |live: &Labels| sample.compare(live);
@@ -92,19 +101,29 @@ impl Import {
                 batch.iter().for_each(|live| sample.compare(live));
             }
         }
-        Ok(sample.warning().map(|warning| format!("tenant {}: {warning}", job.tenant)))
+        let warnings = sample.warning().into_iter().chain(earlier).chain(overridden);
+        Ok(warnings.map(|warning| format!("tenant {}: {warning}", job.tenant)).collect())
     }
 
-    /// Samples the series of the newest block of `job`. Also returns the replica labels from the
-    /// options that these series have. Blocks the calling thread.
-    fn sample(&self, job: &Job) -> Result<(LabelSample, BTreeSet<String>)> {
-        let external = job.blocks.last().map(|block| job.relabeling.external_labels(&block.meta));
-        let external = external.into_iter().flat_map(BTreeMap::into_keys).collect();
-        let (mut sample, mut matched) = (LabelSample::new(external), BTreeSet::new());
-        let Some(block) = job.blocks.last() else { return Ok((sample, matched)) };
+    /// Reads the label sets of the newest block of `job`. Blocks the calling thread.
+    fn sample(&self, job: &Job) -> Result<SourceLabels> {
+        let block = &job.blocks[job.blocks.len() - 1];
+        let external = job.relabeling.external_labels(&block.meta).into_keys().collect();
+        let (mut sample, mut matched, mut overridden) =
+            (LabelSample::new(external), BTreeSet::new(), None);
         let mut add = |labels: &Labels| {
             let names = self.options.replica_labels.iter();
             matched.extend(names.filter(|name| !labels.get(name).is_empty()).cloned());
+            if overridden.is_none()
+                && let Some((name, value)) = job.relabeling.overriding(labels, &block.meta)
+            {
+                overridden = Some(format!(
+                    "the external label {name}={value:?} replaces the label of series such as \
+                     {labels}, as in Thanos. Series that differ only in {name} are merged. To keep \
+                     their labels, as remote write does, pass --select '{{{name}={value:?}}}' \
+                     --external-label {name}={value}"
+                ));
+            }
             sample.add(job.relabeling.apply(labels, &block.meta).0);
             Ok(())
         };
@@ -115,6 +134,6 @@ impl Import {
             let recent = TimeRange::new(job.range.end - SAMPLED_MS, job.range.end);
             self.source.read(block, recent, &mut |series: BlockSeries| add(&series.labels))?;
         }
-        Ok((sample, matched))
+        Ok(SourceLabels { sample, matched, overridden })
     }
 }

@@ -34,15 +34,23 @@ pub(crate) struct DayRecord {
     pub(super) catalog_version: u64,
     /// The number of samples in the chunks that the ingesters returned.
     pub(super) unshipped_samples: u64,
+    /// The resolution of imported windows that are missing, because they are longer than a row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) omitted_resolution: Option<String>,
     /// The IDs of the blocks whose samples are missing.
     pub(crate) quarantined_blocks: Vec<String>,
 }
 
 impl DayRecord {
+    /// Returns whether the file has all data that Varve stored for the day.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.quarantined_blocks.is_empty() && self.omitted_resolution.is_none()
+    }
+
     /// Returns whether the file already includes the day's unshipped samples, and the samples that
     /// were committed up to the catalog version `data_version`.
     pub(super) fn includes(&self, data_version: u64, unshipped_samples: u64) -> bool {
-        self.quarantined_blocks.is_empty()
+        self.is_complete()
             && (unshipped_samples == 0 || unshipped_samples == self.unshipped_samples)
             && data_version <= self.catalog_version
     }

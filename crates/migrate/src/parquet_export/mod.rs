@@ -131,11 +131,12 @@ impl ParquetExport {
         let mut blocks = snapshot.blocks(range).await?;
         blocks.retain(|block| self.options.selectors.iter().any(|s| block.may_match(s, &range)));
 
-        // A new rollup can hold new samples only if the raw samples have expired.
+        // A derived rollup can hold new samples only if the raw samples have expired.
         let (resolution, has_expired) =
             (self.options.resolution, range.start < snapshot.raw_horizon());
-        let is_source =
-            |b: &&BlockEntry| b.resolution == 0 || (has_expired && b.resolution == resolution.ms());
+        let is_source = |b: &&BlockEntry| {
+            !b.is_derived_rollup() || (has_expired && b.resolution == resolution.ms())
+        };
         let data_version =
             blocks.iter().filter(is_source).map(|b| b.data_version).max().unwrap_or(0);
         let record = self.destination.record(day).await?;
@@ -154,11 +155,13 @@ impl ParquetExport {
         let mut series = self.read_blocks(&snapshot, readable, range, sorter).await?;
 
         let mut file = FileWriter::create(&self.destination.staged_file(), resolution)?;
-        while let Some((raw, rollups)) = series.next().await? {
-            for row in rows::rows(&raw, &rollups, resolution) {
+        let mut complete = resolution;
+        while let Some(data) = series.next().await? {
+            complete = complete.max(data.finest_complete_resolution());
+            for row in data.rows(resolution) {
                 // A rollup returns whole windows, which can extend beyond a range of raw samples.
                 if range.contains(row.timestamp) {
-                    file.push(&raw.labels, row)?;
+                    file.push(&data.raw.labels, row)?;
                 }
             }
             on_rows(file.rows());
@@ -168,6 +171,7 @@ impl ParquetExport {
             bytes: file.finish()?,
             catalog_version: snapshot.version(),
             unshipped_samples,
+            omitted_resolution: (complete > resolution).then(|| complete.to_string()),
             quarantined_blocks: quarantined.iter().map(|block| block.id.to_string()).collect(),
         };
         let new_rows = record.rows;

@@ -11,11 +11,12 @@ use futures::{StreamExt, TryStreamExt};
 use varve_block::merge::Merger;
 use varve_block::{BlockEntry, BlockReader, EncodedRollup, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
-use varve_model::rollup::{Resolution, Rollup, RollupNeeds};
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Series, TimeRange};
 use varve_wire::{convert, v1};
 
 use super::ParquetExport;
+use super::rows::SeriesData;
 use crate::error::Result;
 use crate::ingesters::Ingester;
 use crate::sorter::{Fragment, Sorted, Sorter};
@@ -51,8 +52,9 @@ impl ParquetExport {
         Ok(samples)
     }
 
-    /// Keeps the raw blocks, and the rollups that replace the raw samples up to `raw_horizon`. If
-    /// some samples exist only at another resolution, that resolution is returned as the error.
+    /// Keeps the raw blocks, the imported rollups, and the rollups that replace the raw samples up to
+    /// `raw_horizon`. If expired samples exist only at another resolution, that resolution is
+    /// returned as the error.
     pub(super) fn choose_blocks(
         &self,
         mut blocks: Vec<BlockEntry>,
@@ -61,7 +63,7 @@ impl ParquetExport {
     ) -> Result<Vec<BlockEntry>, Resolution> {
         let expired = expired_part(range, raw_horizon);
         let is_needed = |b: &BlockEntry| !expired.is_empty() && b.overlaps(&expired);
-        blocks.retain(|b| b.resolution == 0 || (b.is_derived_rollup() && is_needed(b)));
+        blocks.retain(|b| !b.is_derived_rollup() || is_needed(b));
         let source = match self.options.resolution {
             // The oldest raw day starts with an expired sample at midnight. That sample is the last
             // of its window, so the rollup has kept it.
@@ -69,9 +71,9 @@ impl ParquetExport {
             resolution => resolution,
         };
         let (chosen, others): (Vec<_>, Vec<_>) =
-            blocks.into_iter().partition(|b| b.resolution == 0 || b.resolution == source.ms());
+            blocks.into_iter().partition(|b| !b.is_derived_rollup() || b.resolution == source.ms());
         let has_equivalent = |other: &BlockEntry| {
-            let mut rollups = chosen.iter().filter(|block| block.resolution != 0);
+            let mut rollups = chosen.iter().filter(|block| block.is_derived_rollup());
             rollups.any(|block| block.matches_hashes(other.min_hash, other.max_hash))
         };
         match others.iter().filter(|b| !has_equivalent(b)).map(|b| b.resolution).max() {
@@ -89,6 +91,9 @@ impl ParquetExport {
         mut sorter: Sorter,
     ) -> Result<DaySeries> {
         let (expired, mut rollups) = (expired_part(range, snapshot.raw_horizon()), Vec::new());
+        // A raw range includes its first millisecond, but not the window that ends then.
+        let shift = i64::from(self.options.resolution == Resolution::Raw);
+        let of_imports = TimeRange::new(range.start.saturating_add(shift), range.end);
         let needs =
             RollupNeeds { samples: true, min: true, max: true, sum: true, ..Default::default() };
         for block in blocks {
@@ -103,12 +108,14 @@ impl ParquetExport {
                         batch.into_iter().try_for_each(|series| sorter.push(fragment(series)))?;
                     }
                 } else {
-                    let batches = reader.select_rollups(matchers.clone(), expired, needs).fuse();
-                    rollups.push(RollupCursor { batches, batch: VecDeque::new() });
+                    let is_imported = reader.entry().is_imported_rollup();
+                    let range = if is_imported { of_imports } else { expired };
+                    let batches = reader.select_rollups(matchers.clone(), range, needs).fuse();
+                    rollups.push(RollupCursor { batches, batch: VecDeque::new(), range });
                 }
             }
         }
-        Ok(DaySeries { raw: sorter.sorted()?, rollups, range, expired, merger: Merger::default() })
+        Ok(DaySeries { raw: sorter.sorted()?, rollups, range, merger: Merger::default() })
     }
 }
 
@@ -124,6 +131,8 @@ fn fragment(EncodedSeries { labels, chunks }: EncodedSeries) -> Fragment {
 struct RollupCursor {
     batches: Fuse<BoxStream<'static, varve_block::Result<Vec<EncodedRollup>>>>,
     batch: VecDeque<EncodedRollup>,
+    /// The part of the day in which the block is read.
+    range: TimeRange,
 }
 
 /// The series of one day, in block order.
@@ -131,14 +140,12 @@ pub(super) struct DaySeries {
     raw: Sorted,
     rollups: Vec<RollupCursor>,
     range: TimeRange,
-    /// The part of `range` in which rollups are read.
-    expired: TimeRange,
     merger: Merger,
 }
 
 impl DaySeries {
     /// Returns the deduplicated raw samples and the rollups of the next series.
-    pub(super) async fn next(&mut self) -> Result<Option<(Series, Vec<Rollup>)>> {
+    pub(super) async fn next(&mut self) -> Result<Option<SeriesData>> {
         for cursor in &mut self.rollups {
             while cursor.batch.is_empty()
                 && let Some(batch) = cursor.batches.try_next().await?
@@ -153,12 +160,13 @@ impl DaySeries {
         let fragments = self.raw.seek(&labels)?;
         let chunks = fragments.iter().flat_map(|fragment| &fragment.chunks);
         let (floats, histograms) = self.merger.merge(chunks, self.range)?;
-        let mut rollups = Vec::new();
+        let (mut derived, mut imported) = (Vec::new(), Vec::new());
         for cursor in &mut self.rollups {
             if let Some(rollup) = cursor.batch.pop_front_if(|rollup| rollup.labels == labels) {
-                rollups.push(rollup.decode_with(&mut self.merger, self.expired)?);
+                let list = if rollup.is_imported { &mut imported } else { &mut derived };
+                list.push(rollup.decode_with(&mut self.merger, cursor.range)?);
             }
         }
-        Ok(Some((Series { labels, floats, histograms }, rollups)))
+        Ok(Some(SeriesData::new(Series { labels, floats, histograms }, derived, imported)))
     }
 }

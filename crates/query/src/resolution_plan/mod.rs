@@ -201,9 +201,19 @@ impl ResolutionPlan {
         self.hour.is_empty() && self.five_minutes.is_empty() && self.imported.is_empty()
     }
 
+    /// Extends `range` to whole hours where imported rollups are read. A raw sample hides its
+    /// imported window even if the sample is outside `range`.
+    pub(crate) fn raw_range(&self, range: TimeRange) -> TimeRange {
+        let window = |time| self.imported.contains(time).then(|| Resolution::Hour.window(time));
+        TimeRange::new(
+            window(range.start.saturating_add(1)).map_or(range.start, |first| first.start),
+            window(range.end).map_or(range.end, |last| last.end),
+        )
+    }
+
     /// Returns the time ranges to read from `block` when a selector requests `range`.
     pub(crate) fn times(&self, block: &BlockEntry, range: TimeRange) -> TimeRanges {
-        let span = TimeRanges::from(block.span());
+        let (span, range) = (TimeRanges::from(block.span()), self.raw_range(range));
         match Resolution::from_ms(block.resolution) {
             // Skip a block with an unknown resolution. A newer Varve version must have written it.
             None => TimeRanges::EMPTY,

@@ -1,7 +1,6 @@
 //! The series that match one selector, collected from all sources (ingesters and store-gateways)
 //! and grouped by rank. Chunks stay in their column batches until they are decoded.
 
-mod imported;
 mod reader;
 mod responses;
 mod rollups;

@@ -51,7 +51,7 @@ impl ResultReader {
             labels: Arc::new(result.labels.clone()),
             ranks,
             range: options.range,
-            newest_only: options.newest_only && result.is_raw(),
+            newest_only: options.newest_only,
             merger: None,
             reserved: Reservation::new(&options.budget, 0)?,
             capacity: 0,
@@ -82,8 +82,11 @@ impl SeriesReader for ResultReader {
                 reserved.grow(SAMPLE_BYTES * (count - self.capacity))?;
                 self.capacity = count;
             }
-            let range =
-                if self.newest_only { newest_range(&chunks, self.range) } else { self.range };
+            let range = match &result.rollups {
+                Some(rollups) => rollups.raw_range(rank).unwrap_or(self.range),
+                None if self.newest_only => newest_range(&chunks, self.range),
+                None => self.range,
+            };
             let mut histograms = merger.merge_into(&mut chunks, range, &mut floats)?;
             // The rows of the whole batch may refer to the histograms.
             if !histograms.is_empty() {

@@ -9,7 +9,7 @@ use varve_model::{
 use varve_promql::source::Reservation;
 
 use super::reader::SAMPLE_BYTES;
-use super::{Location, decode_cost, imported, yield_point};
+use super::{Location, decode_cost, yield_point};
 use crate::late::LateSeries;
 use crate::resolution_plan::ResolutionPlan;
 
@@ -36,6 +36,8 @@ pub(super) struct RollupSeries {
     times: Vec<ResolutionTimes>,
     /// The selected time range, and the handling of windows at its ends.
     selected: (TimeRange, Extent),
+    /// The time range of the raw samples that can hide an imported window.
+    raw_range: TimeRange,
     late: LateSeries,
 }
 
@@ -63,7 +65,20 @@ impl RollupSeries {
             (!times.is_empty()).then_some(ResolutionTimes { resolution, times })
         };
         let times = Resolution::ALL.into_iter().filter_map(times_of).collect();
-        Self { parts, locations, times, selected: (range, extent), late }
+        Self {
+            parts,
+            locations,
+            times,
+            selected: (range, extent),
+            raw_range: plan.raw_range(range),
+            late,
+        }
+    }
+
+    /// Returns the range of the raw samples that [`Self::join`] needs for a series with imported
+    /// rollups.
+    pub(super) fn raw_range(&self, rank: usize) -> Option<TimeRange> {
+        self.of(rank).any(|one| one.is_imported).then_some(self.raw_range)
     }
 
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
@@ -116,21 +131,28 @@ impl RollupSeries {
         }
         let windows = Windows::join(windows);
         let (floats, histograms) = std::mem::take(raw);
-        *raw =
-            (kept.0.merge(outside(floats, &windows)), kept.1.merge(outside(histograms, &windows)));
+        let mut all = Rollup {
+            floats: kept.0.merge(outside(floats, &windows)),
+            histograms: kept.1.merge(outside(histograms, &windows)),
+            windows,
+        };
         let (range, extent) = self.selected;
         let mut parts = Vec::new();
         for one in self.of(rank).filter(|one| one.is_imported) {
             reserved.grow(decoded_bytes(one))?;
-            let mut part = one.decode_with(merger, range)?;
+            let part = one.decode_with(merger, range)?;
             reserved.grow(part.histograms.memory() + part.windows.histogram_sums.memory())?;
-            if extent == Extent::Range {
-                part.floats = part.floats.within(&range.into());
-                part.histograms = part.histograms.within(&range.into());
-            }
             parts.push(part);
         }
-        Ok(if parts.is_empty() { windows } else { imported::fill_gaps(raw, windows, parts) })
+        if !parts.is_empty() {
+            all.fill_gaps(parts);
+            let whole = all.windows.ranges.iter().copied().filter(|_| extent == Extent::Windows);
+            let returned: TimeRanges = whole.chain([range]).collect();
+            all.floats = all.floats.within(&returned);
+            all.histograms = all.histograms.within(&returned);
+        }
+        *raw = (all.floats, all.histograms);
+        Ok(all.windows)
     }
 }
 

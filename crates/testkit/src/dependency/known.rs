@@ -7,6 +7,7 @@ pub(crate) const ORACLE_SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../
 pub(crate) const PROMETHEUS_MODULE: &str = "github.com/prometheus/prometheus";
 
 const WITH_GO: &str = "install Go (https://go.dev/dl), then run `make test-deps`";
+const WITH_PEERS: &str = "install Go (https://go.dev/dl), then run `tests/install-deps.sh peers`";
 const WITH_GO_PROXY: &str = "install Go (https://go.dev/dl) and allow access to a module proxy";
 const WITH_MICROMAMBA: &str =
     "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`";
@@ -63,6 +64,13 @@ pub static ALERTMANAGER: Dependency = Dependency::new(
 /// Thanos.
 pub static THANOS: Dependency =
     Dependency::new(&["thanos"], &[Probe::version("Thanos", "~0.42")]).remedy(WITH_GO);
+/// Cortex.
+pub static CORTEX: Dependency =
+    Dependency::new(&["cortex"], &[Probe::version("Cortex", "~1.21")]).remedy(WITH_PEERS);
+/// A single node of VictoriaMetrics.
+pub static VICTORIA_METRICS: Dependency =
+    Dependency::new(&["victoria-metrics"], &[Probe::version("VictoriaMetrics", "~1.154")])
+        .remedy(WITH_PEERS);
 /// The OpenTelemetry Collector in `tests/collector`.
 pub static COLLECTOR: Dependency =
     Dependency::new(&["collector"], &[Probe::version("the OpenTelemetry Collector", "~0.165")])

@@ -1,6 +1,6 @@
 //! Reads a block series by series.
 
-use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
+use varve_model::{Column, FloatSamples, HistogramSamples, Labels, TimeRange};
 
 use super::error::{BlockError, Result};
 use super::files::BlockFiles;
@@ -108,19 +108,10 @@ impl BlockSeries {
             }
             last = times.last().copied().or(last);
             match decoded {
-                DecodedChunk::Floats(samples) => {
-                    for i in (0..samples.len()).filter(|i| is_kept(samples.times[*i])) {
-                        floats.push(samples.times[i], samples.values[i], samples.start(i));
-                    }
-                }
-                DecodedChunk::Histograms(samples) => {
-                    for i in (0..samples.len()).filter(|i| is_kept(samples.times[*i])) {
-                        let value = samples.values[i].clone();
-                        histograms.push(samples.times[i], value, samples.start(i));
-                    }
-                }
+                DecodedChunk::Floats(next) => floats = floats.merge(next),
+                DecodedChunk::Histograms(next) => histograms = histograms.merge(next),
             }
         }
-        Ok((floats, histograms))
+        Ok((floats.filter_times(is_kept), histograms.filter_times(is_kept)))
     }
 }

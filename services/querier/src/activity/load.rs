@@ -29,6 +29,8 @@ impl Table {
         sum.count += row.count;
         sum.failed += row.failed;
         sum.blocked += row.blocked;
+        sum.from_rules += row.from_rules;
+        sum.from_builtins += row.from_builtins;
         let (total, cost) = (sum.cost.get_or_insert_default(), row.cost.unwrap_or_default());
         total.seconds += cost.seconds;
         total.queue_seconds += cost.queue_seconds;
@@ -37,13 +39,22 @@ impl Table {
         total.series_read += cost.series_read;
     }
 
-    /// Removes all rows, and returns the `limit` heaviest in descending order.
+    /// Removes all rows, and returns the `limit` heaviest in descending order. Thousands of rules
+    /// must not hide the queries of clients, so half of the rows are reserved for these queries.
     fn take_heaviest(&mut self, limit: usize) -> Vec<(Key, QueryLoad)> {
         let mut rows: Vec<_> = self.0.drain().collect();
         rows.sort_unstable_by(|a, b| compare_weight(&b.1, &a.1).then_with(|| a.0.cmp(&b.0)));
+        let of_clients = rows.iter().filter(|(key, row)| !is_internal_query(key, row)).count();
+        let mut internal_slots = of_clients.min(limit / 2)..limit;
+        rows.retain(|(key, row)| !is_internal_query(key, row) || internal_slots.next().is_some());
         rows.truncate(limit);
         rows
     }
+}
+
+/// Returns whether the row is a query that only rules and built-in features have run.
+fn is_internal_query([.., query]: &Key, row: &QueryLoad) -> bool {
+    !query.is_empty() && row.from_rules + row.from_builtins == row.count + row.blocked
 }
 
 fn compare_weight(a: &QueryLoad, b: &QueryLoad) -> Ordering {
@@ -64,6 +75,8 @@ impl Load {
             count: u64::from(cost.is_some()),
             failed: u64::from(!matches!(outcome.as_str(), "" | "ok")),
             blocked: u64::from(cost.is_none()),
+            from_rules: u64::from(record.is_rule),
+            from_builtins: u64::from(record.is_builtin),
             cost: *cost,
             ..QueryLoad::default()
         };

@@ -29,6 +29,22 @@ fn start(
 }
 
 #[test]
+fn thousands_of_rules_do_not_hide_a_cheaper_dashboard_query() {
+    let (node, _) = activity();
+    start(&node, ["a", "wall", "cheap"], 1).set_outcome("ok");
+    for i in 0..2000 {
+        let record =
+            QueryRecord { tenant: "a".to_owned(), is_rule: true, ..QueryRecord::default() };
+        let rule =
+            Description { record, normalized: format!("rule_{i}"), has_unknown_tenant: false };
+        node.begin(&[], rule).add(Cost { cpu: Duration::from_secs(1), bytes: 0, series: 0 });
+    }
+    let rows = merge_activity([node.snapshot(1, "", 5)]).queries;
+    assert_eq!((rows.len(), rows[0].from_rules), (MAX_CLUSTER_ROWS, 1));
+    assert_eq!(rows[MAX_CLUSTER_ROWS - 1].query, "cheap");
+}
+
+#[test]
 fn many_short_queries_outweigh_one_slow_query() {
     let nodes = [activity().0, activity().0];
     for node in &nodes {

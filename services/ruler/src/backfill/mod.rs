@@ -51,7 +51,7 @@ pub trait BackfillHost: Send + Sync {
 
 /// The resources that the backfills of one process share.
 pub struct Backfiller {
-    host: Box<dyn BackfillHost>,
+    pub(crate) host: Box<dyn BackfillHost>,
     catalog: Arc<Catalog>,
     scratch_dir: PathBuf,
     /// The lock that a backfill holds while it fills and stores one buffer. Concurrent backfills

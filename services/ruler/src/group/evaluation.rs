@@ -45,7 +45,8 @@ impl GroupRunner {
         }
         // Rules may have been added, moved or removed since the last evaluation.
         {
-            let state = state.lock();
+            let mut state = state.lock();
+            state.is_partial = true;
             self.alert_share.lock().measure(&state, is_live);
         }
         let (mut failed, mut next) = (0, 0);
@@ -66,7 +67,7 @@ impl GroupRunner {
         (state.started_ms, state.duration) = (started_ms, duration);
         // If every rule failed, the next owner must catch up on this slot.
         if has_result {
-            state.evaluated_ms = at;
+            (state.evaluated_ms, state.is_partial) = (at, false);
         }
         failed == 0
     }

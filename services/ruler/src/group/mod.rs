@@ -6,6 +6,7 @@ mod catch_up;
 mod cycle_cache;
 mod evaluation;
 mod failure;
+mod last_output;
 mod lifecycle;
 mod notification;
 mod output_quota;
@@ -29,6 +30,7 @@ use varve_service::{InactiveClusters, Progress, TenantRegistry};
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
+use crate::duplicates::DuplicateCheck;
 use crate::limits::RuleLimitsFn;
 use crate::metrics::Metrics;
 use crate::missing_results::MissingResults;
@@ -38,6 +40,7 @@ use adoption::StateCache;
 pub(crate) use alert_quota::AlertQuota;
 use alert_quota::GroupShare;
 use cycle_cache::CycleCache;
+pub(crate) use last_output::LastOutput;
 use persistence::LastSave;
 pub(crate) use results::alert_samples;
 pub(crate) use state::{GroupState, RuleState};
@@ -120,6 +123,7 @@ pub(crate) struct GroupRunner {
     input_groups: Mutex<InputGroups>,
     /// The end of the last interruption, in milliseconds since the epoch.
     interrupted_until_ms: Mutex<i64>,
+    pub(crate) duplicates: Mutex<DuplicateCheck>,
 }
 
 impl GroupRunner {
@@ -139,6 +143,7 @@ impl GroupRunner {
             wait: Mutex::default(),
             input_groups: Mutex::default(),
             interrupted_until_ms: Mutex::default(),
+            duplicates: Mutex::default(),
         };
         runner.report_position(runner.first_slot());
         runner

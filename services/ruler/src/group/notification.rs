@@ -15,7 +15,10 @@ impl GroupRunner {
         let mut alerts = std::mem::take(&mut state.rules[i].alerts);
         let fires_elsewhere = |alert: &Alert| {
             let mut others = state.rules.iter().filter_map(|rule| rule.alerts.get(&alert.labels));
-            others.any(Alert::is_firing)
+            others.any(|other| {
+                let choices = other.has_tenant_label.zip(alert.has_tenant_label);
+                other.is_firing() && choices.is_none_or(|(a, b)| a == b)
+            })
         };
         let due = alerts.values_mut().filter(|alert| alert.is_active() || !fires_elsewhere(alert));
         let timing = (state.group.interval, self.shared.resend_delay);

@@ -65,6 +65,8 @@ pub(crate) struct GroupState {
     pub(crate) rules: Vec<RuleState>,
     /// The last evaluated slot, in milliseconds since the epoch, or 0.
     pub(crate) evaluated_ms: i64,
+    /// Whether some rules may have the result of a slot after `evaluated_ms`.
+    pub(super) is_partial: bool,
     /// The first missed slot that has not been caught up.
     pub(super) missed_since_ms: Option<i64>,
     /// The actual start of the last evaluation.
@@ -83,6 +85,7 @@ impl GroupState {
             group: Arc::clone(&group),
             rules: Vec::new(),
             evaluated_ms: saved.evaluated_ms,
+            is_partial: false,
             missed_since_ms: saved.missed_since_ms,
             started_ms: saved.evaluated_ms,
             duration: Duration::ZERO,

@@ -48,6 +48,10 @@ impl AlertSink for Alertmanager {
     fn send(&self, _: &str, alerts: Vec<OutgoingAlert>) {
         self.received.lock().extend(alerts.into_iter().map(|alert| (self.clock.now_ms(), alert)));
     }
+
+    fn labels_tenants(&self) -> bool {
+        false
+    }
 }
 
 impl Alertmanager {

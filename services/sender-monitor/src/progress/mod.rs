@@ -45,6 +45,13 @@ pub(crate) struct Timing {
     max_wait: i64,
 }
 
+impl Timing {
+    /// Returns the maximum lag of a sender that rules wait for after an outage of Varve.
+    fn max_active_lag(self) -> i64 {
+        3 * self.normal_delay
+    }
+}
+
 impl From<&Options> for Timing {
     fn from(options: &Options) -> Self {
         let (down_after, max_wait) = (options.down_after.as_ms(), options.max_wait.as_ms());
@@ -94,14 +101,15 @@ impl SenderMonitor {
         servers.record(reports, now, timing);
         servers.retain_tenants(|tenant| !self.deps.tenants.deleted.is_purged(tenant));
         self.progress.send_replace(Some(Arc::new(servers.progress(timing))));
-        servers.revision()
+        servers.revision(timing)
     }
 
     /// Saves the progress if this node is the owner.
     pub(crate) fn save_progress(&self) {
         if let Some(servers) =
             self.servers.lock().as_ref().filter(|_| self.remote_owner().is_none())
-            && (servers.revision() > 0 || self.deps.store.version(OBJECT) > 0)
+            && (servers.revision(Timing::from(&self.options)) > 0
+                || self.deps.store.version(OBJECT) > 0)
         {
             self.deps.store.put(OBJECT, servers, Upload::Periodically);
         }

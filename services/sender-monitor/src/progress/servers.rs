@@ -134,14 +134,16 @@ fn cluster_delivered_ms(servers: &BTreeMap<String, Server>, timing: Timing) -> O
 }
 
 impl Servers {
-    /// Returns a number that changes when a sender is added, ends or is removed, and while the series
-    /// of a new sender appear. Returns 0 if there are no senders.
-    pub(crate) fn revision(&self) -> u64 {
+    /// Returns a number that changes when a sender is added, falls behind, catches up, ends or is
+    /// removed, and while the series of a new sender appear. Returns 0 if there are no senders.
+    pub(crate) fn revision(&self, timing: Timing) -> u64 {
         let servers = self.tenants.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
-        let replicas = servers.flat_map(|server| server.replicas.values());
-        replicas
-            .map(|r| 1 + u64::from(r.advances.min(LEARNING_POLLS)) + u64::from(r.has_ended))
-            .sum()
+        let revision = |replica: &Replica| {
+            let is_active = replica.delivered_ms >= self.polled_ms - timing.max_active_lag();
+            let learned = u64::from(replica.advances.min(LEARNING_POLLS));
+            1 + learned + u64::from(replica.has_ended) + u64::from(is_active)
+        };
+        servers.flat_map(|server| server.replicas.values()).map(revision).sum()
     }
 
     /// Returns the properties of the sender with the given tenant and labels.
@@ -219,7 +221,7 @@ impl Servers {
                     });
                     let has_failed = server.latest(|replica| replica.failed_ms) > previous;
                     let failing_ms = if has_failed { MAX_FAILURE_DELAY_MS } else { 0 };
-                    let since = (previous - 3 * timing.normal_delay - failing_ms).max(1);
+                    let since = (previous - timing.max_active_lag() - failing_ms).max(1);
                     was_active.push(delivered_ms.is_some_and(|ms| ms >= since));
                 }
             }

@@ -293,3 +293,21 @@ fn tenants_share_the_capacity_for_senders() {
     Servers::default().limit_reports(&mut reports, SenderCapacity(80), |_| 100);
     assert_eq!(reports.map(|report| report.len()), [70, 9, 2, 2]);
 }
+
+#[test]
+fn cluster_that_returns_just_before_a_crash_is_awaited() {
+    let mut fleet = Fleet::new(&["eu", "us"]);
+    fleet.set(0, 64, Delivery::Silent);
+    fleet.run(8 * MINUTE);
+    let (revision, saved) = (fleet.servers.revision(TIMING), serde_json::to_value(&fleet.servers));
+    fleet.set(0, 64, Delivery::After(0));
+    fleet.run(10 * SECOND);
+    // Within this time, only a new revision is saved.
+    if fleet.servers.revision(TIMING) == revision {
+        fleet.servers = serde_json::from_value(saved.unwrap()).unwrap();
+    }
+    fleet.outage(9 * MINUTE);
+    fleet.set(1, 64, Delivery::After(0));
+    fleet.run(MINUTE);
+    assert!(fleet.awaited().is_some_and(|name| name.contains("eu")));
+}

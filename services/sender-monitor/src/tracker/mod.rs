@@ -26,6 +26,8 @@ pub(crate) const FORGET_AFTER_MS: i64 = 7 * 86_400_000;
 const ORIGIN_CHECK_INTERVAL_MS: i64 = 5 * 60_000;
 /// Time for which the counters of a distributor are kept after its last report.
 const COUNTER_RETENTION_MS: i64 = 3_600_000;
+/// Time for which a refusal counts as recent.
+const RECENT_REFUSAL_MS: i64 = 5 * 60_000;
 /// The name of the saved state.
 const OBJECT: &str = "senders.json";
 
@@ -77,6 +79,9 @@ struct SenderStats {
     /// Number of refused samples by reason.
     refused: BTreeMap<String, u64>,
     last_refusal: String,
+    /// Time of this owner's last poll that reported newly refused samples.
+    #[serde(skip)]
+    refused_ms: Option<i64>,
     /// Samples per second between the last two polls.
     #[serde(skip)]
     rate: f64,
@@ -265,9 +270,9 @@ impl Tracker {
                 if stats.is_sender() {
                     self.metrics.samples.with_label_values(&values).inc_by(new);
                 }
-                stats.rate += new as f64 / elapsed_seconds;
                 // A first report counts all samples since the distributor started.
                 if !is_first_report {
+                    stats.rate += new as f64 / elapsed_seconds;
                     *recent_samples.entry(id.clone()).or_default() += new;
                 }
                 for (reason, count) in refused {
@@ -277,6 +282,10 @@ impl Tracker {
                         let [tenant, cluster, prometheus, replica] = values;
                         let values = [tenant, cluster, prometheus, replica, &reason];
                         self.metrics.refused.with_label_values(&values).inc_by(new);
+                    }
+                    // After a takeover, the first report can include refusals of any age.
+                    if new > 0 && (!is_first_report || stats.seen_ms == 0) {
+                        stats.refused_ms = Some(now);
                     }
                     *stats.refused.entry(reason).or_default() += new;
                 }
@@ -444,6 +453,9 @@ impl Tracker {
             samples: stats.samples,
             refused: stats.refused.clone().into_iter().collect(),
             last_refusal: stats.last_refusal.clone(),
+            recently_refused: stats
+                .refused_ms
+                .is_some_and(|at| self.polled_ms - at < RECENT_REFUSAL_MS),
             rate: stats.rate,
             rate_history: stats.history.rates(),
             down: self.is_down(stats),

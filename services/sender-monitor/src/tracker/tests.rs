@@ -41,6 +41,31 @@ fn down_at(poll_at: impl Fn(i64) -> Option<Poll>) -> Option<i64> {
 }
 
 #[test]
+fn rate_excludes_the_samples_before_the_first_poll() {
+    let mut current = tracker(SavedState::default(), 10);
+    for (minute, expected) in [(10, 0.0), (11, 1.0)] {
+        current.record_poll(poll(0, &[sender("a", 60 * minute as u64, minute)]), minute * MINUTE);
+        assert_eq!(current.senders()[0].rate, expected);
+    }
+}
+
+#[test]
+fn refusal_is_recent_for_five_minutes() {
+    let refusing = |count: u64, minute| {
+        let refused = [("series_limit".to_owned(), count)].into();
+        poll(0, &[v1::Sender { refused, ..sender("a", 1, minute) }])
+    };
+    let mut current = tracker(SavedState::default(), 0);
+    for (minute, count, expected) in [(1, 1, true), (5, 1, true), (7, 1, false), (8, 2, true)] {
+        current.record_poll(refusing(count, minute), minute * MINUTE);
+        assert_eq!(current.senders()[0].recently_refused, expected, "minute {minute}");
+    }
+    let mut successor = tracker(current.to_saved(), 20);
+    successor.record_poll(refusing(2, 20), 20 * MINUTE);
+    assert!(!successor.senders()[0].recently_refused);
+}
+
+#[test]
 fn silence_counts_while_only_the_owner_is_down() {
     assert_eq!(down_at(|_| Some(poll(0, &[]))), Some(7));
     assert_eq!(down_at(|minute| (minute > 5).then(|| poll(0, &[]))), Some(7));
@@ -76,7 +101,6 @@ fn ha_pair_alerts_only_when_both_replicas_are_down() {
         alerts.values().flat_map(BTreeMap::values).filter(|a| a.is_firing()).count()
     };
     tracker.record_poll(poll(0, &[sender("a", 60, 1), sender("b", 60, 1)]), MINUTE);
-    assert_eq!(tracker.senders()[0].rate, 1.0);
     // The distributor restarts, which resets its counters.
     tracker.record_poll(poll(1, &[sender("a", 20, 8)]), 8 * MINUTE);
     let senders = tracker.senders();

@@ -1,5 +1,6 @@
 //! The process configuration: one strict YAML file, which flags and environment variables override.
 
+mod command;
 mod memory;
 mod nonzero;
 mod retention;
@@ -15,6 +16,7 @@ use varve_distributor::{Overrides, OverridesConfig};
 use varve_runtime::Files;
 use varve_runtime::config::{DeprecatedKey, Settings, Variables, parse_expanded_settings, to_yaml};
 
+pub(crate) use self::command::ConfigCommand;
 use self::settings::{BucketSection, DEPRECATED_KEYS};
 pub(crate) use self::settings::{Config, Role};
 use crate::cli::Failure;
@@ -100,7 +102,7 @@ impl Config {
     }
 
     /// Loads the per-tenant limits from `limits.file`, or else from `limits.inline`. Calls `warn`
-    /// for each deprecated key in the file, and for limits that probably have no effect.
+    /// for each deprecated key in the file, and for limits that are probably mistakes.
     pub(crate) fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
         let mut variables = self.variables.clone();
         let config = match &self.limits.file {
@@ -149,6 +151,19 @@ impl Config {
         } else {
             self.bucket.url.clone()
         }
+    }
+
+    /// Returns a warning if `bucket.url` looks like a bucket name, but selects a local directory.
+    pub(crate) fn missing_scheme_warning(&self) -> Option<String> {
+        let url = &self.bucket.url;
+        let is_explicit = url.is_empty() || url.contains(":/") || url.starts_with(['/', '.']);
+        (!is_explicit).then(|| {
+            self.variables.redact(&format!(
+                "bucket.url (--bucket-url) {url:?} has no scheme, so it selects a local directory; \
+                 use s3://{url}, gs://{url} or az://{url} for object storage, or ./{url} for the \
+                 directory"
+            ))
+        })
     }
 
     /// Returns the client settings of the bucket, including the settings of its objstore file.

@@ -1,5 +1,7 @@
 //! Flags of `varve tools bucket`.
 
+use std::path::Path;
+
 use clap::{Args, Subcommand};
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
 use varve_migrate::commands::{self, Context};
@@ -8,6 +10,7 @@ use varve_runtime::{Clock, Files, SystemClock};
 
 use super::{context, writing_context};
 use crate::cli::{Failure, RunFlags, print, print_warning};
+use crate::config::Config;
 use crate::run::retention;
 
 /// Subcommands of `varve tools bucket`.
@@ -16,7 +19,13 @@ pub(crate) enum BucketCommand {
     /// Test whether the object store has the features that Varve relies on.
     Check(RunFlags),
     /// List the blocks in the catalog.
-    Ls(TenantFlags),
+    Ls {
+        /// Print the catalog entries as a JSON array.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        flags: TenantFlags,
+    },
     /// Print the catalog entry of a block as JSON.
     Inspect {
         /// ID of the block, as shown by `varve tools bucket ls`.
@@ -55,11 +64,11 @@ pub(crate) struct TenantFlags {
 
 impl TenantFlags {
     fn open(self) -> Result<(Context, Vec<TenantId>), Failure> {
-        Ok((context(&self.flags.config()?)?, self.tenants()?))
+        Ok((context(&bucket_config(&self.flags)?)?, self.tenants()?))
     }
 
     async fn open_for_writing(self) -> Result<(Context, Vec<TenantId>), Failure> {
-        Ok((writing_context(&self.flags.config()?).await?, self.tenants()?))
+        Ok((writing_context(&bucket_config(&self.flags)?).await?, self.tenants()?))
     }
 
     fn tenants(&self) -> Result<Vec<TenantId>, Failure> {
@@ -67,12 +76,28 @@ impl TenantFlags {
     }
 }
 
+/// Returns the configuration. Fails instead of creating a directory for a URL that lacks its scheme.
+fn bucket_config(flags: &RunFlags) -> Result<Config, Failure> {
+    let config = flags.config()?;
+    let path = &config.bucket.url;
+    if config.missing_scheme_warning().is_some() && !Path::new(path).exists() {
+        let error = format!("failed to open bucket {path}: no such directory; check --bucket-url");
+        return Err(config.variables.redact(&error).into());
+    }
+    Ok(config)
+}
+
 pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
     match command {
-        BucketCommand::Check(flags) => commands::check_bucket(context(&flags.config()?)?).await,
-        BucketCommand::Ls(flags) => {
+        BucketCommand::Check(flags) => {
+            commands::check_bucket(context(&bucket_config(&flags)?)?).await
+        }
+        BucketCommand::Ls { json, flags } => {
             let (context, tenants) = flags.open()?;
-            commands::list_blocks(context, tenants).await
+            match json {
+                true => commands::list_blocks_as_json(context, tenants).await,
+                false => commands::list_blocks(context, tenants).await,
+            }
         }
         BucketCommand::Inspect { block, flags } => {
             let (context, tenants) = flags.open()?;
@@ -88,7 +113,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
         }
         BucketCommand::RestoreExpired(flags) => restore(flags).await,
         BucketCommand::ApplyRetention { stopped, flags } => {
-            apply_retention(context(&flags.config()?)?, &stopped).await
+            apply_retention(context(&bucket_config(&flags)?)?, &stopped).await
         }
     }
 }

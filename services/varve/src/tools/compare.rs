@@ -1,5 +1,6 @@
 //! Flags of `varve tools compare`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -27,7 +28,7 @@ pub(crate) struct CompareFlags {
     dashboards: Option<PathBuf>,
     /// Value of a dashboard variable, such as cluster=eks-01. Can be repeated [default: the value
     /// that Grafana selects when the dashboard opens].
-    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_pair)]
     variables: Vec<(String, String)>,
     /// Selector of the series whose raw samples are compared, for servers with different query
     /// dialects. Can be repeated.
@@ -59,6 +60,13 @@ pub(crate) struct CompareFlags {
     /// Header to send to the new server, such as 'X-Scope-OrgID: team-a'. Can be repeated.
     #[arg(long = "new-header")]
     new_headers: Vec<String>,
+    /// Query parameter for the old server, such as max_source_resolution=1h. Can be repeated.
+    #[arg(long = "old-param", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    old_params: Vec<(String, String)>,
+    /// Query parameter for the new server. Can be repeated. With local_history=false, Varve also
+    /// reads its time-bounded sources, as it does for Grafana.
+    #[arg(long = "new-param", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    new_params: Vec<(String, String)>,
     /// PEM file with additional CA certificates for both servers.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
@@ -67,7 +75,7 @@ pub(crate) struct CompareFlags {
     identity_file: Option<PathBuf>,
 }
 
-fn parse_variable(text: &str) -> Result<(String, String), &'static str> {
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
@@ -77,11 +85,19 @@ pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
         Endpoint::new(url, headers, flags.ca_file.clone(), flags.identity_file.clone())
     };
     let end = flags.end.as_ref().map(|end| parse_time("--end", end)).transpose()?;
+    let mut variables = BTreeMap::new();
+    for (name, value) in flags.variables {
+        if variables.insert(name.clone(), value).is_some() {
+            return Err(format!("--var {name} is repeated; run one comparison per value").into());
+        }
+    }
     let options = CompareOptions {
         old: endpoint(&flags.old, &flags.old_headers)?,
         new: endpoint(&flags.new, &flags.new_headers)?,
+        old_params: flags.old_params,
+        new_params: flags.new_params,
         dashboards: flags.dashboards,
-        variables: flags.variables.into_iter().collect(),
+        variables,
         sample_selectors: flags.samples,
         report: flags.report,
         end_ms: end.unwrap_or_else(|| SystemClock.now_ms() - INGESTION_DELAY_MS),

@@ -11,7 +11,7 @@ use varve_model::{DAY_MS, TenantId};
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
 
-use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector};
+use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector, parse_time};
 use crate::cli::{Failure, RunFlags};
 
 /// The file format of an export.
@@ -37,8 +37,8 @@ pub(crate) struct ExportFlags {
     /// Tenant to export.
     #[arg(long, default_value = TenantId::ANONYMOUS)]
     tenant: String,
-    /// Start of the time range (inclusive), in RFC 3339 or seconds since the epoch
-    /// [default: the oldest sample].
+    /// Start of the time range (inclusive), as a UTC date, in RFC 3339 or in seconds since the
+    /// epoch [default: the oldest sample].
     #[arg(long)]
     start: Option<String>,
     /// End of the time range (exclusive) [default: after the newest sample].
@@ -113,11 +113,7 @@ fn parse_resolution(text: &str) -> Result<Resolution, &'static str> {
 }
 
 fn options(flags: &ExportFlags) -> Result<ExportOptions, Failure> {
-    let time = |flag: &str, text: &Option<String>| {
-        text.as_deref().map(varve_api::parse_time).transpose().map_err(|error| {
-            format!("invalid {flag}: {error}; use 2026-01-31T00:00:00Z or seconds since the epoch")
-        })
-    };
+    let time = |flag, text: &Option<String>| text.as_ref().map(|t| parse_time(flag, t)).transpose();
     let selectors = match flags.selectors.as_slice() {
         [] => vec![Vec::new()],
         texts => {

@@ -1,5 +1,6 @@
 //! Flags of `varve tools import`.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,8 +12,8 @@ use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
 
 use super::{
-    cluster_format, context, ingesters, other_bucket, parse_external_labels, parse_selector,
-    parse_time, writing_context,
+    check_may_write, cluster_format, context, ingesters, other_bucket, parse_external_labels,
+    parse_selector, parse_time,
 };
 use crate::cli::{Failure, RunFlags, print_warning};
 
@@ -86,9 +87,13 @@ pub(crate) struct ImportFlags {
     /// samples. By default, these samples are omitted.
     #[arg(long)]
     restore_deleted: bool,
+    /// Read blocks again that were already imported, to restore samples that retention has removed
+    /// or that are quarantined. Stored samples are not duplicated.
+    #[arg(long)]
+    reimport: bool,
     /// Number of concurrent jobs [default: the number of cores, or 2 for a server].
     #[arg(long)]
-    jobs: Option<usize>,
+    jobs: Option<NonZeroUsize>,
     /// Memory that limits the number of concurrent jobs, at 350 MiB each [default: half of the
     /// memory of the machine or container].
     #[arg(long, conflicts_with = "jobs")]
@@ -123,8 +128,10 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
             ha_replica_labels: limits.ha_replica_labels.clone(),
         }
     };
-    let mut context =
-        if flags.dry_run { context(&config)? } else { writing_context(&config).await? };
+    if !flags.dry_run {
+        check_may_write(&config)?;
+    }
+    let mut context = context(&config)?;
     options.supports_rollups = cluster_format(&context).await? >= format::IMPORTED_ROLLUPS;
     if let Some(client) = client {
         context.bucket_client = client;
@@ -187,6 +194,7 @@ impl ImportFlags {
             external_labels: parse_external_labels(&self.external_label)?,
             replica_labels: self.replica_label.clone(),
             restore_deleted: self.restore_deleted,
+            reimport: self.reimport,
             jobs: self.jobs(is_server)?,
             dry_run: self.dry_run,
             ..ImportOptions::default()
@@ -200,6 +208,6 @@ impl ImportFlags {
         let memory = self.max_memory.map_or_else(|| memory::memory_limit() / 2, |size| size.0);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let wanted = if is_server { SERVER_JOBS } else { cores };
-        Ok(self.jobs.unwrap_or(wanted.min((memory / JOB_MEMORY) as usize)))
+        Ok(self.jobs.map_or(wanted.min((memory / JOB_MEMORY) as usize), usize::from))
     }
 }

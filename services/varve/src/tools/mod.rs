@@ -65,12 +65,17 @@ impl ToolsCommand {
 /// Opens the configured bucket and its catalog for a command that commits to the catalog. The
 /// command then writes the cluster's format.
 async fn writing_context(config: &Config) -> Result<Context, Failure> {
-    if config.bucket.client.single_writer {
-        return Err("this command writes to the bucket, but bucket.client.single_writer allows only the server to do so".into());
-    }
+    check_may_write(config)?;
     let context = context(config)?;
     cluster_format(&context).await?;
     Ok(context)
+}
+
+fn check_may_write(config: &Config) -> Result<(), Failure> {
+    if config.bucket.client.single_writer {
+        return Err("this command writes to the bucket, but bucket.client.single_writer allows only the server to do so".into());
+    }
+    Ok(())
 }
 
 /// Makes this process write the cluster's format, and returns that format. A bucket without a
@@ -121,7 +126,7 @@ fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), 
 }
 
 /// Parses the value of a time flag: a UTC date, an RFC 3339 time or seconds since the epoch.
-fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
+pub(crate) fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
     let time = varve_api::parse_time(text);
     time.or_else(|_| varve_api::parse_time(&format!("{text}T00:00:00Z"))).map_err(|_| {
         format!("invalid {flag} {text:?}: expected a date, an RFC 3339 time or a Unix timestamp")

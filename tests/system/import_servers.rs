@@ -1,0 +1,60 @@
+//! Tests an import by remote read from a server that requires TLS, a password and a tenant header.
+
+use std::path::Path;
+
+use varve_testkit::blocks::sample_blocks;
+use varve_tests::certificates::Authority;
+use varve_tests::varve::Varve;
+
+use crate::BINARY;
+use crate::import_export::{Fixture, kind_dir, read};
+
+#[test]
+fn killed_import_from_a_protected_server_resumes() {
+    let (old, new) = (Fixture::new(), Fixture::new());
+    let range = ["--start", "2026-12-01T01:00:00Z", "--end", "2026-12-01T07:00:00Z"];
+    let blocks = kind_dir(&sample_blocks(), "thanos-raw");
+    old.import(&blocks, &["--tenant", "team-a"]);
+    new.import(&blocks, &[&range[..], &["--tenant", "from-blocks"]].concat());
+
+    let dir = old.dir.path();
+    let authority = Authority::new(dir, "ca");
+    authority.issue(dir, "server", &["127.0.0.1"], 2100);
+    let web = serde_json::json!({
+        "tls_server_config": {"cert_file": "server.pem", "key_file": "server.key"},
+        "basic_auth_users": {"ann": bcrypt::hash("sesame", 4).expect("hash")},
+    });
+    std::fs::write(dir.join("web.yml"), web.to_string()).expect("write the web configuration");
+    let config = serde_json::json!({
+        "server": {"web_config_file": dir.join("web.yml")},
+        "auth": {"inline": {"users": [{"name": "ann", "tenants": ["*"], "allow": ["read", "admin"]}]}},
+    });
+    let server = Varve::new(BINARY, "old", dir).https().config(&config.to_string());
+    let server = server.bucket(&dir.join("bucket").to_string_lossy()).started();
+
+    let ca = format!("--source-ca-file={}", authority.file.display());
+    let import = |password: &str, flags: &[&str], failpoints: &str| {
+        let url = server.url("").replace("://", &format!("://ann:{password}@"));
+        let common = ["--source-header", "X-Scope-OrgID: team-a", "--jobs=1"];
+        let output =
+            new.run("import", Path::new(&url), &[&range, &common[..], flags].concat(), failpoints);
+        assert!(!output.text.contains(password), "{}", output.text);
+        output
+    };
+    for (output, error) in
+        [(import("sesame", &[], ""), "certificate"), (import("barley", &[&ca], ""), "401")]
+    {
+        assert!(!output.ok && output.text.contains(error), "{}", output.text);
+    }
+    assert!(!import("sesame", &[&ca], "catalog.after-manifest=exit").ok);
+    let resumed = import("sesame", &[&ca], "");
+    assert!(
+        resumed.ok && resumed.text.contains("3 blocks; 1 already imported"),
+        "{}",
+        resumed.text
+    );
+
+    let varve = new.varve();
+    let stored = read(&varve.url("/api/v1/read"));
+    assert!(!stored.is_empty() && stored == read(&varve.url("/tenant/from-blocks/api/v1/read")));
+}

@@ -1,0 +1,182 @@
+//! Follows the migration guide with its own commands and settings, while live writes continue.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use varve_model::date::CivilTime;
+use varve_tests::guide::{examples, merge, parse_yaml};
+use varve_tests::http;
+use varve_tests::oracle::{Oracle, OracleOptions};
+use varve_tests::process::wait_for;
+use varve_tests::varve::{Varve, status};
+
+use super::TIMEOUT;
+use super::graphs::{Bounds, Graph, dashboard, queries};
+use super::history::{CLUSTERS, DAY, HOUR, History, PROMETHEUS, RECORDED, request, with_labels};
+use super::old_system::{OldSystem, deliver};
+use crate::BINARY;
+
+/// A reader of the guide, who uses each code block once and in order.
+struct Operator<'a> {
+    dir: &'a Path,
+    blocks: std::vec::IntoIter<String>,
+    config: Value,
+    varve: Varve,
+}
+
+impl Operator<'_> {
+    fn next_block(&mut self) -> String {
+        self.blocks.next().expect("the guide has another code block")
+    }
+
+    /// Returns the URL at a JSON pointer in the next block.
+    fn url(&mut self, pointer: &str) -> String {
+        let values = parse_yaml(&self.next_block());
+        values.pointer(pointer).and_then(Value::as_str).expect(pointer).to_owned()
+    }
+
+    /// Adds the next block to the configuration, and restarts Varve.
+    fn configure(&mut self) {
+        let settings = parse_yaml(&self.next_block());
+        merge(&mut self.config, settings);
+        self.restart();
+    }
+
+    fn restart(&mut self) {
+        std::fs::write(self.dir.join("varve.yml"), self.config.to_string()).expect("write a file");
+        self.varve.set_config(&self.config.to_string());
+        self.varve.terminate();
+        self.varve.start();
+    }
+
+    /// Runs a command whose arguments have no spaces. Returns its output, as an error if it fails.
+    fn try_run(&self, command: &str) -> Result<String, String> {
+        let words = command.split_whitespace().skip(1).filter(|word| *word != "\\");
+        let mut command = std::process::Command::new(BINARY);
+        command.args(words.map(|word| word.trim_matches('\''))).current_dir(self.dir);
+        let output = command.output().expect("run varve");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Runs the next block, which must succeed without a warning and print all of `expected`.
+    #[track_caller]
+    fn run(&mut self, expected: &[&str]) {
+        let command = self.next_block();
+        let output = self.try_run(&command).unwrap_or_else(|output| panic!("{command}{output}"));
+        let is_expected = expected.iter().all(|text| output.contains(text));
+        assert!(is_expected && !output.contains("warning"), "{command}{output}");
+    }
+}
+
+fn rfc3339(minutes: i64) -> String {
+    format!("{}Z", CivilTime::from_unix(60 * minutes))
+}
+
+/// Writes the dashboard, and the rule file of Thanos Ruler.
+fn write_files(dir: &Path) {
+    let rule = json!({"record": RECORDED, "expr": "sum by (cluster) (up)"});
+    let group = json!({"name": "up", "interval": "1s", "query_offset": "2s", "rules": [rule]});
+    let files =
+        [("dashboards", "a.json", dashboard()), ("rules", "a.yml", json!({"groups": [group]}))];
+    for (parent, name, content) in files {
+        std::fs::create_dir(dir.join(parent)).expect("create a directory");
+        std::fs::write(dir.join(parent).join(name), content.to_string()).expect("write a file");
+    }
+}
+
+#[test]
+fn no_step_of_the_guide_changes_a_graph() {
+    let (dir, history) = (tempfile::tempdir().expect("create a directory"), History::until_now());
+    let (dir, options) = (dir.path(), OracleOptions { head_only: true, ..Default::default() });
+    let Some(original) = Oracle::start(dir, &options) else { return };
+    let Some(old) = OldSystem::start(dir, &history) else { return };
+    let downsampled = CLUSTERS.map(|cluster| {
+        let series = history.scrape(cluster, None, history.hourly.start..history.raw.start + DAY);
+        with_labels(series, &[("cluster", cluster)])
+    });
+    deliver(&original.write_url(), "anonymous", &request(downsampled.concat(), &[PROMETHEUS]));
+    write_files(dir);
+    let config = json!({"bucket": {"url": dir.join("bucket")}, "server": {"admin_api": true}});
+    let varve = Varve::new(BINARY, "varve", dir).config(&config.to_string()).started();
+    let (url, thanos) = (varve.url(""), old.query.url());
+    let (first_write, switch) = (history.raw.end - 2 * HOUR, history.raw.end - HOUR);
+    let date = |minutes| rfc3339(minutes)[..10].to_owned();
+    let placeholders = [
+        ("thanos-query:9090", thanos.replace("http://", "")),
+        ("thanos-query:10901", old.query.address()),
+        ("varve:9009", url.replace("http://", "")),
+        ("https://varve.example.org", url.clone()),
+        ("http://varve.monitoring.svc:9009", url.clone()),
+        ("/etc/thanos", dir.display().to_string()),
+        ("2026-12-20T12:00:00Z", rfc3339(switch)),
+        // `=` keeps a replaced date from matching a later placeholder.
+        (" 2026-12-01", format!("={}", date(history.raw.start + DAY))),
+        (" 2026-12-07", format!("={}", date(history.raw.start + 7 * DAY))),
+        (" 2026-12-08", format!("={}", date(history.raw.start + 8 * DAY))),
+        (" 2026-03-01", format!("={}", date(history.hourly.end - DAY))),
+    ];
+    let fill = |block| placeholders.iter().fold(block, |b: String, (old, new)| b.replace(old, new));
+    let blocks = Vec::from_iter(examples("docs/operations/migration.md").into_iter().map(fill));
+    let mut operator = Operator { dir, blocks: blocks.into_iter(), config, varve };
+
+    // Steps 1 and 2: set the replica labels, and write to both systems.
+    operator.configure();
+    let write_url = operator.url("/prometheus/prometheusSpec/remoteWrite/0/url");
+    let senders = old.write_to_both(&history, first_write, &write_url);
+    let check_raw = |url: &str, start: i64, step: i64| {
+        let now = senders.catch_up();
+        Graph("count_over_time(up[5s])", [senders.first_second, now, 1]).assert_equal(url, &thanos);
+        for query in queries(step + 4) {
+            Graph(&query, [60 * start, now, 60 * step]).assert_equal(url, &thanos);
+        }
+    };
+    check_raw(&url, first_write + 10, 1);
+
+    // Step 3: copy the rules.
+    operator.configure();
+    wait_for("the rule counts each cluster once", TIMEOUT, || {
+        let query = format!("sum({RECORDED})");
+        let response = http::get(&format!("{url}/api/v1/query"), &[("query", &query)]).json();
+        (response["data"]["result"][0]["value"][1] == "2").then_some(())
+    });
+    check_raw(&url, first_write + 10, 1);
+
+    // Steps 4 and 5: read the history from Thanos, and switch Grafana.
+    let all_match = ["7 queries: 7 match"];
+    operator.configure();
+    operator.run(&all_match);
+    let grafana = operator.url("/grafana/sidecar/datasources/url");
+    let bounds = [(&history.hourly, HOUR), (&history.five_minutes, 5)]
+        .map(|(minutes, window)| Bounds::new(&thanos, original.url(), minutes, window));
+    let check_all = || {
+        check_raw(&grafana, first_write - HOUR, 1);
+        check_raw(&grafana, history.raw.start + 2 * HOUR, 47);
+        let steps = [history.raw.start + HOUR, switch, HOUR].map(|minutes| 60 * minutes);
+        Graph(RECORDED, steps).assert_equal(&grafana, &thanos);
+        bounds.iter().flatten().for_each(|bounds| bounds.assert_contain(&grafana));
+    };
+    check_all();
+
+    // Step 6: import the history. No comparison may succeed because Varve reads from Thanos.
+    for command in operator.blocks.as_slice().iter().filter(|block| block.contains("compare")) {
+        assert!(operator.try_run(command).expect_err(command).contains("7 differ"));
+    }
+    operator.run(&["samples imported"]);
+    operator.run(&all_match);
+    check_all();
+    operator.run(&[" 1h ", " 5m ", " raw ", "downsampled windows"]);
+    check_all();
+
+    // Steps 7 and 8: verify the history, and remove Thanos.
+    operator.run(&all_match);
+    operator.run(&all_match);
+    assert_eq!(operator.blocks.next(), None, "the test must use every block");
+    operator.config["federation"] = json!({});
+    operator.restart();
+    check_all();
+    operator.varve.ship();
+    operator.varve.compact(&[("force", "true")]);
+    check_all();
+    assert_eq!(status(&operator.varve).expect("the cluster status").problems, []);
+}
