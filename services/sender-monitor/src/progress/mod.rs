@@ -74,11 +74,13 @@ impl SenderMonitor {
 
         let interval = (self.options.down_after.0 / 60).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         let watchdog = Watchdog::start("sender_progress", interval, LONGEST_ROUND);
-        let mut saved = (0, 0);
+        let mut saved = (0, None);
         loop {
             let revision = self.poll_progress().await;
             let now = self.deps.clock.now_ms();
-            if revision != saved.1 || (revision > 0 && now - saved.0 >= self.poll_interval_ms()) {
+            if revision != saved.1
+                || (revision.is_some() && now - saved.0 >= self.poll_interval_ms())
+            {
                 self.save_progress();
                 saved = (now, revision);
             }
@@ -89,14 +91,14 @@ impl SenderMonitor {
     }
 
     /// Polls the distributors and publishes the progress. Returns its [`Servers::revision`].
-    pub(crate) async fn poll_progress(&self) -> u64 {
+    pub(crate) async fn poll_progress(&self) -> Option<u64> {
         let distributors: Vec<_> = (self.deps.distributors)().nodes.into_values().collect();
         let reports = rpc::poll_distributors(&self.deps.pool, &distributors, true, POLL_TIMEOUT);
         let reports = reports.await.reports.into_iter().map(|(_, report)| report.senders);
         let mut reports: Vec<_> = reports.collect();
         let (now, timing) = (self.deps.clock.now_ms(), Timing::from(&self.options));
         let mut servers = self.servers.lock();
-        let Some(servers) = &mut *servers else { return 0 };
+        let servers = servers.as_mut()?;
         servers.limit_reports(&mut reports, self.capacity, |tenant| self.max_senders(tenant));
         servers.record(reports, now, timing);
         servers.retain_tenants(|tenant| !self.deps.tenants.deleted.is_purged(tenant));
@@ -108,8 +110,7 @@ impl SenderMonitor {
     pub(crate) fn save_progress(&self) {
         if let Some(servers) =
             self.servers.lock().as_ref().filter(|_| self.remote_owner().is_none())
-            && (servers.revision(Timing::from(&self.options)) > 0
-                || self.deps.store.version(OBJECT) > 0)
+            && (!servers.tenants.is_empty() || self.deps.store.version(OBJECT) > 0)
         {
             self.deps.store.put(OBJECT, servers, Upload::Periodically);
         }

@@ -5,6 +5,7 @@
 //! server that has not recovered yet.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 use varve_model::TenantId;
@@ -134,16 +135,17 @@ fn cluster_delivered_ms(servers: &BTreeMap<String, Server>, timing: Timing) -> O
 }
 
 impl Servers {
-    /// Returns a number that changes when a sender is added, falls behind, catches up, ends or is
-    /// removed, and while the series of a new sender appear. Returns 0 if there are no senders.
-    pub(crate) fn revision(&self, timing: Timing) -> u64 {
+    /// Returns a hash that changes when a sender is added, falls behind, catches up, ends or is
+    /// removed, and while the series of a new sender appear. Returns `None` if there are no senders.
+    pub(crate) fn revision(&self, timing: Timing) -> Option<u64> {
         let servers = self.tenants.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
-        let revision = |replica: &Replica| {
+        let mut hasher = DefaultHasher::new();
+        for (name, replica) in servers.flat_map(|server| &server.replicas) {
             let is_active = replica.delivered_ms >= self.polled_ms - timing.max_active_lag();
-            let learned = u64::from(replica.advances.min(LEARNING_POLLS));
-            1 + learned + u64::from(replica.has_ended) + u64::from(is_active)
-        };
-        servers.flat_map(|server| server.replicas.values()).map(revision).sum()
+            let learned = replica.advances.min(LEARNING_POLLS);
+            (name, learned, replica.has_ended, is_active).hash(&mut hasher);
+        }
+        (!self.tenants.is_empty()).then(|| hasher.finish())
     }
 
     /// Returns the properties of the sender with the given tenant and labels.

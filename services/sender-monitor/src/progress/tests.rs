@@ -311,3 +311,16 @@ fn cluster_that_returns_just_before_a_crash_is_awaited() {
     fleet.run(MINUTE);
     assert!(fleet.awaited().is_some_and(|name| name.contains("eu")));
 }
+
+#[test]
+fn one_sender_that_returns_while_another_falls_behind_changes_the_revision() {
+    let mut fleet = Fleet::new(&["eu", "us"]);
+    fleet.run(8 * MINUTE);
+    fleet.set(0, 64, Delivery::Silent);
+    fleet.run(8 * MINUTE);
+    let revision = fleet.servers.revision(TIMING);
+    fleet.set(0, 64, Delivery::After(0));
+    fleet.set(1, 64, Delivery::Silent);
+    fleet.run(8 * MINUTE);
+    assert_ne!(fleet.servers.revision(TIMING), revision);
+}
