@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::TryStreamExt;
 use ulid::Ulid;
 use varve_block::BlockEntry;
+use varve_bucket::Snapshot;
 use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRanges};
 
 use super::label_sample::LabelSample;
@@ -49,27 +50,28 @@ impl Import {
     }
 
     /// Returns a warning if earlier imports have most series of `sample` only with other external
-    /// labels. `jobs` must have one stream and must not be empty.
+    /// labels. `jobs` must have one stream.
     pub(super) async fn compare_earlier_imports(
         &self,
         jobs: &[Job],
         sample: &LabelSample,
+        snapshot: &Snapshot,
     ) -> Result<Option<String>> {
-        let snapshot = self.catalog.refresh(&jobs[0].tenant).await?;
         let (all, matcher) = (snapshot.all_blocks().await?, name_matcher(sample.names())?);
-        let (mut equal, mut similar, mut imports) =
-            (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+        let (mut equal, mut similar) = (BTreeSet::new(), BTreeMap::<_, (_, BTreeSet<Ulid>)>::new());
         for block in last_days(&all, jobs) {
-            let mut batches =
-                self.reader(&snapshot, block.clone()).series(vec![matcher.clone()], 0);
+            let mut batches = self.reader(snapshot, block.clone()).series(vec![matcher.clone()], 0);
             while let Some(batch) = batches.try_next().await? {
                 for earlier in &batch {
                     for new in sample.series(earlier.metric_name()) {
                         if new == earlier {
                             equal.insert(new);
                         } else if self.may_be_relabeled(earlier, new) {
-                            similar.insert(new, earlier.clone());
-                            imports.extend(block.provenance.imports());
+                            let first = || (earlier.clone(), BTreeSet::new());
+                            let (example, imports) = similar.entry(new).or_insert_with(first);
+                            if example == earlier {
+                                imports.extend(block.provenance.imports());
+                            }
                         }
                     }
                 }
@@ -77,12 +79,12 @@ impl Import {
         }
         similar.retain(|new, _| !equal.contains(new));
         let example = similar.first_key_value().filter(|_| similar.len() >= equal.len());
-        Ok(example.map(|(new, earlier)| {
+        Ok(example.map(|(new, (earlier, imports))| {
             format!(
                 "an earlier import has series such as {earlier}, and this import has {new}. If both \
                  come from the same server, queries such as sum() will count them twice. In that \
                  case, run `{}`, and then repeat this import",
-                undo_command(&imports)
+                undo_command(imports)
             )
         }))
     }

@@ -82,13 +82,13 @@ impl Import {
         let SourceLabels { mut sample, matched, overridden } =
             spawn_blocking(move || import.sample(&owned)).await??;
         unmatched.retain(|name| !matched.contains(*name));
-        let earlier = self.compare_earlier_imports(stream, &sample).await?;
         let matcher = name_matcher(sample.names())?;
         for ingester in &self.ingesters.reachable {
             let compare = |live: &Labels| sample.compare(live);
             ingester.series((&job.tenant, TimeRange::ALL), &matcher, 0, compare).await?;
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;
+        let earlier = self.compare_earlier_imports(stream, &sample, &snapshot).await?;
         let mut blocks = snapshot.all_blocks().await?;
         blocks.retain(|block| is_readable_raw(block) && !block.provenance.is_only_imported());
         let newest = blocks.iter().map(|block| block.max_time).max().unwrap_or_default();
