@@ -69,7 +69,7 @@ pub(crate) fn disable_huge_pages() {
 
 /// Starts the thread that releases free memory while the process is near its memory limit. A task
 /// would not run on time when the runtime is overloaded.
-pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
+fn spawn_pressure_monitor() -> std::io::Result<()> {
     let threshold = memory_limit() / 100 * PRESSURE_PERCENT;
     let monitor = move || {
         loop {
@@ -87,8 +87,8 @@ pub(crate) fn spawn_pressure_monitor() -> std::io::Result<()> {
     std::thread::Builder::new().name("memory-pressure".into()).spawn(monitor).map(drop)
 }
 
-/// Builds a runtime whose threads collect free memory before they become idle. The caller must also
-/// spawn [`collect_periodically`].
+/// Builds a runtime whose threads collect free memory before they become idle, and starts the
+/// background collections. Call this at most once in a process.
 pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     varve_runtime::set_idle_hook(collect_if_due);
     let mut builder = Builder::new_multi_thread();
@@ -96,16 +96,19 @@ pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if std::thread::available_parallelism().is_ok_and(|cores| cores.get() == 1) {
         builder.worker_threads(2);
     }
-    builder
+    let runtime = builder
         .enable_all()
         .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
         .on_thread_park(collect_if_due)
-        .build()
+        .build()?;
+    runtime.spawn(collect_periodically());
+    spawn_pressure_monitor()?;
+    Ok(runtime)
 }
 
 /// Advances the epoch at every interval and wakes the workers, so that each one collects before it
 /// parks again.
-pub(crate) async fn collect_periodically() {
+async fn collect_periodically() {
     let workers = Handle::current().metrics().num_workers();
     let mut ticks = tokio::time::interval(COLLECT_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -119,8 +119,6 @@ pub(crate) async fn serve(
     // Bind first, so that a port conflict is detected immediately.
     let listeners = Listeners::bind(&config).await?;
 
-    tokio::spawn(crate::allocator::collect_periodically());
-    crate::allocator::spawn_pressure_monitor()?;
     let registry = Registry::new();
     registry.register(Box::new(ProcessCollector::for_self()))?;
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;

@@ -51,7 +51,7 @@ impl ToolsCommand {
     /// Runs the command to completion.
     pub(crate) fn execute(self) -> Result<(), Failure> {
         crate::failpoints::configure()?;
-        let runtime = tokio::runtime::Runtime::new()?;
+        let runtime = crate::allocator::runtime()?;
         match self {
             Self::Import(flags) => runtime.block_on(import::run(*flags)),
             Self::UndoImport(flags) => runtime.block_on(undo_import::run(flags)),
