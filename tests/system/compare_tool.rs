@@ -165,6 +165,9 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
         check(&past, false, expected);
     }
+    let schema_v2 = json!({"spec": {"elements": {"panel-1": {"kind": "Panel"}}}}).to_string();
+    std::fs::write(dir.path().join("dashboards/other.json"), schema_v2).expect("write");
+    check(&past, false, "schema v2 is not supported");
     varve.kill();
     check(&past, false, "query failed on the old server");
 }
