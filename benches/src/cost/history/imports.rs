@@ -20,10 +20,10 @@ use crate::cost::server::Server;
 use crate::cost::setup::Kind;
 
 /// The number of daily blocks per server and the replica names, for each measurement.
-const SOURCES: [(usize, &[&str]); 3] = [(4, &["a"]), (16, &["a"]), (4, &["a", "b"])];
+const SOURCES: [(usize, &[&str]); 4] = [(4, &["a"]), (16, &["a"]), (64, &["a"]), (4, &["a", "b"])];
 
 pub(super) fn run(bench: &Bench, params: &Params) -> io::Result<Vec<Section>> {
-    let data = Dataset { days: 16, daily_churn: true, ..params.month(params.import_series) };
+    let data = Dataset { days: 64, daily_churn: true, ..params.month(params.import_series) };
     let (blocks, source) = (data.blocks(bench)?, bench.temp.join("import-source"));
     let section = |(days, replicas): (usize, &[&str])| {
         let samples = upload(&blocks, days, replicas, &source)?;
