@@ -140,6 +140,12 @@ pub fn parse_rfc3339(text: &str) -> Option<i64> {
     Some((days * 86400 + hour * 3600 + minute * 60 + second - offset) * 1000 + ms)
 }
 
+/// Parses an RFC 3339 time, or a date such as `2006-01-02`, into milliseconds since the epoch. A date
+/// means midnight UTC.
+pub fn parse_rfc3339_or_date(text: &str) -> Option<i64> {
+    parse_rfc3339(text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use varve_model::date::days_since_epoch;
+use varve_model::date::parse_rfc3339;
 
 use self::groups::EVALUATED;
 use super::bench::{Bench, log_progress, median};
@@ -167,7 +167,7 @@ impl MeasuredServer {
         let response: Value = serde_json::from_str(&response).map_err(io::Error::other)?;
         for group in response["data"]["groups"].as_array().into_iter().flatten() {
             let name = group["name"].as_str().unwrap_or_default().to_owned();
-            let started = group["lastEvaluation"].as_str().and_then(parse_timestamp);
+            let started = group["lastEvaluation"].as_str().and_then(parse_rfc3339);
             let Some(started) = started.filter(|started| *started >= from) else { continue };
             let duration_ms = 1e3 * group["evaluationTime"].as_f64().unwrap_or(0.0);
             self.evaluations.entry(name).or_default().insert(started, duration_ms);
@@ -224,16 +224,6 @@ fn query_value(server: &Server, path: &str) -> io::Result<f64> {
         serde_json::from_str(&server.get(path)?.body).map_err(io::Error::other)?;
     let value = response["data"]["result"][0]["value"][1].as_str();
     Ok(value.and_then(|value| value.parse().ok()).unwrap_or(0.0))
-}
-
-/// Parses a UTC timestamp such as `2026-01-31T23:59:59.123Z` into Unix milliseconds.
-fn parse_timestamp(text: &str) -> Option<i64> {
-    let (date, clock) = text.strip_suffix('Z')?.split_once('T')?;
-    let mut date = date.split('-').map(|part| part.parse::<i64>().ok());
-    let days = days_since_epoch(date.next()??, date.next()??, date.next()??)?;
-    let mut clock = clock.split(':').map(|part| part.parse::<f64>().ok());
-    let seconds = 3600.0 * clock.next()?? + 60.0 * clock.next()?? + clock.next()??;
-    Some(days * 86_400_000 + (1e3 * seconds) as i64)
 }
 
 fn write_report(
@@ -305,16 +295,4 @@ fn write_report(
         log_progress(&report.notes[peer]);
     }
     report.write(&bench.results)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parse_timestamp_accepts_rfc3339_utc() {
-        assert_eq!(parse_timestamp("2023-11-14T22:13:20.999Z"), Some(1_700_000_000_999));
-        assert_eq!(parse_timestamp("2023-11-14T22:13:20Z"), Some(1_700_000_000_000));
-        assert_eq!(parse_timestamp("yesterday"), None);
-    }
 }

@@ -1,7 +1,7 @@
 //! A point in time in the configuration.
 
 use serde::{Deserialize, Serialize};
-use varve_model::date::parse_rfc3339;
+use varve_model::date::parse_rfc3339_or_date;
 
 /// A time in RFC 3339 format, such as `2026-03-01T00:00:00Z`, or a date, which means midnight UTC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,8 +26,7 @@ impl TryFrom<String> for Timestamp {
     fn try_from(text: String) -> Result<Self, String> {
         let invalid =
             || format!("{text:?} is not an RFC 3339 time such as 2026-03-01T00:00:00Z, or a date");
-        let ms = parse_rfc3339(&text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
-        Ok(Self { ms: ms.ok_or_else(invalid)?, text })
+        Ok(Self { ms: parse_rfc3339_or_date(&text).ok_or_else(invalid)?, text })
     }
 }
 

@@ -16,6 +16,7 @@ use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
 use varve_cluster::{LocalNetwork, Pool, activate_stored_format};
 use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
+use varve_model::date::parse_rfc3339_or_date;
 use varve_model::{METRIC_NAME, Matcher, format};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
@@ -127,8 +128,7 @@ fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), 
 
 /// Parses the value of a time flag: a UTC date, an RFC 3339 time or seconds since the epoch.
 pub(crate) fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
-    let time = varve_api::parse_time(text);
-    time.or_else(|_| varve_api::parse_time(&format!("{text}T00:00:00Z"))).map_err(|_| {
+    parse_rfc3339_or_date(text).or_else(|| varve_api::parse_time(text).ok()).ok_or_else(|| {
         format!("invalid {flag} {text:?}: expected a date, an RFC 3339 time or a Unix timestamp")
             .into()
     })
