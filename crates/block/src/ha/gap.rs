@@ -12,12 +12,16 @@
 //!
 //! Stale markers are not scrapes, so they do not count as neighbors.
 
+use std::iter::once;
+
 use super::{Point, distance};
 
 /// Number of stored samples on each side of a timestamp that the rule examines.
 pub const NEIGHBORS: usize = 6;
 /// The scrape interval assumed until one is known.
 pub(super) const DEFAULT_INTERVAL: u32 = 30_000;
+/// The longest scrape interval that the rule supports.
+const MAX_INTERVAL_MS: i64 = 3_600_000;
 /// Minimum distance to a neighbor, in percent of the interval. It is slightly below one half, so
 /// that jitter cannot exclude both of the samples next to a missing scrape.
 const MIN_DISTANCE_PERCENT: u32 = 48;
@@ -69,6 +73,29 @@ pub fn fill_gaps(stored: &[Point], candidates: &[Point]) -> Vec<bool> {
         is_accepted
     };
     candidates.iter().map(fills).collect()
+}
+
+/// Returns the result of [`fill_gaps`] for candidates that are not stale markers. It is faster if
+/// most of them are far from all stored samples, as in an import, because those skip the rule.
+pub fn fill_gaps_with_scrapes(stored: &[Point], scrapes: &[Point]) -> Vec<bool> {
+    let up_to = |time: i64| scrapes.partition_point(|scrape| scrape.time <= time);
+    let times = || stored.iter().map(|point| point.time);
+    let (mut fills, mut from) = (Vec::with_capacity(scrapes.len()), 0);
+    for (before, after) in once(i64::MIN).chain(times()).zip(times().chain([i64::MAX])) {
+        let (start, end) = (before + MAX_INTERVAL_MS, after - MAX_INTERVAL_MS);
+        if start >= end {
+            continue;
+        }
+        // The rule infers the interval from the adjacent candidates, so it also gets some far ones.
+        let far = up_to(start) + NEIGHBORS..up_to(end).saturating_sub(NEIGHBORS);
+        if !far.is_empty() {
+            fills.extend(fill_gaps(stored, &scrapes[from..far.start]));
+            fills.resize(far.end, true);
+            from = far.end;
+        }
+    }
+    fills.extend(fill_gaps(stored, &scrapes[from..]));
+    fills
 }
 
 /// Returns whether the closest samples on both sides of the index `at` are scrapes whose steps differ

@@ -265,3 +265,18 @@ fn extreme_timestamps_do_not_overflow() {
 fn state_fits_in_40_bytes() {
     assert!(size_of::<HaDedup>() <= 40, "{}", size_of::<HaDedup>());
 }
+
+#[test]
+fn skipping_far_scrapes_does_not_change_the_result_of_the_rule() {
+    for interval in [15_000, 60_000, 600_000, 3_600_000, 21_600_000] {
+        let scrape = |n: i64, offset| Point::float(n * interval + offset, n as f64);
+        for offset in [0, interval / 10, interval / 2, -interval / 3] {
+            let scrapes = Vec::from_iter((0..2_000).map(|n| scrape(n, offset)));
+            for stored in [[0..0, 0..0], [-9..1, 1_999..2_009], [0..700, 1_400..1_401]] {
+                let known = Vec::from_iter(stored.into_iter().flatten().map(|n| scrape(n, 0)));
+                let fills = fill_gaps_with_scrapes(&known, &scrapes);
+                assert!(fills == fill_gaps(&known, &scrapes), "{interval} ms, offset {offset}");
+            }
+        }
+    }
+}

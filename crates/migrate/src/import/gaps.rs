@@ -4,10 +4,9 @@
 //! The stored samples come first, followed by each replica of the source in turn. Stale markers come
 //! last, so that one replica's failed scrape does not interrupt a series that another replica has.
 
-use std::iter::once;
 use std::sync::Arc;
 
-use varve_block::ha::{NEIGHBORS, Point, fill_gaps};
+use varve_block::ha::{Point, fill_gaps, fill_gaps_with_scrapes};
 use varve_block::merge::merge_chunks;
 use varve_model::{
     Column, FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, WINDOW_MS, is_stale,
@@ -68,29 +67,6 @@ pub(super) fn new_samples(
     }
     selected.sort_by_key(|(time, ..)| *time);
     Ok(gather(&replicas, &selected))
-}
-
-/// Like [`fill_gaps`], for candidates that are not stale markers. Usually, only the ends of a day are
-/// near `known` samples. Scrapes that are far from all of them are accepted without the rule.
-fn fill_gaps_with_scrapes(known: &[Point], scrapes: &[Point]) -> Vec<bool> {
-    let up_to = |time: i64| scrapes.partition_point(|scrape| scrape.time <= time);
-    let times = || known.iter().map(|point| point.time);
-    let (mut fills, mut from) = (Vec::with_capacity(scrapes.len()), 0);
-    for (before, after) in once(i64::MIN).chain(times()).zip(times().chain([i64::MAX])) {
-        let (start, end) = (before + CONTEXT_MS / 2, after - CONTEXT_MS / 2);
-        if start >= end {
-            continue;
-        }
-        // The rule infers the interval from the adjacent candidates, so it also gets some far ones.
-        let far = up_to(start) + NEIGHBORS..up_to(end).saturating_sub(NEIGHBORS);
-        if !far.is_empty() {
-            fills.extend(fill_gaps(known, &scrapes[from..far.start]));
-            fills.resize(far.end, true);
-            from = far.end;
-        }
-    }
-    fills.extend(fill_gaps(known, &scrapes[from..]));
-    fills
 }
 
 /// Returns the samples of each replica. The fragments of one replica may overlap.
@@ -190,21 +166,6 @@ mod tests {
             let imported = [scrapes(0, interval / 10, 25..30), scrapes(1, -interval / 5, 0..0)];
             let new = new_floats(&[scrapes(0, 0, 20..40)], &imported);
             assert_eq!(new.values, Vec::from_iter((20..40).map(f64::from)), "{interval} ms");
-        }
-    }
-
-    #[test]
-    fn skipping_far_scrapes_does_not_change_the_result_of_the_rule() {
-        for interval in [15_000, 60_000, 600_000, 3_600_000, 21_600_000] {
-            let scrape = |n: i64, offset| Point::float(n * interval + offset, n as f64);
-            for offset in [0, interval / 10, interval / 2, -interval / 3] {
-                let scrapes = Vec::from_iter((0..2_000).map(|n| scrape(n, offset)));
-                for stored in [[0..0, 0..0], [-9..1, 1_999..2_009], [0..700, 1_400..1_401]] {
-                    let known = Vec::from_iter(stored.into_iter().flatten().map(|n| scrape(n, 0)));
-                    let fills = fill_gaps_with_scrapes(&known, &scrapes);
-                    assert!(fills == fill_gaps(&known, &scrapes), "{interval} ms, offset {offset}");
-                }
-            }
         }
     }
 
