@@ -134,7 +134,7 @@ impl Ruler {
     }
 
     async fn find_duplicates(&self, output: &LastOutput) -> Result<Findings, Error> {
-        if output.series.iter().all(Vec::is_empty) {
+        if output.series.iter().all(|series| series.is_empty()) {
             return Ok(Findings::default());
         }
         let response = self.read_recorded(&output.group, output.time_ms()).await?;

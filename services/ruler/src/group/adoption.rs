@@ -54,7 +54,7 @@ impl Shared {
             state.alerts.clone_from(&source.alerts);
             state.alerts.retain(|_, alert| !alert.is_pending() || evaluated_ms >= continuous_since);
             let samples = alert_samples(rule, &state.alerts);
-            state.written = samples.into_iter().map(|sample| sample.labels).collect();
+            state.written = Arc::new(samples.into_iter().map(|sample| sample.labels).collect());
         }
     }
 

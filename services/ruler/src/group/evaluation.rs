@@ -16,7 +16,7 @@ use super::alert_quota::{Growth, Usage};
 use super::failure::{Failure, RuleError};
 use super::results::{alert_samples, reserve_buffers};
 use super::state::Gap;
-use super::{GroupRunner, GroupState, RuleState};
+use super::{GroupRunner, GroupState, LastOutput, RuleState};
 use crate::rules::{Group, Kind, Rule};
 use varve_alerting::alerts::{self, Durations};
 use varve_service::OutputSample;
@@ -45,8 +45,7 @@ impl GroupRunner {
         }
         // Rules may have been added, moved or removed since the last evaluation.
         {
-            let mut state = state.lock();
-            state.is_partial = true;
+            let state = state.lock();
             self.alert_share.lock().measure(&state, is_live);
         }
         let (mut failed, mut next) = (0, 0);
@@ -67,7 +66,8 @@ impl GroupRunner {
         (state.started_ms, state.duration) = (started_ms, duration);
         // If every rule failed, the next owner must catch up on this slot.
         if has_result {
-            (state.evaluated_ms, state.is_partial) = (at, false);
+            state.evaluated_ms = at;
+            state.recorded = Some(LastOutput::of(&state));
         }
         failed == 0
     }
@@ -285,8 +285,8 @@ impl GroupRunner {
                 let pool = &self.shared.output_memory;
                 refusal = state.reserve_output(&mut current, pool, &group.key.tenant).err();
             }
-            let before = std::mem::replace(&mut state.written, current.clone());
-            stale.extend(before.into_iter().filter(|labels| !current.contains(labels)));
+            stale.extend(state.written.difference(&current).cloned());
+            state.written = Arc::new(std::mem::take(&mut current));
         });
         let markers = stale.into_iter().map(|labels| OutputSample::new(labels, None));
         Ok((samples.into_iter().chain(markers).collect(), refusal))

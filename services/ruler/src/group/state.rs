@@ -8,6 +8,7 @@ use varve_alerting::alerts::{Alert, Alerts};
 use varve_model::LabelSet;
 use varve_runtime::memory::Lease;
 
+use super::LastOutput;
 use super::failure::Failure;
 use crate::rules::{Group, Kind, Rule, Signature, predecessors};
 use crate::state::{Output, RuleAlerts, SavedState};
@@ -16,7 +17,7 @@ use crate::state::{Output, RuleAlerts, SavedState};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleState {
     /// The series that the last evaluation wrote.
-    pub(super) written: LabelSet,
+    pub(super) written: Arc<LabelSet>,
     /// The memory of `written` for a recording rule. Copies of the state share it.
     pub(super) written_memory: Option<Arc<Lease>>,
     pub(crate) alerts: Alerts,
@@ -65,8 +66,8 @@ pub(crate) struct GroupState {
     pub(crate) rules: Vec<RuleState>,
     /// The last evaluated slot, in milliseconds since the epoch, or 0.
     pub(crate) evaluated_ms: i64,
-    /// Whether some rules may have the result of a slot after `evaluated_ms`.
-    pub(super) is_partial: bool,
+    /// The output for `evaluated_ms`. During an evaluation, `rules` mix the results of two slots.
+    pub(super) recorded: Option<LastOutput>,
     /// The first missed slot that has not been caught up.
     pub(super) missed_since_ms: Option<i64>,
     /// The actual start of the last evaluation.
@@ -85,7 +86,7 @@ impl GroupState {
             group: Arc::clone(&group),
             rules: Vec::new(),
             evaluated_ms: saved.evaluated_ms,
-            is_partial: false,
+            recorded: None,
             missed_since_ms: saved.missed_since_ms,
             started_ms: saved.evaluated_ms,
             duration: Duration::ZERO,
@@ -101,6 +102,7 @@ impl GroupState {
     pub(super) fn switch_to(&mut self, group: &Arc<Group>, now: i64) {
         if !Arc::ptr_eq(&self.group, group) {
             self.previous_output = self.last_output();
+            self.recorded = None;
             self.assign(&group.rules, now);
             self.group = Arc::clone(group);
         }

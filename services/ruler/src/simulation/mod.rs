@@ -2,6 +2,7 @@
 
 mod chains;
 mod fakes;
+mod last_output;
 mod ownership;
 mod query_memory;
 mod waiting;

@@ -262,6 +262,12 @@ impl World {
         runners.filter_map(|runner| runner.wait()).collect()
     }
 
+    /// Returns the slot of each group's output that the check for duplicate metrics can read.
+    pub(super) fn output_slots(&self) -> Vec<i64> {
+        let runners = self.nodes.values().flat_map(|node| node.supervisor.runners());
+        runners.filter_map(|runner| Some(runner.output_since(0)?.slot_ms)).collect()
+    }
+
     /// Returns the times at which `expr` was evaluated, in the order of evaluation.
     pub(super) fn evaluations(&self, expr: &str) -> Vec<i64> {
         let data = self.data.lock();
