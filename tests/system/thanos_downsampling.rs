@@ -36,9 +36,18 @@ fn scrape(site: &str, minutes: &[i64], extra: &[(&str, &str)]) -> Vec<Series> {
         let pairs = [("__name__", name), ("site", site)].into_iter().chain(extra.iter().copied());
         Series { labels: Labels::from_pairs(pairs).expect("labels"), ..Series::default() }
     };
-    let mut all =
-        ["aligned", "early", "latency", "level_total", "not_a_number", "requests"].map(empty);
-    let [aligned, early, latency, level, nan, requests] = &mut all;
+    let mut all = [
+        "aligned",
+        "early",
+        "infinite",
+        "latency",
+        "level_total",
+        "not_a_number",
+        "ratio",
+        "requests",
+    ]
+    .map(empty);
+    let [aligned, early, infinite, latency, level, nan, ratio, requests] = &mut all;
     for &minute in minutes {
         let time = (T0 + 60 * minute) * 1000;
         // The process restarts at a different minute of the hour each time.
@@ -51,6 +60,10 @@ fn scrape(site: &str, minutes: &[i64], extra: &[(&str, &str)]) -> Vec<Series> {
         let noise = (minute * 7 % 5) as f64 / 10.0;
         level.floats.push(time, 20.0 + 2.0 * (TAU * minute as f64 / 1440.0).sin() + noise, 0);
         nan.floats.push(time, f64::NAN, 0);
+        infinite.floats.push(time, f64::NEG_INFINITY, 0);
+        // The denominator is zero for 90 minutes of every third day.
+        let is_undefined = (500..590).contains(&(minute % (3 * MINUTES_PER_DAY)));
+        ratio.floats.push(time, if is_undefined { f64::INFINITY } else { 0.5 }, 0);
         requests.floats.push(time, 60.0 * uptime, 0);
         let positive = vec![45.0 * uptime, 15.0 * uptime];
         let histogram = Histogram {
@@ -175,6 +188,12 @@ fn downsampled_periods_match_the_raw_samples() {
         // A sample on a window boundary belongs to the next window in Thanos.
         ("count_over_time(aligned{site='a'}[1d])", daily, 1.0),
         ("level_total{site='a'}", unaligned, 0.6),
+        // Thanos omits windows from the counter aggregate after two infinite samples.
+        ("infinite{site='a'}", unaligned, 0.0),
+        ("max_over_time(infinite{site='a'}[1h])", hourly, 0.0),
+        ("count_over_time(ratio{site='a'}[1h])", hourly, 0.0),
+        ("min_over_time(ratio{site='a'}[1h])", hourly, 0.0),
+        ("sum_over_time(ratio{site='a'}[1h])", hourly, 0.0),
         ("early{site='a'}", unaligned, 0.0),
         ("requests{site='a'}", hourly, 0.0),
         // The time of the first sample in a range is known only to within half a scrape interval.
@@ -194,7 +213,8 @@ fn downsampled_periods_match_the_raw_samples() {
         let (ours, expected) =
             (points(&response), points(&query_range(oracle.url(), query, steps)));
         assert!(ours.keys().eq(expected.keys()), "{query}: {ours:?}");
-        let errors = ours.iter().map(|(time, value)| ((value - expected[time]).abs(), *time));
+        let distance = |a: f64, b: f64| if a == b { 0.0 } else { (a - b).abs() };
+        let errors = ours.iter().map(|(time, value)| (distance(*value, expected[time]), *time));
         let (error, time) = errors.max_by(|a, b| a.0.total_cmp(&b.0)).expect("a point");
         if error > limit || error.is_nan() {
             failures.push(format!("{query} at {time}: {} for {}", ours[&time], expected[&time]));

@@ -1,5 +1,7 @@
 //! Decodes the windows of a downsampled float chunk, and estimates the samples to keep.
 
+use std::iter::once;
+
 use varve_model::rollup::Resolution;
 
 use super::shape::{Shape, Summary};
@@ -34,10 +36,10 @@ pub(super) fn windows(
     chunk: &DownsampledChunk,
     density: Density,
 ) -> Result<Vec<Window>, ChunkError> {
-    let Counter { samples: counter, last: last_value } = chunk.aggregates.counter()?;
-    let &(first_time, first_value) = counter.first().ok_or(ChunkError::Truncated)?;
     let sums = chunk.values(chunk.aggregates.sum.as_ref())?;
-    let summaries = summaries(chunk, &sums, &counter)?;
+    let counter = WindowCounter::new(chunk)?;
+    let summaries = summaries(chunk, &sums, &counter.totals)?;
+    let first_value = counter.totals[0];
     let has_extremes = chunk.aggregates.min.is_some();
     let rising_from = |at: usize| {
         let previous = at.checked_sub(1).map(|at| (summaries[at].min, summaries[at].max));
@@ -45,15 +47,20 @@ pub(super) fn windows(
     };
     let (mut windows, mut before) = (Vec::with_capacity(sums.len()), first_value);
     for (at, (summary, mut extent)) in summaries.iter().zip(chunk.extents()).enumerate() {
-        let (is_first, is_last) = (at == 0, at + 1 == summaries.len());
-        if is_first {
+        // Older releases of Thanos count NaN samples, which never replace the initial extremes.
+        if summary.min > summary.max {
+            continue;
+        }
+        let first_time = counter.first_time.filter(|_| at == 0);
+        let (is_first, is_last) = (first_time.is_some(), at + 1 == summaries.len());
+        if let Some(first_time) = first_time {
             extent.start = first_time.saturating_sub(1).clamp(extent.start, extent.end - 1);
         }
         let count = summary.count.into();
         let times = SampleTimes::new((chunk.resolution, extent), count, (is_first, is_last));
         let is_rising = rising_from(at).is_some() || !is_first && summary.rises_from_zero();
         let last = match is_last {
-            true => Some(last_value),
+            true => counter.last,
             false => (has_extremes && !is_rising).then(|| rising_from(at + 1)).flatten(),
         };
         let shape = match (has_extremes, is_rising) {
@@ -79,11 +86,39 @@ pub(super) fn windows(
     Ok(windows)
 }
 
+/// The counter aggregate, matched to the windows of its chunk.
+///
+/// Two infinite samples turn a five-minute counter into NaN. Thanos skips NaN when it builds the
+/// one-hour counter, which then lacks windows or is absent.
+struct WindowCounter {
+    /// The first raw value, followed by the counter at the end of each window. NaN is unknown.
+    totals: Vec<f64>,
+    /// The time of the first raw sample, if it is known.
+    first_time: Option<i64>,
+    /// The last raw value, if it is known.
+    last: Option<f64>,
+}
+
+impl WindowCounter {
+    fn new(chunk: &DownsampledChunk) -> Result<Self, ChunkError> {
+        let Counter { samples, last } = chunk.aggregates.counter()?;
+        let first = samples.first().filter(|(time, _)| Some(time) <= chunk.times.first());
+        let ends = samples.get(1..).unwrap_or_default();
+        let at = |end: &i64| Some(&ends[ends.binary_search_by_key(end, |(time, _)| *time).ok()?]);
+        let totals = once(first).chain(chunk.times.iter().map(at));
+        Ok(Self {
+            totals: totals.map(|sample| sample.map_or(f64::NAN, |(_, value)| *value)).collect(),
+            first_time: first.map(|(time, _)| *time),
+            last: chunk.times.last().and_then(at).map(|_| last),
+        })
+    }
+}
+
 /// Combines the aggregates of each window. The mean replaces extremes that were not requested.
 fn summaries(
     chunk: &DownsampledChunk,
     sums: &[f64],
-    counter: &[(i64, f64)],
+    totals: &[f64],
 ) -> Result<Vec<Summary>, ChunkError> {
     let Aggregates { count, min, max, .. } = &chunk.aggregates;
     let counts = chunk.values(count.as_ref())?;
@@ -93,17 +128,21 @@ fn summaries(
         None => Ok(means.clone()),
     };
     let (mins, maxes) = (extremes(min.as_ref())?, extremes(max.as_ref())?);
-    // The counter aggregate starts with the first raw sample, followed by one value per window.
-    if counter.len() != counts.len() + 1 {
-        return Err(ChunkError::Times);
-    }
-    let summary = |at: usize| Summary {
-        count: (counts[at] as u32).max(1),
-        mean: means[at].max(mins[at]).min(maxes[at]),
-        min: mins[at],
-        max: maxes[at],
-        increase: counter[at + 1].1 - counter[at].1,
-        counter: counter[at + 1].1,
+    let summary = |at: usize| {
+        // The extremes start at the largest finite numbers, which hide an infinite extreme.
+        let (min, max) = match (mins[at], maxes[at]) {
+            (f64::MAX, f64::INFINITY) => (f64::INFINITY, f64::INFINITY),
+            (f64::NEG_INFINITY, f64::MIN) => (f64::NEG_INFINITY, f64::NEG_INFINITY),
+            extremes => extremes,
+        };
+        Summary {
+            count: (counts[at] as u32).max(1),
+            mean: means[at].max(min).min(max),
+            min,
+            max,
+            increase: totals[at + 1] - totals[at],
+            counter: totals[at + 1],
+        }
     };
     Ok((0..counts.len()).map(summary).collect())
 }
@@ -129,4 +168,42 @@ fn kept_samples(
         (index, known.unwrap_or_else(|| shape.at(index)))
     };
     indexes.into_iter().map(value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Chunk, Encoding, float};
+
+    const HOUR: i64 = 3_600_000;
+
+    fn aggregate(samples: &[(i64, f64)]) -> Option<Chunk> {
+        let (times, values): (Vec<_>, Vec<_>) = samples.iter().copied().unzip();
+        let (min_time, max_time) = (*times.first()?, *times.last()?);
+        let data = float::encode(&times, &values);
+        Some(Chunk { encoding: Encoding::Xor, min_time, max_time, data })
+    }
+
+    #[test]
+    fn windows_with_only_nan_samples_are_omitted() {
+        let ends = [HOUR - 1, 2 * HOUR - 1, 3 * HOUR - 1];
+        let column = |values: [f64; 3]| aggregate(&Vec::from_iter(ends.into_iter().zip(values)));
+        // Thanos can also omit the whole counter aggregate.
+        for counter in [&[(HOUR + 5, 2.0), (ends[1], 2.0), (ends[1], 2.0)][..], &[]] {
+            let aggregates = Aggregates {
+                count: column([60.0; 3]),
+                sum: column([f64::NAN, 120.0, f64::NAN]),
+                min: column([f64::MAX, 2.0, f64::MAX]),
+                max: column([f64::MIN, 2.0, f64::MIN]),
+                counter: aggregate(counter),
+            };
+            let chunk = DownsampledChunk::new(aggregates, Resolution::Hour).expect("a valid chunk");
+            let windows = windows(&chunk, Density::Sparse).expect("valid aggregates");
+            let [Window { extent, values: Values::Floats(window), .. }] = &windows[..] else {
+                panic!("{} windows", windows.len())
+            };
+            assert_eq!((extent.end, window.sum, window.correction), (ends[1], 120.0, 0.0));
+            assert!(window.kept.iter().all(|(_, value)| *value == 2.0), "{:?}", window.kept);
+        }
+    }
 }

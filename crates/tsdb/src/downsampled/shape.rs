@@ -12,7 +12,8 @@ pub(super) struct Summary {
     pub(super) mean: f64,
     pub(super) min: f64,
     pub(super) max: f64,
-    /// The increase since the previous window, with every decrease counted as a counter reset.
+    /// The increase since the previous window, with every decrease counted as a counter reset. It
+    /// is NaN if the counter aggregate lacks one of the two windows.
     pub(super) increase: f64,
     /// The counter aggregate, whose magnitude determines the rounding error of `increase`.
     pub(super) counter: f64,
