@@ -18,23 +18,36 @@ const OTHERS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0,0],"timesta
 {"metric":{"__name__":"m"},"values":[1,3,2,"-Infinity",99000000000000000000000000000000000000],"timestamps":[10000,10000,10000,20000,29999]}
 "#;
 
+/// The lines of [`OTHERS`] with `reduce_mem_usage=1`. Those of a series overlap and are unordered.
+const STORAGE_BLOCKS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0],"timestamps":[20000]}
+{"metric":{"__name__":"m"},"values":["-Infinity"],"timestamps":[20000]}
+{"metric":{"__name__":"h_bucket","vmrange":"1.000e+00...2.000e+00"},"values":[1],"timestamps":[10000]}
+{"metric":{"job":"unnamed"},"values":[1],"timestamps":[10000]}
+{"metric":{"__name__":"m"},"values":[3,"-Infinity",99000000000000000000000000000000000000],"timestamps":[10000,20000,29999]}
+{"metric":{"__name__":"h_count"},"values":[0],"timestamps":[10000]}
+"#;
+const SAMPLE_LIMIT: &str = "cannot select more than -search.maxSamplesPerQuery=5 samples";
+
 /// Starts the server and returns its URL. While `breaks` is set, a transfer fails after its last line.
-fn start(breaks: Arc<AtomicBool>) -> String {
+/// If `is_large`, [`OTHERS`] exceed the limit of a query.
+fn start(breaks: Arc<AtomicBool>, is_large: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let status = if head.contains("Bearer secret") { 200 } else { 401 };
             // Both ends of the range are inclusive.
-            let body =
-                match (head.contains("start=10.000&end=29.999"), head.contains("__name__%21")) {
-                    (false, _) => "",
-                    (true, false) => SUMS,
-                    (true, true) => OTHERS,
-                };
-            let length = body.len() + usize::from(body == OTHERS && breaks.load(Ordering::Relaxed));
+            let (status, body) = match head.contains("start=10.000&end=29.999") {
+                _ if !head.contains("Bearer secret") => (401, ""),
+                false => (200, ""),
+                true if !head.contains("__name__%21") => (200, SUMS),
+                true if head.contains("reduce_mem_usage=1") => (200, STORAGE_BLOCKS),
+                true if is_large => (400, SAMPLE_LIMIT),
+                true => (200, OTHERS),
+            };
+            let is_broken = body.contains("h_count") && breaks.load(Ordering::Relaxed);
+            let length = body.len() + usize::from(is_broken);
             let _ = write!(
                 stream,
                 "HTTP/1.1 {status} Status\r\nContent-Type: application/stream+json\r\n\
@@ -47,12 +60,22 @@ fn start(breaks: Arc<AtomicBool>) -> String {
 
 #[test]
 fn export_is_imported_only_if_it_is_complete() {
+    import_after_failures(false);
+}
+
+#[test]
+fn export_beyond_the_sample_limit_is_read_by_storage_block() {
+    import_after_failures(true);
+}
+
+fn import_after_failures(is_large: bool) {
     let (fixture, breaks) = (Fixture::new(), Arc::new(AtomicBool::new(true)));
-    let url = start(Arc::clone(&breaks));
+    let url = start(Arc::clone(&breaks), is_large);
     let flags = ["--start", "10", "--end", "30", "--source-header", "Authorization: Bearer secret"];
     for (flags, error) in [(&flags[..4], "401"), (&flags[..], "failed to export series")] {
         let output = fixture.run("import", Path::new(&url), flags, "");
         assert!(!output.ok && output.text.contains(error), "{}", output.text);
+        assert!(!output.text.contains("--skip-block"), "{}", output.text);
         assert!(fixture.listed("anonymous").is_empty());
     }
     breaks.store(false, Ordering::Relaxed);

@@ -119,6 +119,16 @@ fn ending_histogram(time: i64) -> Series {
 #[test]
 #[ignore = "long tier"]
 fn victoria_metrics_keeps_its_samples() {
+    import_victoria_metrics(&[]);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn victoria_metrics_is_imported_beyond_its_sample_limit() {
+    import_victoria_metrics(&["-search.maxSamplesPerQuery=130"]);
+}
+
+fn import_victoria_metrics(flags: &[&str]) {
     let Some(program) = dependency::VICTORIA_METRICS.require() else { return };
     let (fixture, address) = (Fixture::new(), format!("127.0.0.1:{}", free_port()));
     let (mut command, url) = (program.command(), format!("http://user:secret@{address}"));
@@ -128,7 +138,7 @@ fn victoria_metrics_keeps_its_samples() {
         "-httpAuth.username=user",
         "-httpAuth.password=secret",
     ]);
-    let _victoria = start(&mut command, fixture.dir.path(), &format!("{url}/health"));
+    let _victoria = start(command.args(flags), fixture.dir.path(), &format!("{url}/health"));
 
     // The import reads the days before and after the midnight `t` with separate requests.
     let t = (now() * 60_000 / DAY_MS - 5) * DAY_MS;

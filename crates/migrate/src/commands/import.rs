@@ -106,9 +106,10 @@ pub async fn import(
     }
     if !failed.is_empty() {
         let blocks = failed.len();
+        let skip =
+            if resume.is_some() { "" } else { ", or omit a damaged block with --skip-block" };
         return Err(format!(
-            "failed to import {blocks} blocks; run the command again to retry, or omit a damaged \
-             block with --skip-block"
+            "failed to import {blocks} blocks; run the command again to retry{skip}"
         )
         .into());
     }

@@ -15,12 +15,14 @@ use varve_model::{
 };
 
 use super::server::failure;
-use crate::Endpoint;
 use crate::endpoint::{seconds, selector};
 use crate::error::Result;
+use crate::{Endpoint, MigrateError};
 
 /// Maximum length of a line, which holds at most one day of one series.
 const MAX_LINE_BYTES: usize = 128 << 20;
+/// The flag that an error names if a query selects too many samples. Its default is one billion.
+const SAMPLE_LIMIT_FLAG: &str = "-search.maxSamplesPerQuery";
 /// Maximum number of metric names in a warning.
 const MAX_LISTED_NAMES: usize = 10;
 
@@ -45,7 +47,7 @@ impl VictoriaMetrics {
     /// Returns a client if the server has the export API.
     pub(super) async fn detect(endpoint: &Endpoint) -> Result<Option<Self>> {
         let up = [Matcher::equal(METRIC_NAME, "up")];
-        let response = request(endpoint, &up, TimeRange::new(1_000, 2_000)).await?;
+        let response = request(endpoint, &up, TimeRange::new(1_000, 2_000), Lines::Series).await?;
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED || status.is_server_error() {
             return Err(failure(endpoint, format!("the server returned {status}")));
@@ -113,14 +115,8 @@ impl VictoriaMetrics {
         range: TimeRange,
         visit: &mut dyn FnMut(Series) -> Result<()>,
     ) -> Result<()> {
-        let failed = |cause: String| failure(endpoint, format!("failed to export series: {cause}"));
-        let mut response = request(endpoint, matchers, range).await?;
-        let status = response.status();
-        if !status.is_success() {
-            let body = response.chunk().await.ok().flatten().unwrap_or_default();
-            let text: String = String::from_utf8_lossy(&body).chars().take(500).collect();
-            return Err(failed(format!("{status}: {}", text.trim())));
-        }
+        let failed = |cause: String| export_failure(endpoint, &cause);
+        let mut response = export_response(endpoint, matchers, range).await?;
         let mut line = Vec::new();
         // An error after the first series shows only as a failed transfer.
         while let Some(chunk) = response.chunk().await.map_err(|e| failed(with_causes(&e)))? {
@@ -173,10 +169,55 @@ impl VictoriaMetrics {
     }
 }
 
-async fn request(endpoint: &Endpoint, matchers: &[Matcher], range: TimeRange) -> Result<Response> {
+/// The unit of a line in an export.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lines {
+    /// A whole series, after the server's deduplication.
+    Series,
+    /// A storage block. The lines of a series are unordered, can overlap and are not deduplicated.
+    StorageBlocks,
+}
+
+/// Starts an export, and returns the successful response.
+///
+/// The sample limit of a query counts whole storage blocks, which can span days, so a shorter range
+/// would exceed the limit too. An export by storage block has no such limit.
+async fn export_response(
+    endpoint: &Endpoint,
+    matchers: &[Matcher],
+    range: TimeRange,
+) -> Result<Response> {
+    let mut lines = Lines::Series;
+    loop {
+        let mut response = request(endpoint, matchers, range, lines).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let body = response.chunk().await.ok().flatten().unwrap_or_default();
+        let body = String::from_utf8_lossy(&body);
+        if lines == Lines::StorageBlocks || !body.contains(SAMPLE_LIMIT_FLAG) {
+            let text: String = body.chars().take(500).collect();
+            return Err(export_failure(endpoint, &format!("{status}: {}", text.trim())));
+        }
+        lines = Lines::StorageBlocks;
+    }
+}
+
+fn export_failure(endpoint: &Endpoint, cause: &str) -> MigrateError {
+    failure(endpoint, format!("failed to export series: {cause}"))
+}
+
+async fn request(
+    endpoint: &Endpoint,
+    matchers: &[Matcher],
+    range: TimeRange,
+    lines: Lines,
+) -> Result<Response> {
     // Both ends are inclusive.
     let (start, end) = (seconds(range.start + 1), seconds(range.end));
-    let query = [("match[]", selector(matchers)), ("start", start), ("end", end)];
+    let mut query = vec![("match[]", selector(matchers)), ("start", start), ("end", end)];
+    query.extend((lines == Lines::StorageBlocks).then(|| ("reduce_mem_usage", "1".to_owned())));
     let response = endpoint.client.get(endpoint.api("export")).query(&query).send().await;
     response.map_err(|error| failure(endpoint, with_causes(&error.without_url())))
 }
