@@ -275,6 +275,61 @@ fn reimport_restores_expired_samples_once() {
 }
 
 #[test]
+fn reimport_restores_downsampled_series_that_a_retention_rule_has_removed() {
+    let fixture = Fixture::new();
+    fixture.import(&source("thanos-1h"), &[]);
+    let mut varve = fixture.varve_with(
+        "compactor: {retention_delay: 0}\n\
+         limits: {inline: {defaults: {retention_rules: [{series: node_load1, keep: 7d}]}}}",
+    );
+    varve.compact(&[("force", "true")]);
+    varve.terminate();
+    let points = || graph(&fixture.varve(), "anonymous", "node_load1", HOUR).0.len();
+    assert_eq!(points(), 0);
+    for _ in 0..2 {
+        fixture.import(&source("thanos-1h"), &["--reimport"]);
+        assert_eq!(fixture.listed("anonymous").len(), 2);
+    }
+    assert_eq!(points(), 41);
+}
+
+#[test]
+fn marked_block_needs_a_replacement_in_any_stream() {
+    let fixture = Fixture::new();
+    let replica = json!({"cluster": "a", "prometheus_replica": "0"});
+    let dir = bucket(&fixture, &[replica]);
+    let marked = dir.join(format!("01MA{:022}", 0));
+    let older = format!("01MA{:022}", 1);
+    copy(&marked, &dir, &older, |meta| {
+        (meta["minTime"], meta["maxTime"]) = (1_000.into(), 2_000.into());
+        meta["compaction"]["sources"] = json!([older]);
+    });
+    std::fs::write(marked.join("deletion-mark.json"), "{}").expect("write the deletion mark");
+    assert_refused(&fixture, &dir, &[], "has no replacement");
+
+    // A compactor that deduplicates removes the replica label.
+    let block = source("thanos-raw").join(block_id(&sample_blocks(), "thanos-raw"));
+    let id = format!("01MA{:022}", 2);
+    copy(&block, &dir, &id, |meta| meta["thanos"]["labels"] = json!({"cluster": "a"}));
+    let output = fixture.import(&dir, &["--start", &T0.to_string()]);
+    assert!(output.contains("marked for deletion") && output.contains("from 1 blocks"), "{output}");
+}
+
+#[test]
+fn replica_label_of_series_is_refused_if_a_trial_has_kept_it() {
+    let fixture = Fixture::new();
+    let end = (T0 + 10 * HOUR).to_string();
+    fixture.import(&source("thanos-raw"), &["--end", &end]);
+    let config = fixture.dir.path().join("varve.yml");
+    std::fs::write(&config, "limits: {inline: {defaults: {ha_replica_labels: [instance]}}}")
+        .expect("write the configuration");
+    let flags = ["--config-file", config.to_str().expect("a UTF-8 path")];
+    let output = fixture.run("import", &source("thanos-raw"), &flags, "");
+    let reason = "has kept the replica label instance";
+    assert!(!output.ok && output.text.contains(reason), "{}", output.text);
+}
+
+#[test]
 fn downsampled_blocks_are_refused_while_a_rollback_is_possible() {
     let fixture = Fixture::new();
     let _varve = fixture.varve_with("cluster: {max_format: 4}");

@@ -19,17 +19,11 @@ impl Import {
     /// must have one tenant and must not be empty.
     pub(super) async fn check_earlier_imports(&self, jobs: &[Job]) -> Result<Vec<String>> {
         let Job { tenant, relabeling, .. } = &jobs[0];
-        let external =
-            jobs.iter().flat_map(|job| &job.blocks).flat_map(|b| b.meta.external_labels());
-        let dropped = external.map(|(name, _)| name).filter(|name| relabeling.drops(name));
-        let dropped: BTreeSet<&str> =
-            dropped.chain(self.options.replica_labels.iter().map(String::as_str)).collect();
-
         let (snapshot, mut refusals) = (self.catalog.refresh(tenant).await?, Vec::new());
         let all = snapshot.all_blocks().await?;
         let blocks = jobs.chunk_by(Job::is_same_stream).flat_map(|jobs| last_days(&all, jobs));
         let blocks: BTreeMap<Ulid, &BlockEntry> = blocks.map(|block| (block.id, block)).collect();
-        for name in dropped {
+        for name in relabeling.replica_labels() {
             let mut imports = BTreeSet::new();
             for &block in blocks.values() {
                 let matchers = vec![Matcher::new(MatchOp::NotEqual, name, "")?];

@@ -202,3 +202,35 @@ impl Job {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn job(day: i64, bytes: u64) -> Job {
+        let files = [json!({"rel_path": "chunks/000001", "size_bytes": bytes})];
+        let thanos = serde_json::from_value(json!({"files": files})).expect("valid metadata");
+        let meta = varve_tsdb::block::BlockMeta { thanos, ..Default::default() };
+        Job {
+            tenant: TenantId::anonymous(),
+            blocks: vec![SourceBlock { path: String::new(), meta, is_marked: false }],
+            resolution: Resolution::Raw,
+            range: TimeRange::new(day * DAY_MS, (day + 1) * DAY_MS),
+            relabeling: Arc::new(Relabeling::new(&ImportOptions::default(), Vec::new())),
+            group: 0,
+            source_hash: 0,
+            cut: CutKey { partition: PARTITION, window_end: 0, cut: 0 },
+            planned_cuts: Arc::default(),
+        }
+    }
+
+    #[test]
+    fn jobs_run_together_only_if_the_scratch_space_holds_twice_their_blocks() {
+        let (running, next) = (job(0, 300), job(2, 200));
+        assert!(next.can_join(&[&running], 1_000));
+        assert!(!next.can_join(&[&running], 999));
+        assert!(next.can_join(&[], 0), "a single job always starts");
+    }
+}

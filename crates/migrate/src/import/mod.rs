@@ -157,8 +157,11 @@ impl Import {
     ) -> Result<Destination> {
         let mut rollups: HashMap<u64, TimeRanges> = HashMap::new();
         for block in self.catalog.refresh(tenant).await?.all_blocks().await? {
+            // The compactor may have rewritten the block without its expired series.
+            let is_read_again = self.options.reimport && block.level > 0;
             if let Some(hash) = block.provenance.source_hash()
                 && block.quarantine_reason.is_none()
+                && !is_read_again
             {
                 let times = rollups.entry(hash).or_default();
                 *times = times.union(&block.range.into());

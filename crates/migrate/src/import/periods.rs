@@ -1,6 +1,7 @@
 //! Chooses the finest resolution for each period of a stream.
 
 use std::collections::{HashMap, HashSet};
+use std::slice;
 
 use varve_model::rollup::Resolution;
 use varve_model::{TimeRange, TimeRanges};
@@ -16,12 +17,27 @@ pub(super) struct Part {
     pub(super) times: TimeRanges,
 }
 
-/// Returns the parts to import. Adds the other blocks in the selected time range to `plan`.
-pub(super) fn parts(stream: &Stream, options: &ImportOptions, plan: &mut Plan) -> Vec<Part> {
-    let mut by_source: HashMap<&String, Vec<&SourceBlock>> = HashMap::new();
-    for block in stream.blocks.iter().filter(|block| !block.is_marked) {
+/// Blocks that the source keeps, by the IDs of the original blocks whose samples they contain.
+pub(super) type BySource<'a> = HashMap<&'a String, Vec<&'a SourceBlock>>;
+
+/// Indexes the blocks of `streams` that are not marked for deletion.
+pub(super) fn by_source(streams: &[Stream]) -> BySource<'_> {
+    let mut by_source = BySource::new();
+    for block in streams.iter().flat_map(|stream| &stream.blocks).filter(|block| !block.is_marked) {
         sources(block).for_each(|source| by_source.entry(source).or_default().push(block));
     }
+    by_source
+}
+
+/// Returns the parts to import. Adds the other blocks in the selected time range to `plan`.
+/// `of_tenant` indexes all streams of the tenant.
+pub(super) fn parts(
+    stream: &Stream,
+    of_tenant: &BySource<'_>,
+    options: &ImportOptions,
+    plan: &mut Plan,
+) -> Vec<Part> {
+    let by_source = by_source(slice::from_ref(stream));
     let (kept, selected) = (stream.times(), TimeRanges::from(options.range));
     let mut parts = Vec::new();
     for block in stream.blocks.iter().filter(|block| selected.overlaps(block.range())) {
@@ -36,7 +52,10 @@ pub(super) fn parts(stream: &Stream, options: &ImportOptions, plan: &mut Plan) -
             // Retention deletes the oldest blocks. A compaction leaves another block of the period.
             let gaps = TimeRanges::from(block.range()).without(&kept);
             let has_older = |gap: &TimeRange| kept.overlaps(TimeRange::new(i64::MIN, gap.start));
-            match gaps.as_slice().first().is_some_and(has_older) {
+            // A compaction that deduplicates replicas writes its block to another stream.
+            let is_replaced = sources(block).next().is_some()
+                && sources(block).all(|source| of_tenant.contains_key(source));
+            match gaps.as_slice().first().is_some_and(has_older) && !is_replaced {
                 true => plan.refuse(omit(
                     "the block is marked for deletion and has no replacement; run the import \
                      again if a compaction has just replaced it",
@@ -77,10 +96,7 @@ fn sources(block: &SourceBlock) -> impl Iterator<Item = &String> {
 
 /// Returns the times of `block` for which no finer block has the same samples. Blocks without a
 /// common source can have different series, so they never replace each other.
-fn without_finer(
-    block: &SourceBlock,
-    by_source: &HashMap<&String, Vec<&SourceBlock>>,
-) -> TimeRanges {
+fn without_finer(block: &SourceBlock, by_source: &BySource<'_>) -> TimeRanges {
     let finer = |source: &String| {
         let all = by_source.get(source).into_iter().flatten();
         all.filter(|other| other.meta.resolution() < block.meta.resolution())

@@ -75,9 +75,10 @@ impl Plan {
         for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
             let (tenant, destination) = (&of_tenant[0].tenant, &destinations[&of_tenant[0].tenant]);
             merges::check(of_tenant, &destination.relabeling, options, self);
+            let by_source = periods::by_source(of_tenant);
             for stream in of_tenant {
                 let labels = destination.relabeling.external_labels(&stream.blocks[0].meta);
-                let parts = periods::parts(stream, options, self);
+                let parts = periods::parts(stream, &by_source, options, self);
                 let planned = Resolution::ALL.map(|r| summarize(stream, &labels, r, &parts));
                 self.streams.extend(planned.into_iter().rev().filter(|one| one.blocks > 0));
                 for part in parts {

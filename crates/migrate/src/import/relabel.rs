@@ -1,7 +1,7 @@
 //! Gives imported series the labels that they would have after remote write: external labels are
 //! added, and replica labels are dropped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::Labels;
 use varve_tsdb::block::BlockMeta;
@@ -75,6 +75,11 @@ impl Relabeling {
                 && !self.drops(name)
                 && !self.external_labels.contains_key(*name)
         })
+    }
+
+    /// Returns the names of the replica labels.
+    pub(super) fn replica_labels(&self) -> BTreeSet<&str> {
+        self.replica_labels.iter().map(String::as_str).collect()
     }
 
     /// Returns whether `name` is a replica label, which imported series lose.
