@@ -122,6 +122,8 @@ fn compare_succeeds_only_if_it_has_compared_data() {
     assert!(report.contains("&lt;Up&gt;") && report.contains("values from 1 to 2"), "{report}");
     check(&format!("--end {} --samples up{{cluster='a'}}", END / 1000), true, "1 match");
     check(&format!("--end {} --samples up", END / 1000), false, "30 of 60 points differ");
+    let misspelled = format!("--end {} --samples up{{cluster='a'}} --samples upp", END / 1000);
+    check(&misspelled, false, "--samples upp selects no data");
     // Series that become equal without the ignored label are all compared.
     check(&format!("--end {} --samples up --ignore-label cluster", END / 1000), false, "1 differ");
     // One match does not hide a query that was not compared.
@@ -142,6 +144,7 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         {"name": "all", "query": "label_values(cluster)", "includeAll": true},
         {"name": "any", "query": "label_values(cluster)", "includeAll": true, "allValue": ".*"},
         {"name": "b", "query": "label_values(cluster)", "regex": "/B/i"},
+        {"name": "window", "type": "textbox", "current": {"value": "$__rate_interval"}},
     ]});
     let panel = |expr: &str| json!({"targets": [{"expr": expr}]});
     for (panels, expected) in [
@@ -156,6 +159,14 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         (json!([{"repeat": "all", "panels": [panel("up{cluster='$all'}")]}]), "2 match, 1 differ"),
         (json!([panel("sum by (${all:csv}) (up) * $__rate_interval_ms")]), "1 differ"),
         (json!([panel("up{cluster='$b'}")]), "1 differ"),
+        (json!([panel("max_over_time(up[$window])")]), "1 differ"),
+        (
+            json!([{
+                "datasource": {"type": "datasource", "uid": "-- Mixed --"},
+                "targets": [{"datasource": {"uid": "$datasource"}, "expr": "up"}],
+            }]),
+            "1 differ",
+        ),
         (json!([{"libraryPanel": {"uid": "exported"}}]), "1 differ"),
         (json!([{"libraryPanel": {"uid": "x"}}]), "library panel x is missing"),
     ] {

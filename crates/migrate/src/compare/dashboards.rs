@@ -97,9 +97,10 @@ fn collect(parent: &Value, library: &Value, dashboard: &mut Dashboard) {
         }
         let name = panel["title"].as_str().unwrap_or_default();
         for target in panel["targets"].as_array().into_iter().flatten() {
+            // The type `datasource` marks a panel whose targets have their own data sources.
             let source = [&target["datasource"], &panel["datasource"]]
                 .into_iter()
-                .find_map(|source| source["type"].as_str());
+                .find_map(|source| source["type"].as_str().filter(|kind| *kind != "datasource"));
             let text = target["expr"].as_str().unwrap_or_default();
             if source.is_none_or(|kind| kind == "prometheus") && !text.is_empty() {
                 let repeats = [row, panel].into_iter().filter_map(|one| one["repeat"].as_str());

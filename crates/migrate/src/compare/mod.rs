@@ -87,8 +87,8 @@ struct Comparison {
 ///
 /// # Errors
 /// Fails if a server is unreachable, any results differ, a valid query could not be compared, or no
-/// query has returned data. Also fails if the dashboards cannot be read or the report cannot be
-/// written.
+/// query has returned data. Each overridden variable and each sample selector must have data too.
+/// Also fails if the dashboards cannot be read or the report cannot be written.
 pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), CommandError> {
     let servers = [
         Server::new("old", &options.old, &[COMPLETE_RESPONSE], &options.old_params),
@@ -105,7 +105,7 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
     let mut comparison = Comparison { options, servers, range, counts, has_data, report, print };
     comparison.check_servers().await?;
     let incomplete = comparison.compare_dashboards().await?;
-    comparison.compare_samples().await?;
+    let empty_selectors = comparison.compare_samples().await?;
 
     let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
     let summary = format!(
@@ -128,7 +128,10 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
                 .into())
         }
         (0, 0, _) => Err("no data was compared; check the tenant headers, --end and --var".into()),
-        (_, 0, 0) => Ok(()),
+        (_, 0, 0) => match empty_selectors.first() {
+            Some(selector) => Err(format!("--samples {selector} selects no data").into()),
+            None => Ok(()),
+        },
         (_, 0, left) => {
             Err(format!("failed to compare {left} queries; see the errors above").into())
         }
@@ -203,12 +206,14 @@ impl Comparison {
         Ok(())
     }
 
-    /// Compares raw samples, which do not depend on the query dialect.
-    async fn compare_samples(&mut self) -> Result<(), CommandError> {
-        let Range { start, end, .. } = self.range;
+    /// Compares raw samples, which do not depend on the query dialect. Returns the selectors without
+    /// data.
+    async fn compare_samples(&mut self) -> Result<Vec<String>, CommandError> {
+        let (Range { start, end, .. }, mut empty) = (self.range, Vec::new());
         for selector in self.options.sample_selectors.clone() {
             parse_expr(&format!("{selector}[1s]"), &Options::all())
                 .map_err(|error| format!("invalid --samples {selector}: {error}"))?;
+            let mut is_empty = true;
             for from in (start..end).step_by(SAMPLES_PERIOD_MS as usize) {
                 let to = end.min(from + SAMPLES_PERIOD_MS);
                 let query = format!("{selector}[{}s]", (to - from) / 1000);
@@ -223,10 +228,13 @@ impl Comparison {
                 };
                 let [old, new] = &self.servers;
                 let (old, new) = tokio::join!(old.query(&query, to), new.query(&query, to));
-                self.evaluate(["Raw samples", &query], (old.map(trim), new.map(trim))).await?;
+                let responses = (old.map(trim), new.map(trim));
+                let outcome = self.evaluate(["Raw samples", &query], responses).await?;
+                is_empty &= matches!(outcome, Outcome::Empty);
             }
+            empty.extend(is_empty.then_some(selector));
         }
-        Ok(())
+        Ok(empty)
     }
 
     async fn evaluate(

@@ -93,7 +93,8 @@ impl Variables {
             (self.interpolate(definition(variable)).ok()?, variable["includeAll"] == true);
         let options = match variable["type"].as_str() {
             Some("constant" | "textbox") => {
-                return Some(Selection::literal(saved.first().copied().unwrap_or(&query)));
+                let value = saved.first().map_or(Ok(query), |saved| self.interpolate(saved));
+                return value.ok().map(Selection::literal);
             }
             Some("interval") if saved.iter().any(|one| one.starts_with("$__auto")) => {
                 let seconds = (range.end - range.start).max(300_000) / 30_000;
