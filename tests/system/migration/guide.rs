@@ -16,6 +16,9 @@ use super::history::{CLUSTERS, DAY, HOUR, History, PROMETHEUS, RECORDED, request
 use super::old_system::{OldSystem, deliver};
 use crate::BINARY;
 
+/// The result of a rule whose range starts before the first write to Varve.
+const DAYS_WITH_DATA: &str = "requests:days_with_data";
+
 /// A reader of the guide, who uses each code block once and in order.
 struct Operator<'a> {
     dir: &'a Path,
@@ -35,11 +38,10 @@ impl Operator<'_> {
         values.pointer(pointer).and_then(Value::as_str).expect(pointer).to_owned()
     }
 
-    /// Adds the next block to the configuration, and restarts Varve.
+    /// Adds the next block to the configuration.
     fn configure(&mut self) {
         let settings = parse_yaml(&self.next_block());
         merge(&mut self.config, settings);
-        self.restart();
     }
 
     fn restart(&mut self) {
@@ -77,8 +79,9 @@ fn rfc3339(minutes: i64) -> String {
 fn write_files(dir: &Path) {
     let rule = json!({"record": RECORDED, "expr": "sum by (cluster) (up)"});
     let group = json!({"name": "up", "interval": "1s", "query_offset": "2s", "rules": [rule]});
-    let files =
-        [("dashboards", "a.json", dashboard()), ("rules", "a.yml", json!({"groups": [group]}))];
+    let rule = json!({"record": DAYS_WITH_DATA, "expr": "count_over_time(requests[1d]) / 1440"});
+    let groups = json!({"groups": [group, {"name": "day", "interval": "5s", "rules": [rule]}]});
+    let files = [("dashboards", "a.json", dashboard()), ("rules", "a.yml", groups)];
     for (parent, name, content) in files {
         std::fs::create_dir(dir.join(parent)).expect("create a directory");
         std::fs::write(dir.join(parent).join(name), content.to_string()).expect("write a file");
@@ -110,6 +113,7 @@ fn no_step_of_the_guide_changes_a_graph() {
         ("http://varve.monitoring.svc:9009", url.clone()),
         ("/etc/thanos", dir.display().to_string()),
         ("2026-12-20T12:00:00Z", rfc3339(switch)),
+        ("2026-12-20T13:00:00Z", rfc3339(switch + HOUR)),
         // `=` keeps a replaced date from matching a later placeholder.
         (" 2026-12-01", format!("={}", date(history.raw.start + DAY))),
         (" 2026-12-07", format!("={}", date(history.raw.start + 7 * DAY))),
@@ -122,6 +126,7 @@ fn no_step_of_the_guide_changes_a_graph() {
 
     // Steps 1 and 2: set the replica labels, and write to both systems.
     operator.configure();
+    operator.restart();
     let write_url = operator.url("/prometheus/prometheusSpec/remoteWrite/0/url");
     let senders = old.write_to_both(&history, first_write, &write_url);
     let check_raw = |url: &str, start: i64, step: i64| {
@@ -133,18 +138,22 @@ fn no_step_of_the_guide_changes_a_graph() {
     };
     check_raw(&url, first_write + 10, 1);
 
-    // Step 3: copy the rules.
+    // Steps 3 to 5: copy the rules, read the history from Thanos, and switch Grafana.
     operator.configure();
+    operator.configure();
+    operator.restart();
+    let value = |query: &str| {
+        let response = http::get(&format!("{url}/api/v1/query"), &[("query", query)]).json();
+        response["data"]["result"][0]["value"][1].as_str()?.parse::<f64>().ok()
+    };
     wait_for("the rule counts each cluster once", TIMEOUT, || {
-        let query = format!("sum({RECORDED})");
-        let response = http::get(&format!("{url}/api/v1/query"), &[("query", &query)]).json();
-        (response["data"]["result"][0]["value"][1] == "2").then_some(())
+        (value(&format!("sum({RECORDED})")) == Some(2.0)).then_some(())
     });
-    check_raw(&url, first_write + 10, 1);
-
-    // Steps 4 and 5: read the history from Thanos, and switch Grafana.
+    let days = wait_for("the rule over a day has a result", TIMEOUT, || {
+        value(&format!("min(min_over_time({DAYS_WITH_DATA}[1h]))"))
+    });
+    assert!(days > 0.99, "the first result covers {days} days");
     let all_match = ["7 queries: 7 match"];
-    operator.configure();
     operator.run(&all_match);
     let grafana = operator.url("/grafana/sidecar/datasources/url");
     let bounds = [(&history.hourly, HOUR), (&history.five_minutes, 5)]
