@@ -45,9 +45,10 @@ fn scrape(site: &str, minutes: &[i64], extra: &[(&str, &str)]) -> Vec<Series> {
         "not_a_number",
         "ratio",
         "requests",
+        "spike",
     ]
     .map(empty);
-    let [aligned, early, infinite, latency, level, nan, ratio, requests] = &mut all;
+    let [aligned, early, infinite, latency, level, nan, ratio, requests, spike] = &mut all;
     for &minute in minutes {
         let time = (T0 + 60 * minute) * 1000;
         // The process restarts at a different minute of the hour each time.
@@ -65,6 +66,7 @@ fn scrape(site: &str, minutes: &[i64], extra: &[(&str, &str)]) -> Vec<Series> {
         let is_undefined = (500..590).contains(&(minute % (3 * MINUTES_PER_DAY)));
         ratio.floats.push(time, if is_undefined { f64::INFINITY } else { 0.5 }, 0);
         requests.floats.push(time, 60.0 * uptime, 0);
+        spike.floats.push(time, if minute == 90 { f64::INFINITY } else { 60.0 * minute as f64 }, 0);
         let positive = vec![45.0 * uptime, 15.0 * uptime];
         let histogram = Histogram {
             schema: 0,
@@ -194,6 +196,7 @@ fn downsampled_periods_match_the_raw_samples() {
         ("count_over_time(ratio{site='a'}[1h])", hourly, 0.0),
         ("min_over_time(ratio{site='a'}[1h])", hourly, 0.0),
         ("sum_over_time(ratio{site='a'}[1h])", hourly, 0.0),
+        ("rate(spike{site='a'}[30m])", (4 * HOUR + 133, 15 * DAY - HOUR, 1020), 0.05),
         ("early{site='a'}", unaligned, 0.0),
         ("requests{site='a'}", hourly, 0.0),
         // The time of the first sample in a range is known only to within half a scrape interval.

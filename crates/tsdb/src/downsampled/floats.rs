@@ -135,14 +135,16 @@ fn summaries(
             (f64::NEG_INFINITY, f64::MIN) => (f64::NEG_INFINITY, f64::NEG_INFINITY),
             extremes => extremes,
         };
-        Summary {
-            count: (counts[at] as u32).max(1),
-            mean: means[at].max(min).min(max),
-            min,
-            max,
-            increase: totals[at + 1] - totals[at],
-            counter: totals[at + 1],
+        let (mut increase, mut counter) = (totals[at + 1] - totals[at], totals[at + 1]);
+        // Without the counter, a window above the previous one is assumed to have only risen.
+        let before = at.checked_sub(1).filter(|at| mins[*at] <= maxes[*at]).map(|at| maxes[at]);
+        if let Some(before) = before.filter(|before| *before <= min && (max - before).is_finite())
+            && increase.is_nan()
+        {
+            (increase, counter) = (max - before, max);
         }
+        let (count, mean) = ((counts[at] as u32).max(1), means[at].max(min).min(max));
+        Summary { count, mean, min, max, increase, counter }
     };
     Ok((0..counts.len()).map(summary).collect())
 }

@@ -13,7 +13,7 @@ pub(super) struct Summary {
     pub(super) min: f64,
     pub(super) max: f64,
     /// The increase since the previous window, with every decrease counted as a counter reset. It
-    /// is NaN if the counter aggregate lacks one of the two windows.
+    /// is NaN if it is unknown.
     pub(super) increase: f64,
     /// The counter aggregate, whose magnitude determines the rounding error of `increase`.
     pub(super) counter: f64,
