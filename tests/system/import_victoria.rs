@@ -20,11 +20,12 @@ const OTHERS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0,0],"timesta
 
 /// The lines of [`OTHERS`] with `reduce_mem_usage=1`. Those of a series overlap and are unordered.
 const STORAGE_BLOCKS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0],"timestamps":[20000]}
-{"metric":{"__name__":"m"},"values":["-Infinity"],"timestamps":[20000]}
+{"metric":{"__name__":"m"},"values":[1,null],"timestamps":[10000,20000]}
 {"metric":{"__name__":"h_bucket","vmrange":"1.000e+00...2.000e+00"},"values":[1],"timestamps":[10000]}
 {"metric":{"job":"unnamed"},"values":[1],"timestamps":[10000]}
 {"metric":{"__name__":"m"},"values":[3,"-Infinity",99000000000000000000000000000000000000],"timestamps":[10000,20000,29999]}
 {"metric":{"__name__":"h_count"},"values":[0],"timestamps":[10000]}
+{"metric":{"__name__":"m"},"values":[2,null],"timestamps":[10000,29999]}
 "#;
 const SAMPLE_LIMIT: &str = "cannot select more than -search.maxSamplesPerQuery=5 samples";
 

@@ -176,6 +176,9 @@ fn import_victoria_metrics(flags: &[&str]) {
 
     let mut compare = crate::tools(fixture.dir.path());
     compare.args(["compare", &url, &varve.url(""), "--end", &end, "--range", "2d"]);
-    let output = compare.args(["--samples", "requests_total"]).output().expect("run varve");
+    let output = compare
+        .args(["--samples", "{__name__=~'re(quests_total|peated)'}"])
+        .output()
+        .expect("run varve");
     assert!(String::from_utf8_lossy(&output.stdout).contains("2 match, 0 differ"), "{output:?}");
 }

@@ -139,6 +139,13 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
     }
 }
 
+/// Keeps the greatest value of each timestamp, as an import does. VictoriaMetrics stores all of them.
+fn keep_greatest(samples: &mut Vec<(f64, String)>) {
+    let number = |text: &str| text.parse().unwrap_or(f64::NAN);
+    samples.sort_by(|a, b| a.0.total_cmp(&b.0).then_with(|| number(&b.1).total_cmp(&number(&a.1))));
+    samples.dedup_by_key(|(time, _)| time.to_bits());
+}
+
 type Response = Result<Vec<Series>, String>;
 
 impl Comparison {
@@ -222,7 +229,10 @@ impl Comparison {
                     let is_kept = |(time, text): &(f64, String)| {
                         *time > from as f64 / 1000.0 && text != "NaN"
                     };
-                    all.iter_mut().for_each(|series| series.values.retain(is_kept));
+                    for series in &mut all {
+                        series.values.retain(is_kept);
+                        keep_greatest(&mut series.values);
+                    }
                     all.retain(|series| series.values.len() + series.histograms.len() > 0);
                     all
                 };

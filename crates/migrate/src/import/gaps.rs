@@ -4,6 +4,7 @@
 //! The stored samples come first, followed by each replica of the source in turn. Stale markers come
 //! last, so that one replica's failed scrape does not interrupt a series that another replica has.
 
+use std::cmp::{Ordering, min_by};
 use std::sync::Arc;
 
 use varve_block::ha::{Point, fill_gaps, fill_gaps_with_scrapes};
@@ -78,11 +79,29 @@ fn decode_replicas(fragments: Vec<Fragment<Chunk>>) -> Result<Vec<Columns>> {
         if previous.replace(replica) == Some(replica)
             && let Some((floats, histograms)) = replicas.pop()
         {
-            samples = (floats.merge(samples.0), histograms.merge(samples.1));
+            samples = (merge_floats(floats, samples.0), histograms.merge(samples.1));
         }
         replicas.push(samples);
     }
     Ok(replicas)
+}
+
+/// Merges two fragments. The value of a repeated timestamp does not depend on their order.
+fn merge_floats(mut first: FloatSamples, second: FloatSamples) -> FloatSamples {
+    let last = first.times.last().copied();
+    let overlap = second.times.iter().zip(&second.values).take_while(|(t, _)| Some(**t) <= last);
+    for (time, value) in overlap {
+        if let Ok(at) = first.times.binary_search(time) {
+            first.values[at] = min_by(first.values[at], *value, |a, b| preference(*a, *b));
+        }
+    }
+    first.merge(second)
+}
+
+/// Orders the values of one timestamp from the most to the least preferred: the greatest number comes
+/// first, as in VictoriaMetrics' deduplication.
+pub(super) fn preference(a: f64, b: f64) -> Ordering {
+    a.is_nan().cmp(&b.is_nan()).then_with(|| b.total_cmp(&a))
 }
 
 /// Returns the samples of both columns in time order.

@@ -14,6 +14,7 @@ use varve_model::{
     with_causes,
 };
 
+use super::gaps::preference;
 use super::server::failure;
 use crate::endpoint::{seconds, selector};
 use crate::error::Result;
@@ -236,9 +237,7 @@ fn parse(line: &[u8]) -> Result<Series, String> {
     };
     let samples = timestamps.into_iter().zip(values).map(sample);
     let mut samples: Vec<(i64, f64)> = samples.collect::<Result<_, _>>()?;
-    samples.sort_by(|a, b| {
-        (a.0, a.1.is_nan()).cmp(&(b.0, b.1.is_nan())).then_with(|| b.1.total_cmp(&a.1))
-    });
+    samples.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| preference(a.1, b.1)));
     samples.dedup_by_key(|(time, _)| *time);
     let labels = Labels::from_pairs(&metric).map_err(|e| e.to_string())?;
     let mut series = Series { labels, ..Series::default() };
