@@ -267,7 +267,7 @@ fn reimport_restores_expired_samples_once() {
         assert!(fixture.listed("anonymous").is_empty());
         assert!(fixture.import(&source(kind), &[]).contains("pass --reimport"));
         for _ in 0..2 {
-            fixture.import(&source(kind), &["--reimport"]);
+            assert!(!fixture.import(&source(kind), &["--reimport"]).contains("pass --reimport"));
             assert_eq!(fixture.listed("anonymous").len(), blocks);
         }
         assert_eq!(graph(&fixture.varve(), "anonymous", "node_load1", HOUR).0.len(), 41);

@@ -64,7 +64,7 @@ pub async fn import(
     };
     // Running queriers can use their cached catalog for this long.
     let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
-    let (name, clock) = (source.to_string(), &SystemClock);
+    let (name, clock, is_reimport) = (source.to_string(), &SystemClock, options.reimport);
     let import = Import::new(source, catalog, ingesters, check_tenant, clock, scratch, options);
     let import = Arc::new(import);
     let Plan { streams, jobs, already_imported, skipped, mut warnings, refusals } =
@@ -87,7 +87,8 @@ pub async fn import(
     warnings.extend(import.warnings(&jobs).await);
     warnings.iter().try_for_each(warn)?;
 
-    let mut totals = Totals { jobs: jobs.len(), already_imported, ..Totals::default() };
+    let mut totals =
+        Totals { jobs: jobs.len(), is_reimport, already_imported, ..Totals::default() };
     let work = Arc::clone(&import).run(jobs, |job, outcome| {
         // A failure to print progress does not stop the import.
         let _ = print(&totals.record(job, outcome));

@@ -60,6 +60,7 @@ pub(super) async fn print_progress(
 #[derive(Default)]
 pub(super) struct Totals {
     pub(super) jobs: usize,
+    pub(super) is_reimport: bool,
     pub(super) finished_jobs: usize,
     pub(super) counts: Counts,
     pub(super) imported: usize,
@@ -116,7 +117,7 @@ impl Totals {
                  --restore-deleted to import them"
             ))?;
         }
-        if *already_imported > 0 {
+        if *already_imported > 0 && !self.is_reimport {
             print("to restore imported samples that retention has since removed, pass --reimport")?;
         }
         print(&format!(
