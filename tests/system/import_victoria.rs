@@ -18,7 +18,7 @@ const OTHERS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0,0],"timesta
 {"metric":{"__name__":"m"},"values":[1,3,2,"-Infinity",99000000000000000000000000000000000000],"timestamps":[10000,10000,10000,20000,29999]}
 "#;
 
-/// The lines of [`OTHERS`] with `reduce_mem_usage=1`. Those of a series overlap and are unordered.
+/// The form of [`OTHERS`] with `reduce_mem_usage=1`. The lines of a series overlap, in any order.
 const STORAGE_BLOCKS: &str = r#"{"metric":{"__name__":"h_count"},"values":[0],"timestamps":[20000]}
 {"metric":{"__name__":"m"},"values":[1,null],"timestamps":[10000,20000]}
 {"metric":{"__name__":"h_bucket","vmrange":"1.000e+00...2.000e+00"},"values":[1],"timestamps":[10000]}
