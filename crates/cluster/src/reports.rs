@@ -174,9 +174,9 @@ pub(crate) struct Reports {
     last: BTreeMap<String, (Report, Instant)>,
     /// The time of the first report of each process that is requesting to join.
     first_requests: BTreeMap<String, Instant>,
-    /// The time since which each starting ingester has reported without the state of its replicas.
-    /// A restart does not reset it.
-    starting_since: BTreeMap<String, Instant>,
+    /// The time since which each starting ingester has reported without the state of its replicas,
+    /// or the time of the last report that was dropped for its address. A restart does not reset it.
+    unavailable_since: BTreeMap<String, Instant>,
 }
 
 impl Reports {
@@ -186,7 +186,7 @@ impl Reports {
             since,
             last: BTreeMap::new(),
             first_requests: BTreeMap::new(),
-            starting_since: BTreeMap::new(),
+            unavailable_since: BTreeMap::new(),
         }
     }
 
@@ -199,14 +199,18 @@ impl Reports {
             .is_none_or(|(last, _)| last.info.address != *address)
         {
             // Drop the report of any process that had this address before.
-            self.last.retain(|_, (other, _)| other.info.address != *address);
+            let displaced =
+                self.last.extract_if(.., |_, (other, _)| other.info.address == *address);
+            for (data_dir_id, (_, at)) in displaced {
+                self.unavailable_since.entry(data_dir_id).or_insert(at);
+            }
         }
         if report.node == 0 {
             self.first_requests.entry(report.info.data_dir_id.clone()).or_insert(now);
         } else if report.replica_report.is_none() {
-            self.starting_since.entry(report.info.data_dir_id.clone()).or_insert(now);
+            self.unavailable_since.entry(report.info.data_dir_id.clone()).or_insert(now);
         } else {
-            self.starting_since.remove(&report.info.data_dir_id);
+            self.unavailable_since.remove(&report.info.data_dir_id);
         }
         self.last.insert(report.info.data_dir_id.clone(), (report, now));
     }
@@ -236,7 +240,7 @@ impl Reports {
     /// Returns how long an ingester has been unable to host replicas, because it is down or has not
     /// finished starting.
     pub(crate) fn time_unavailable(&self, data_dir_id: &str, now: Instant) -> Duration {
-        match self.starting_since.get(data_dir_id) {
+        match self.unavailable_since.get(data_dir_id) {
             Some(since) => now.duration_since(*since),
             None => self.time_since_report(data_dir_id, now),
         }
@@ -279,6 +283,6 @@ impl Reports {
         self.first_requests.retain(|data_dir_id, _| {
             table.node_of(data_dir_id).is_none() && self.last.contains_key(data_dir_id)
         });
-        self.starting_since.retain(|data_dir_id, _| table.node_of(data_dir_id).is_some());
+        self.unavailable_since.retain(|data_dir_id, _| table.node_of(data_dir_id).is_some());
     }
 }

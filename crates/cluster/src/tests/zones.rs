@@ -304,7 +304,9 @@ async fn repair(world: &mut World) {
 #[test]
 fn every_table_version_spreads_groups_over_zones() {
     let layouts = LAYOUTS.into_iter().chain(["abcd", "aab--"]).cycle();
-    for (seed, layout) in (0..varve_testkit::cases(6, 300)).zip(layouts) {
+    // With seed 45, another process takes a node's address under a long-running controller.
+    let is_selected = |seed: u64| seed < varve_testkit::cases(6, 300) || seed == 45;
+    for (seed, layout) in (0..300).zip(layouts).filter(|(seed, _)| is_selected(*seed)) {
         eprintln!("seed {seed}: {layout}");
         simulate(seed, |mut world| async move {
             start_layout(&mut world, layout).await;
