@@ -174,9 +174,11 @@ pub(crate) struct Reports {
     last: BTreeMap<String, (Report, Instant)>,
     /// The time of the first report of each process that is requesting to join.
     first_requests: BTreeMap<String, Instant>,
-    /// The time since which each starting ingester has reported without the state of its replicas,
-    /// or the time of the last report that was dropped for its address. A restart does not reset it.
-    unavailable_since: BTreeMap<String, Instant>,
+    /// The time since which each starting ingester has reported without the state of its replicas.
+    /// A restart does not reset it.
+    starting_since: BTreeMap<String, Instant>,
+    /// The time of the last report of each node whose address another process has taken.
+    displaced: BTreeMap<String, Instant>,
 }
 
 impl Reports {
@@ -186,7 +188,8 @@ impl Reports {
             since,
             last: BTreeMap::new(),
             first_requests: BTreeMap::new(),
-            unavailable_since: BTreeMap::new(),
+            starting_since: BTreeMap::new(),
+            displaced: BTreeMap::new(),
         }
     }
 
@@ -201,16 +204,14 @@ impl Reports {
             // Drop the report of any process that had this address before.
             let displaced =
                 self.last.extract_if(.., |_, (other, _)| other.info.address == *address);
-            for (data_dir_id, (_, at)) in displaced {
-                self.unavailable_since.entry(data_dir_id).or_insert(at);
-            }
+            self.displaced.extend(displaced.map(|(data_dir_id, (_, at))| (data_dir_id, at)));
         }
         if report.node == 0 {
             self.first_requests.entry(report.info.data_dir_id.clone()).or_insert(now);
         } else if report.replica_report.is_none() {
-            self.unavailable_since.entry(report.info.data_dir_id.clone()).or_insert(now);
+            self.starting_since.entry(report.info.data_dir_id.clone()).or_insert(now);
         } else {
-            self.unavailable_since.remove(&report.info.data_dir_id);
+            self.starting_since.remove(&report.info.data_dir_id);
         }
         self.last.insert(report.info.data_dir_id.clone(), (report, now));
     }
@@ -233,14 +234,15 @@ impl Reports {
 
     /// Returns how long this controller has had no report from a node.
     pub(crate) fn time_since_report(&self, data_dir_id: &str, now: Instant) -> Duration {
-        let at = self.last.get(data_dir_id).map_or(self.since, |(_, at)| (*at).max(self.since));
-        now.duration_since(at)
+        let last = self.last.get(data_dir_id).map(|(_, at)| at);
+        let last = last.or_else(|| self.displaced.get(data_dir_id));
+        now.duration_since(last.map_or(self.since, |at| self.since.max(*at)))
     }
 
     /// Returns how long an ingester has been unable to host replicas, because it is down or has not
     /// finished starting.
     pub(crate) fn time_unavailable(&self, data_dir_id: &str, now: Instant) -> Duration {
-        match self.unavailable_since.get(data_dir_id) {
+        match self.starting_since.get(data_dir_id) {
             Some(since) => now.duration_since(*since),
             None => self.time_since_report(data_dir_id, now),
         }
@@ -283,6 +285,8 @@ impl Reports {
         self.first_requests.retain(|data_dir_id, _| {
             table.node_of(data_dir_id).is_none() && self.last.contains_key(data_dir_id)
         });
-        self.unavailable_since.retain(|data_dir_id, _| table.node_of(data_dir_id).is_some());
+        for times in [&mut self.starting_since, &mut self.displaced] {
+            times.retain(|data_dir_id, _| table.node_of(data_dir_id).is_some());
+        }
     }
 }

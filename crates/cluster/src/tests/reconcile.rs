@@ -365,6 +365,21 @@ fn new_process_takes_over_the_address_of_an_old_node() {
 }
 
 #[test]
+fn downtime_of_a_node_whose_address_was_taken_starts_at_its_last_report() {
+    let (table, start) = (table(&["a", "b"], 2, 0), Instant::now());
+    let (old, reported) = (table.nodes[1].info.clone(), start + Duration::from_secs(3600));
+    let new = NodeInfo { address: old.address.clone(), ..info("new", &["ingester"]) };
+    let mut reports = all_report(&table, start);
+    reports.record(build_report(old, 2, table.version, &[]), reported);
+    let downtime = Duration::from_secs(10);
+    let now = reported + downtime;
+    reports.record(build_report(new, 0, 0, &[]), now);
+    reports.prune(&table, now);
+    assert_eq!(reports.time_since_report("b", now), downtime);
+    assert_eq!(reports.time_unavailable("b", now), downtime);
+}
+
+#[test]
 fn growing_tenant_is_spread_over_more_partitions() {
     let now = Instant::now();
     let mut table = converge(table(&["a", "b"], 60, 0), &[], now);
