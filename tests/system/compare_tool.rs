@@ -109,6 +109,7 @@ fn compare_succeeds_only_if_it_has_compared_data() {
     let past = format!("--end {} --dashboards dashboards", END / 1000);
     check(&past, true, "1 match, 0 differ, 1 have no data");
     check("--dashboards dashboards", false, "0 match, 0 differ, 2 have no data");
+    check("--end 2200-01-01 --dashboards dashboards", false, "--end is in the future");
     check(&format!("{past} --var cluster=b --var cluster=a"), false, "is repeated");
     check(
         &format!("{past} --var cluster=x --samples up{{cluster='a'}}"),

@@ -20,6 +20,7 @@ use self::variables::{Variables, refers_to};
 use crate::Endpoint;
 use crate::commands::{CommandError, PrintFn};
 use crate::endpoint::selector;
+use crate::import::gaps::preference;
 
 /// Length of the period whose raw samples are compared at once.
 const SAMPLES_PERIOD_MS: i64 = 3_600_000;
@@ -142,7 +143,8 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
 /// Keeps the greatest value of each timestamp, as an import does. VictoriaMetrics stores all of them.
 fn keep_greatest(samples: &mut Vec<(f64, String)>) {
     let number = |text: &str| text.parse().unwrap_or(f64::NAN);
-    samples.sort_by(|a, b| a.0.total_cmp(&b.0).then_with(|| number(&b.1).total_cmp(&number(&a.1))));
+    samples
+        .sort_by(|a, b| a.0.total_cmp(&b.0).then_with(|| preference(number(&a.1), number(&b.1))));
     samples.dedup_by_key(|(time, _)| time.to_bits());
 }
 

@@ -100,7 +100,7 @@ fn merge_floats(mut first: FloatSamples, second: FloatSamples) -> FloatSamples {
 
 /// Orders the values of one timestamp from the most to the least preferred: the greatest number comes
 /// first, as in VictoriaMetrics' deduplication.
-pub(super) fn preference(a: f64, b: f64) -> Ordering {
+pub(crate) fn preference(a: f64, b: f64) -> Ordering {
     a.is_nan().cmp(&b.is_nan()).then_with(|| b.total_cmp(&a))
 }
 

@@ -20,7 +20,7 @@ mod deleted;
 mod downsampled;
 mod earlier_imports;
 mod find;
-mod gaps;
+pub(crate) mod gaps;
 mod job;
 mod label_sample;
 mod merges;

@@ -85,6 +85,10 @@ pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
         Endpoint::new(url, headers, flags.ca_file.clone(), flags.identity_file.clone())
     };
     let end = flags.end.as_ref().map(|end| parse_time("--end", end)).transpose()?;
+    let now = SystemClock.now_ms();
+    if end.is_some_and(|end| end > now) {
+        return Err("--end is in the future, where the results of two servers can differ".into());
+    }
     let mut variables = BTreeMap::new();
     for (name, value) in flags.variables {
         if variables.insert(name.clone(), value).is_some() {
@@ -100,7 +104,7 @@ pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
         variables,
         sample_selectors: flags.samples,
         report: flags.report,
-        end_ms: end.unwrap_or_else(|| SystemClock.now_ms() - INGESTION_DELAY_MS),
+        end_ms: end.unwrap_or(now - INGESTION_DELAY_MS),
         range_ms: flags.range.as_ms(),
         step_ms: flags.step.as_ms(),
         tolerance: flags.tolerance,
