@@ -294,6 +294,42 @@ fn reimport_restores_downsampled_series_that_a_retention_rule_has_removed() {
 }
 
 #[test]
+fn import_warns_about_each_retention_period_that_applies() {
+    let fixture = Fixture::new();
+    let config = fixture.dir.path().join("varve.yml");
+    let flags = ["--dry-run", "--config-file", config.to_str().expect("a UTF-8 path")];
+    let rule = |keep| format!("retention_rules: [{{series: node_load1, keep: {keep}}}]");
+    let (all, unmatched) = ("samples for 8d", "series that match no retention rule for 8d");
+    for (limits, expected) in [
+        ("retention: 8d, raw_retention: 3d".to_owned(), &[all][..]),
+        (rule("8d"), &["node_load1 for 8d"]),
+        (rule("100y"), &[]),
+        (format!("retention: 8d, {}", rule("100y")), &[unmatched]),
+        (
+            format!("retention: 8d, raw_retention: 3d, {}", rule("100y")),
+            &[unmatched, "raw samples for 3d"],
+        ),
+    ] {
+        std::fs::write(&config, format!("limits: {{inline: {{defaults: {{{limits}}}}}}}"))
+            .expect("write the configuration");
+        let output = fixture.run("import", &source("thanos-raw"), &flags, "").text;
+        let warnings = output.lines().filter_map(|line| line.split_once("anonymous keeps "));
+        let periods: Vec<_> = warnings.filter_map(|(_, text)| text.split(':').next()).collect();
+        assert_eq!(periods, expected, "{limits}: {output}");
+    }
+}
+
+#[test]
+fn undo_reports_downsampled_windows() {
+    let fixture = Fixture::new();
+    let output = fixture.import(&source("thanos-1h"), &[]);
+    let id = output.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
+    let output = fixture.run("undo-import", Path::new(id), &[], "").text;
+    assert!(output.contains("blocks with downsampled windows"), "{output}");
+    assert!(fixture.listed("anonymous").is_empty());
+}
+
+#[test]
 fn marked_block_needs_a_replacement_in_any_stream() {
     let fixture = Fixture::new();
     let replica = json!({"cluster": "a", "prometheus_replica": "0"});

@@ -1,17 +1,16 @@
 //! `varve tools import`: imports Prometheus TSDB blocks, or data from a running server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use varve_model::TenantId;
-use varve_model::rollup::Resolution;
-use varve_runtime::config::HumanDuration;
-use varve_runtime::{Clock, SystemClock};
+use varve_runtime::SystemClock;
 
+use super::import_limits::{TenantLimits, retention_warnings};
 use super::import_report::{Totals, print_plan, print_progress};
 use super::resume::ResumeFile;
 use super::{CommandError, Context};
-use crate::import::{Import, ImportOptions, Job, Plan, Server, Source, TenantCheck};
+use crate::import::{Import, ImportOptions, Plan, Server, Source, TenantCheck};
 use crate::{Endpoint, Ingesters, Location, MigrateError, Scratch};
 
 /// The source of an import.
@@ -21,19 +20,6 @@ pub enum ImportSource {
     Blocks(String),
     /// A running Prometheus or VictoriaMetrics server. The import needs a bounded time range.
     Server(Box<Endpoint>),
-}
-
-/// The limits of a tenant that affect an import.
-#[derive(Clone, Debug)]
-pub struct TenantLimits {
-    /// The retention period of all data. 0 is unlimited.
-    pub retention: HumanDuration,
-    /// The period after which only rollups are kept. 0 is unlimited.
-    pub raw_retention: HumanDuration,
-    /// The retention period of one-hour rollups and of imported rollups. 0 is unlimited.
-    pub rollup_retention: HumanDuration,
-    /// The replica labels, which remote write drops.
-    pub ha_replica_labels: Vec<String>,
 }
 
 /// Imports `source`. Prints the plan and any warnings first, then the progress, and finally
@@ -121,44 +107,4 @@ pub async fn import(
         }
         _ => Ok(()),
     }
-}
-
-/// The effect of retention on an imported block.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Expiry {
-    /// The block is deleted because of the named limit.
-    Deleted(&'static str),
-    RolledUp,
-}
-
-/// Returns warnings about blocks that are older than a retention period, one for each tenant and
-/// period.
-fn retention_warnings(jobs: &[Job], limits: &dyn Fn(&TenantId) -> TenantLimits) -> Vec<String> {
-    let now = SystemClock.now_ms();
-    let mut expired: BTreeMap<(&TenantId, Expiry), (HumanDuration, usize)> = BTreeMap::new();
-    for (job, block) in jobs.iter().flat_map(|job| job.blocks.iter().map(move |b| (job, b))) {
-        let TenantLimits { retention, raw_retention, rollup_retention, .. } = limits(&job.tenant);
-        let age = now.saturating_sub(block.meta.max_time);
-        let of_resolution = match job.resolution {
-            Resolution::Raw => (Expiry::RolledUp, raw_retention),
-            _ => (Expiry::Deleted("rollup_1h_retention"), rollup_retention),
-        };
-        let periods = [(Expiry::Deleted("retention"), retention), of_resolution];
-        let is_exceeded = |(_, period): &(_, HumanDuration)| (1..=age).contains(&period.as_ms());
-        if let Some((expiry, period)) = periods.into_iter().find(is_exceeded) {
-            expired.entry((&job.tenant, expiry)).or_insert((period, 0)).1 += 1;
-        }
-    }
-    let warnings = expired.into_iter().map(|((tenant, expiry), (period, blocks))| match expiry {
-        Expiry::Deleted(limit) => format!(
-            "tenant {tenant} keeps samples for {period}: {blocks} blocks are older, and the \
-             compactor will delete their samples (see the `{limit}` limit)"
-        ),
-        Expiry::RolledUp => format!(
-            "tenant {tenant} keeps raw samples for {period}: {blocks} blocks are older, and will \
-             be kept as rollups only; existing rollup windows are not changed (see the \
-             `raw_retention` limit)"
-        ),
-    });
-    warnings.collect()
 }

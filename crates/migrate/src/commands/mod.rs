@@ -6,6 +6,7 @@
 mod bucket;
 mod export;
 mod import;
+mod import_limits;
 mod import_report;
 mod parquet_export;
 mod rebuild;
@@ -20,7 +21,8 @@ pub use self::bucket::{
     check_bucket, inspect_block, list_blocks, list_blocks_as_json, select_tenants, verify_blocks,
 };
 pub use self::export::export;
-pub use self::import::{ImportSource, TenantLimits, import};
+pub use self::import::{ImportSource, import};
+pub use self::import_limits::TenantLimits;
 pub use self::parquet_export::export_parquet;
 pub use self::rebuild::rebuild_catalogs;
 pub use self::undo_import::undo_import;

@@ -48,11 +48,14 @@ pub async fn undo_import(
             undo(catalog, tenant, &imports).await?;
         }
         let raw = blocks.iter().filter(|block| block.resolution == 0);
+        let mut content = format!("{} raw samples", raw.map(|block| block.samples).sum::<u64>());
+        if blocks.iter().any(|block| block.resolution != 0 && !block.is_derived_rollup()) {
+            content = format!("downsampled windows and {content}");
+        }
         print(&format!(
-            "{} {} blocks with {} raw samples from tenant {tenant} in bucket {url}",
+            "{} {} blocks with {content} from tenant {tenant} in bucket {url}",
             if dry_run { "would remove" } else { "removed" },
             blocks.len(),
-            raw.map(|block| block.samples).sum::<u64>(),
         ))?;
         let remaining = catalog.refresh(tenant).await?.all_blocks().await?;
         let mut others = remaining.iter().flat_map(|block| block.provenance.imports());

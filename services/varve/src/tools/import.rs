@@ -121,8 +121,10 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let mut options = flags.options(matches!(source, ImportSource::Server(_)))?;
     let limits = |tenant: &TenantId| {
         let limits = overrides.tenant(tenant);
+        let rules = limits.retention_rules.iter();
         TenantLimits {
             retention: limits.retention,
+            retention_rules: rules.map(|rule| (rule.series.clone().into(), rule.keep)).collect(),
             raw_retention: limits.raw_retention,
             rollup_retention: limits.rollup_1h_retention,
             ha_replica_labels: limits.ha_replica_labels.clone(),
