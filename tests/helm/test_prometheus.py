@@ -76,5 +76,7 @@ class Prometheus(ChartTestCase):
         url = f"{URL}/prometheus"
         recorded = f'job:up:sum{{job="varve", cluster="eu-1"}} == {pod_count}'
         wait_until("the recorded series is stored", lambda: query(recorded, url))
-        firing = query('ALERTS{alertstate="firing"}', url)
+        # Prometheus writes no ALERTS samples until it has restored the state of its alerts, which
+        # happens after the first evaluations (rules/alerting.go).
+        firing = wait_until("an alert is stored", lambda: query('ALERTS{alertstate="firing"}', url))
         self.assertEqual([series["metric"]["alertname"] for series in firing], ["Watchdog"])
