@@ -67,7 +67,9 @@ impl History {
             }
             let wave = |age: i64| (TAU * age as f64 / DAY as f64).sin();
             let requests = |age: i64| (60.0 * age as f64 + 4000.0 * wave(age)).round();
-            let restart = age - (age + 700 * size) % 4957;
+            // A process starts a minute before its first scrape. After a counter value near zero,
+            // Thanos extrapolates further than Prometheus (findings/thanos-rate-after-reset.sh).
+            let restart = age - (age + 700 * size) % 4957 - 1;
             let values = [
                 22.0 + 2.0 * wave(age) + (age * 7 % 5) as f64 / 10.0,
                 8.0,
