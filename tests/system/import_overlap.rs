@@ -249,9 +249,30 @@ fn external_label_that_is_added_or_omitted_after_a_trial_is_reported() {
     assert!(warns(&[]) && warns(&["--external-label=region=a"]));
     assert!(warns(&["--external-label=cluster=a", "--external-label=zone=z"]));
     assert!(!warns(&["--external-label=cluster=a"]));
-    assert!(!warns(&["--external-label=cluster=b", "--external-label=zone=z"]));
     fixture.undo(&trial, &[]).expect("undo");
     assert!(!warns(&[]));
+}
+
+#[test]
+fn changed_external_label_is_reported_only_for_the_same_blocks() {
+    let fixture = Fixture::new();
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    scraper.write_block(&fixture.source, 0..100);
+    fixture.import(&["--external-label=cluster=a"]);
+    let warns = |flag: &str| {
+        let flags = ["--external-label=cluster=b", flag, "--dry-run"];
+        fixture.import(&flags).contains("an earlier import has series")
+    };
+    let end = format!("--end={}", (MIDNIGHT + 50 * INTERVAL) / 1000);
+    let flags = ["--jobs=1", "--external-label=zone=z", "--reimport", &end];
+    assert_eq!(flags.map(warns), [true; 4]);
+    fixture.varve.compact(&[("force", "true")]);
+    assert_eq!(flags.map(warns), [true; 4]);
+
+    // Another server has the same series and samples in its own block.
+    std::fs::remove_dir_all(&fixture.source).expect("remove the source");
+    scraper.write_block(&fixture.source, 0..100);
+    assert_eq!(flags.map(warns), [false; 4]);
 }
 
 #[test]

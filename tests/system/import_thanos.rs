@@ -255,6 +255,15 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
 }
 
 #[test]
+fn changed_external_label_of_a_downsampled_block_is_reported() {
+    let (fixture, end) = (Fixture::new(), (T0 + 10 * HOUR).to_string());
+    let trial = fixture.import(&source("thanos-1h"), &["--external-label=zone=a", "--end", &end]);
+    let id = trial.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
+    let output = fixture.import(&source("thanos-1h"), &["--external-label=zone=b", "--dry-run"]);
+    assert!(output.contains(&format!("varve tools undo-import {id}")), "{output}");
+}
+
+#[test]
 fn reimport_restores_expired_samples_once() {
     let config = "compactor: {retention_delay: 0}\nlimits: {inline: {defaults: {retention: 7d}}}";
     for kind in ["thanos-raw", "thanos-1h"] {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ulid::Ulid;
+use varve_block::BlockEntry;
 use varve_bucket::Catalog;
 use varve_model::TenantId;
 
@@ -49,7 +50,7 @@ pub async fn undo_import(
         }
         let raw = blocks.iter().filter(|block| block.resolution == 0);
         let mut content = format!("{} raw samples", raw.map(|block| block.samples).sum::<u64>());
-        if blocks.iter().any(|block| block.resolution != 0 && !block.is_derived_rollup()) {
+        if blocks.iter().any(BlockEntry::is_imported_rollup) {
             content = format!("downsampled windows and {content}");
         }
         print(&format!(

@@ -1,11 +1,11 @@
 //! Groups source blocks into jobs. A job is one block, or the blocks of several replicas that cover
 //! the same times.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use ulid::Ulid;
-use varve_bucket::CutKey;
+use varve_bucket::{CutKey, Snapshot};
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TenantId, TimeRange, TimeRanges, window_end};
 use xxhash_rust::xxh3::Xxh3;
@@ -16,6 +16,7 @@ use super::periods::Part;
 use super::relabel::{Relabeling, public_labels};
 use super::undo::UndoMarker;
 use super::{ImportOptions, SourceBlock};
+use crate::error::Result;
 
 /// The partition number of imported blocks. No ingester uses it.
 const PARTITION: u32 = u32::MAX;
@@ -75,11 +76,13 @@ pub(super) fn jobs(
 ) -> Vec<Job> {
     let mut jobs = Vec::new();
     for batch in batches(parts, &destination.relabeling) {
-        let (resolution, source) = (batch[0].resolution, source_hash(&batch, destination, options));
-        let source_hash = source.digest() >> (u64::BITS - CUT_BITS);
+        let resolution = batch[0].resolution;
         let mut times: TimeRanges =
             batch.iter().flat_map(|p| p.times.as_slice()).copied().collect();
-        let whole = hull(batch.iter().map(|part| part.block.range()));
+        let blocks: Vec<SourceBlock> = batch.into_iter().map(|part| part.block).collect();
+        let labels = destination.relabeling.external_labels(&blocks[0].meta);
+        let source = source_hash(&blocks, &labels, options);
+        let (source_hash, whole) = (digest(&source), hull(blocks.iter().map(SourceBlock::range)));
         if resolution == Resolution::Raw {
             times = hull(times.as_slice().iter().copied()).into();
         } else if let Some(imported) = destination.rollups.get(&source_hash)
@@ -87,7 +90,6 @@ pub(super) fn jobs(
         {
             times = times.without(imported);
         }
-        let blocks: Vec<SourceBlock> = batch.into_iter().map(|part| part.block).collect();
         jobs.extend(times.as_slice().iter().map(|&range| Job {
             tenant: destination.tenant.clone(),
             blocks: blocks.clone(),
@@ -125,15 +127,17 @@ fn batches(mut parts: Vec<Part>, relabeling: &Relabeling) -> Vec<Vec<Part>> {
 }
 
 /// Hashes the blocks of a job, with their final external labels and the selected series.
-fn source_hash(parts: &[Part], destination: &Destination, options: &ImportOptions) -> Xxh3 {
-    let mut ids: Vec<&str> = parts.iter().map(|part| part.block.meta.ulid.as_str()).collect();
+fn source_hash(
+    blocks: &[SourceBlock],
+    labels: &BTreeMap<String, String>,
+    options: &ImportOptions,
+) -> Xxh3 {
+    let mut ids: Vec<&str> = blocks.iter().map(|block| block.meta.ulid.as_str()).collect();
     ids.sort_unstable();
     let mut hash = Xxh3::new();
     ids.iter().for_each(|id| hash.update(id.as_bytes()));
-    let meta = &parts[0].block.meta;
-    let labels = destination.relabeling.external_labels(meta);
     let labels = || labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    if !labels().eq(public_labels(meta)) {
+    if !labels().eq(public_labels(&blocks[0].meta)) {
         let pairs: Vec<&str> = labels().flat_map(|(name, value)| [name, value]).collect();
         hash.update(format!("{{{}}}", pairs.join("\0")).as_bytes());
     }
@@ -153,11 +157,11 @@ fn cut(mut hash: Xxh3, range: TimeRange, is_partial: bool, destination: &Destina
         hash.update(&version.to_le_bytes());
     }
     destination.reimport.iter().for_each(|id| hash.update(&id.to_bytes()));
-    CutKey {
-        partition: PARTITION,
-        window_end: window_end(range.end),
-        cut: hash.digest() >> (u64::BITS - CUT_BITS),
-    }
+    CutKey { partition: PARTITION, window_end: window_end(range.end), cut: digest(&hash) }
+}
+
+fn digest(hash: &Xxh3) -> u64 {
+    hash.digest() >> (u64::BITS - CUT_BITS)
 }
 
 /// Returns the smallest time range that contains all `ranges`.
@@ -174,6 +178,24 @@ impl Job {
         // A job stores its sorted input and its output.
         let fits = blocks.map(SourceBlock::bytes).fold(0, u64::saturating_add) <= space / 2;
         running.iter().all(|other| fits && !other.is_near(self))
+    }
+
+    /// Returns whether an import has committed the job's blocks with the external labels `labels`.
+    /// Raw blocks count only if they were imported whole, or for the job's time range.
+    pub(super) async fn is_imported_as(
+        &self,
+        labels: &BTreeMap<String, String>,
+        (destination, snapshot): (&Destination, &Snapshot),
+        options: &ImportOptions,
+    ) -> Result<bool> {
+        let source = source_hash(&self.blocks, labels, options);
+        let whole = hull(self.blocks.iter().map(SourceBlock::range));
+        for range in [self.range, whole] {
+            if snapshot.has_cut(cut(source.clone(), range, range != whole, destination)).await? {
+                return Ok(true);
+            }
+        }
+        Ok(destination.rollups.contains_key(&digest(&source)))
     }
 
     /// Returns whether two jobs have the same tenant and final external labels.
