@@ -261,7 +261,7 @@ fn changed_external_label_is_reported_only_for_the_same_blocks() {
     fixture.import(&["--external-label=cluster=a"]);
     let warns = |flag: &str| {
         let flags = ["--external-label=cluster=b", flag, "--dry-run"];
-        fixture.import(&flags).contains("an earlier import has series")
+        fixture.import(&flags).contains("an earlier import has")
     };
     let end = format!("--end={}", (MIDNIGHT + 50 * INTERVAL) / 1000);
     let flags = ["--jobs=1", "--external-label=zone=z", "--reimport", &end];

@@ -58,3 +58,20 @@ fn killed_import_from_a_protected_server_resumes() {
     let stored = read(&varve.url("/api/v1/read"));
     assert!(!stored.is_empty() && stored == read(&varve.url("/tenant/from-blocks/api/v1/read")));
 }
+
+#[test]
+fn changed_external_label_is_reported_only_for_the_same_server() {
+    let (sources, new) = ([Fixture::new(), Fixture::new()], Fixture::new());
+    let servers = sources.each_ref().map(|source| {
+        source.import(&kind_dir(&sample_blocks(), "thanos-raw"), &[]);
+        source.varve()
+    });
+    let warns = |server: &Varve, label: &str| {
+        let flags = ["--start=2026-12-01T01:00:00Z", "--end=2026-12-01T03:00:00Z", label];
+        new.import(Path::new(&server.url("")), &flags).contains("an earlier import has")
+    };
+    assert!(!warns(&servers[0], "--external-label=zone=a"));
+    assert!(!warns(&servers[0], "--external-label=zone=a"));
+    assert!(!warns(&servers[1], "--external-label=zone=b"));
+    assert!(warns(&servers[0], "--external-label=zone=c"));
+}

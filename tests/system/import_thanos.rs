@@ -81,6 +81,14 @@ fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) {
     writer.finish(meta).expect("finish the block");
 }
 
+fn import_id(output: &str) -> &str {
+    output.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an import ID")
+}
+
+fn stored_samples(fixture: &Fixture) -> u64 {
+    fixture.listed("anonymous").iter().map(|block| block.samples).sum()
+}
+
 #[track_caller]
 fn assert_refused(fixture: &Fixture, source: &Path, flags: &[&str], reason: &str) {
     let output = fixture.run("import", source, flags, "");
@@ -255,12 +263,26 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
 }
 
 #[test]
-fn changed_external_label_of_a_downsampled_block_is_reported() {
-    let (fixture, end) = (Fixture::new(), (T0 + 10 * HOUR).to_string());
-    let trial = fixture.import(&source("thanos-1h"), &["--external-label=zone=a", "--end", &end]);
-    let id = trial.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
-    let output = fixture.import(&source("thanos-1h"), &["--external-label=zone=b", "--dry-run"]);
-    assert!(output.contains(&format!("varve tools undo-import {id}")), "{output}");
+fn changed_external_label_is_reported_after_any_trial_until_the_undo() {
+    let [early, late] = [10, 20].map(|hour| (T0 + hour * HOUR).to_string());
+    let trials: [&[&str]; 2] = [&["--end", &early], &["--end", &early, "--match=node_load1"]];
+    for (kind, trial) in ["thanos-raw", "thanos-1h"].iter().flat_map(|k| trials.map(|t| (k, t))) {
+        let fixture = Fixture::new();
+        let trial = fixture.import(&source(kind), &[trial, &["--external-label=zone=a"]].concat());
+        let id = import_id(&trial);
+        let warns = |kind: &str, flags: &[&str]| {
+            let output = fixture.import(&source(kind), &[flags, &["--dry-run"]].concat());
+            output.contains(&format!("varve tools undo-import {id}"))
+        };
+        // The source may have replaced the block of the trial with a downsampled block.
+        for kind in ["thanos-raw", "thanos-5m"] {
+            assert!(warns(kind, &["--external-label=zone=b"]), "{kind} after {trial}");
+            assert!(!warns(kind, &["--external-label=zone=a"]));
+            assert!(!warns(kind, &["--external-label=zone=b", "--start", &late]));
+        }
+        assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
+        assert!(!warns(kind, &["--external-label=zone=b"]));
+    }
 }
 
 #[test]
@@ -287,6 +309,7 @@ fn reimport_restores_expired_samples_once() {
 fn reimport_restores_downsampled_series_that_a_retention_rule_has_removed() {
     let fixture = Fixture::new();
     fixture.import(&source("thanos-1h"), &[]);
+    let samples = stored_samples(&fixture);
     let mut varve = fixture.varve_with(
         "compactor: {retention_delay: 0}\n\
          limits: {inline: {defaults: {retention_rules: [{series: node_load1, keep: 7d}]}}}",
@@ -298,8 +321,33 @@ fn reimport_restores_downsampled_series_that_a_retention_rule_has_removed() {
     for _ in 0..2 {
         fixture.import(&source("thanos-1h"), &["--reimport"]);
         assert_eq!(fixture.listed("anonymous").len(), 2);
+        assert_eq!(stored_samples(&fixture), samples);
     }
     assert_eq!(points(), 41);
+}
+
+#[test]
+fn restored_windows_are_stored_once_and_keep_their_graphs() {
+    let fixture = Fixture::new();
+    let first = fixture.import(&source("thanos-1h"), &[]);
+    let (samples, varve) = (stored_samples(&fixture), fixture.varve());
+    let graphs = || {
+        ["sum(increase(http_requests_total[4h]))", "avg_over_time(node_load1[4h])"]
+            .map(|query| graph(&varve, "anonymous", query, HOUR).0)
+    };
+    let expected = graphs();
+    let [start, end] = [10, 20].map(|hour| (T0 + hour * HOUR).to_string());
+    let params = [("match[]", "{__name__=~'.+'}"), ("start", &start), ("end", &end)];
+    assert_eq!(post(&varve.url("/api/v1/admin/tsdb/delete_series"), &params).status, 204);
+    assert_eq!(post(&varve.url("/api/v1/admin/tsdb/clean_tombstones"), &[]).status, 204);
+    assert_ne!(graphs(), expected);
+    fixture.import(&source("thanos-1h"), &["--restore-deleted"]);
+    assert_eq!((stored_samples(&fixture), &graphs()), (samples, &expected));
+
+    // The restoring import has skipped the windows of the first import.
+    assert!(fixture.run("undo-import", Path::new(import_id(&first)), &[], "").ok);
+    fixture.import(&source("thanos-1h"), &[]);
+    assert_eq!((stored_samples(&fixture), graphs()), (samples, expected));
 }
 
 #[test]
@@ -332,8 +380,7 @@ fn import_warns_about_each_retention_period_that_applies() {
 fn undo_reports_downsampled_windows() {
     let fixture = Fixture::new();
     let output = fixture.import(&source("thanos-1h"), &[]);
-    let id = output.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
-    let output = fixture.run("undo-import", Path::new(id), &[], "").text;
+    let output = fixture.run("undo-import", Path::new(import_id(&output)), &[], "").text;
     assert!(output.contains("blocks with downsampled windows"), "{output}");
     assert!(fixture.listed("anonymous").is_empty());
 }

@@ -14,6 +14,7 @@
 //! <tenant>/deletions/<ulid>-gone-<ms>           no file holds the samples since this time
 //! <tenant>/raw-horizon/<ms>                     raw samples up to this time have expired
 //! <tenant>/undone-imports/<start>_<end>_<v>     marker: an import into this range was undone
+//! <tenant>/import-origins/<hash>_<hash>_<ulid>  the external labels that an import gave a block
 //! __varve/written                               written by the health probe
 //! __varve/clock                                 written to read the store's clock
 //! __varve/check/<ulid>/<n>                      temporary objects of the check of the store
@@ -381,6 +382,11 @@ pub(crate) fn lost_cut(tenant: &TenantId, cut: CutKey) -> ObjectPath {
 /// Returns the directory of the markers that record the time ranges of undone imports.
 pub fn undone_imports(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("undone-imports")
+}
+
+/// Returns the directory that records which external labels each import has given its source blocks.
+pub fn import_origins(tenant: &TenantId) -> ObjectPath {
+    self::tenant(tenant).join("import-origins")
 }
 
 /// Returns the directory of one block.

@@ -76,6 +76,13 @@ pub(crate) fn selector<T: fmt::Display>(matchers: impl IntoIterator<Item = T>) -
     format!("{{{}}}", texts.join(", "))
 }
 
+/// Formats labels as `{name="value", …}`.
+pub(crate) fn label_text(
+    labels: impl IntoIterator<Item = (impl fmt::Display, impl fmt::Debug)>,
+) -> String {
+    selector(labels.into_iter().map(|(name, value)| format!("{name}={value:?}")))
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut url = Url::parse(&self.url).map_err(|_| fmt::Error)?;

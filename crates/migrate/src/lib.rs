@@ -1,10 +1,10 @@
 //! Tools for migrating data to and from Varve.
 //!
 //! [`import`] converts Prometheus, Thanos, Mimir, Cortex and VictoriaMetrics data to Varve blocks,
-//! and [`export`] writes Prometheus blocks. The two formats order series differently, so both use an external sort on the
-//! local disk (`sorter.rs`). [`parquet_export`] writes plain Parquet files for analytics tools.
-//! [`commands`] implements `varve tools` on top of these modules, and adds query comparison
-//! and catalog rebuilds.
+//! and [`export`] writes Prometheus blocks. The two formats order series differently, so both use
+//! an external sort on the local disk (`sorter`). [`parquet_export`] writes plain Parquet files for
+//! analytics tools. [`commands`] implements `varve tools` on top of these modules, and adds query
+//! comparison and catalog rebuilds.
 
 pub mod commands;
 pub mod export;
@@ -16,6 +16,7 @@ mod endpoint;
 mod error;
 mod ingesters;
 mod location;
+mod rollup_cursor;
 mod scratch;
 mod sorter;
 mod table;

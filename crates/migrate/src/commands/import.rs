@@ -53,7 +53,7 @@ pub async fn import(
     let (name, clock, is_reimport) = (source.to_string(), &SystemClock, options.reimport);
     let import = Import::new(source, catalog, ingesters, check_tenant, clock, scratch, options);
     let import = Arc::new(import);
-    let Plan { streams, jobs, already_imported, skipped, mut warnings, refusals } =
+    let Plan { streams, jobs, skipped, mut warnings, refusals } =
         import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
     let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
     print(&format!("{name}: {blocks} blocks to import"))?;
@@ -73,8 +73,7 @@ pub async fn import(
     warnings.extend(import.warnings(&jobs).await);
     warnings.iter().try_for_each(warn)?;
 
-    let mut totals =
-        Totals { jobs: jobs.len(), is_reimport, already_imported, ..Totals::default() };
+    let mut totals = Totals { jobs: jobs.len(), is_reimport, ..Totals::default() };
     let work = Arc::clone(&import).run(jobs, |job, outcome| {
         // A failure to print progress does not stop the import.
         let _ = print(&totals.record(job, outcome));

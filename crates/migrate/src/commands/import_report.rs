@@ -1,6 +1,5 @@
 //! The output of an import: its plan, its progress and its summary.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use tokio::time::Instant;
 use varve_runtime::config::HumanDuration;
 
 use super::{CommandError, PrintFn};
-use crate::endpoint::selector;
+use crate::endpoint::label_text;
 use crate::import::{Counts, Import, Job, Outcome, PlannedStream, SkippedBlock};
 use crate::table::{self, utc};
 
@@ -18,20 +17,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Prints a table with one row for each stream and resolution.
 pub(super) fn print_plan(streams: &[PlannedStream], print: PrintFn) -> Result<(), CommandError> {
     let header = ["STREAM", "RESOLUTION", "FROM", "TO", "BLOCKS", "SIZE", "TENANT", "LABELS"];
-    let labels = |labels: &BTreeMap<String, String>| {
-        selector(labels.iter().map(|(name, value)| format!("{name}={value:?}")))
-    };
     let row = |stream: &PlannedStream| {
         let times = stream.times.as_slice();
         [
-            labels(&stream.source_labels),
+            label_text(&stream.source_labels),
             stream.resolution.to_string(),
             utc(times[0].start + 1),
             utc(times[times.len() - 1].end + 1),
             stream.blocks.to_string(),
             if stream.bytes > 0 { HumanBytes(stream.bytes).to_string() } else { "-".to_owned() },
             stream.tenant.to_string(),
-            labels(&stream.labels),
+            label_text(&stream.labels),
         ]
     };
     let rows: Vec<_> =

@@ -6,7 +6,7 @@ use std::fmt;
 use serde_json::Value;
 
 use super::server::Series;
-use crate::endpoint::selector;
+use crate::endpoint::label_text;
 use crate::table::utc;
 
 /// Maximum number of differing series that are kept for a report.
@@ -99,8 +99,7 @@ impl Difference {
 fn by_labels(all: Vec<Series>, ignored: &[String]) -> BTreeMap<String, Vec<Points>> {
     let mut grouped: BTreeMap<String, Vec<Points>> = BTreeMap::new();
     for Series { metric, values, histograms } in all {
-        let labels = metric.iter().filter(|(name, _)| !ignored.contains(name));
-        let labels = selector(labels.map(|(name, value)| format!("{name}={value:?}")));
+        let labels = label_text(metric.iter().filter(|(name, _)| !ignored.contains(name)));
         let points = values.into_iter().map(|(time, text)| (time, text.into())).chain(histograms);
         let points = points.map(|(time, value)| ((time * 1000.0).round() as i64, value));
         grouped.entry(labels).or_default().push(points.collect());

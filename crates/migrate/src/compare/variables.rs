@@ -7,7 +7,7 @@ use varve_model::{METRIC_NAME, RequestMemory, compile_regex, compile_search};
 
 use super::dashboards::Dashboard;
 use super::server::{Range, Series, Server};
-use crate::endpoint::selector;
+use crate::endpoint::label_text;
 
 /// The variables of a dashboard by name. An unresolved variable has no value.
 #[derive(Clone, Debug)]
@@ -243,9 +243,7 @@ async fn query_options(
         "query_result" => {
             let text = |mut series: Series| {
                 let name = series.metric.remove(METRIC_NAME).unwrap_or_default();
-                name + &selector(
-                    series.metric.iter().map(|(name, value)| format!("{name}={value:?}")),
-                )
+                name + &label_text(&series.metric)
             };
             server.query(arguments, range.end).await.ok()?.into_iter().map(text).collect()
         }

@@ -1,12 +1,15 @@
 //! Converts the downsampled blocks of a job to one imported rollup (decision 88).
 //!
-//! Stored data is not read. Queries use an imported window only where its series has no other data.
+//! The job omits only the windows that earlier imports of the same source have stored. Queries use an
+//! imported window only where its series has no other data.
 
 use std::path::Path;
 
+use tokio::runtime::Handle;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock};
-use varve_model::rollup::Rollup;
-use varve_model::{Column, Series, TimeRanges};
+use varve_bucket::Snapshot;
+use varve_model::rollup::{Rollup, RollupNeeds};
+use varve_model::{Column, Labels, Series, TimeRanges};
 use varve_tsdb::block::BlockError;
 use varve_tsdb::downsampled::{Density, DownsampledChunk, fill};
 use varve_tsdb::{Chunk, ChunkError};
@@ -16,20 +19,22 @@ use super::progress::JobProgress;
 use super::read::JobData;
 use super::{Counts, Import, Job};
 use crate::error::Result;
+use crate::rollup_cursor::RollupCursor;
 use crate::sorter::Fragment;
 
 impl Import {
-    /// Writes the undeleted windows of a job to `dir`. Returns no block for a dry run, or if there
-    /// are no windows. Blocks the calling thread.
+    /// Writes the new, undeleted windows of a job to `dir`. Returns no block for a dry run, or if
+    /// there are no such windows. Blocks the calling thread.
     pub(super) fn write_rollup(
         &self,
         (job, read): (&Job, JobData),
         (spec, dir): (BlockSpec, &Path),
-        deletions: &PastDeletions,
+        (base, deletions): (&Snapshot, &PastDeletions),
         progress: &mut JobProgress<'_>,
     ) -> Result<(Option<FinishedBlock>, Counts)> {
         let (mut writer, mut counts) = (BlockWriter::create(dir, spec)?, Counts::default());
-        let mut sorted = read.fragments.sorted()?;
+        let (runtime, mut sorted) = (Handle::current(), read.fragments.sorted()?);
+        let mut earlier = runtime.block_on(self.earlier_rollups(job, base))?;
         while let Some(mut fragments) = sorted.series(0)? {
             progress.add_chunks(fragments.iter().map(|fragment| fragment.chunks.len()).sum());
             // Sort by name, so that every job prefers the same replica.
@@ -37,12 +42,15 @@ impl Import {
             let labels = &fragments[0].labels;
             let Rollup { floats, histograms, mut windows } = convert(job, &fragments)
                 .map_err(|source| BlockError::Chunk { labels: labels.clone(), source })?;
-            let (all, deleted) = (windows.len(), deletions.times(labels));
-            let kept = windows.ranges.iter().copied().filter(|window| !deleted.overlaps(*window));
+            let stored = runtime.block_on(stored_times(&mut earlier, labels))?;
+            let (mut missing, deleted) = (windows.ranges.clone(), deletions.times(labels));
+            missing.retain(|window| !stored.overlaps(*window));
+            counts.duplicates += (windows.len() - missing.len()) as u64;
+            let kept = missing.iter().copied().filter(|window| !deleted.overlaps(*window));
             let kept: TimeRanges = kept.collect();
             windows.keep(&kept);
             counts.windows += windows.len() as u64;
-            counts.deleted += (all - windows.len()) as u64;
+            counts.deleted += (missing.len() - windows.len()) as u64;
             if !self.options.dry_run {
                 let (floats, histograms) = (floats.within(&kept), histograms.within(&kept));
                 writer.push_rollup(labels, Rollup { floats, histograms, windows }, Vec::new())?;
@@ -51,6 +59,31 @@ impl Import {
         let is_written = counts.windows > 0 && !self.options.dry_run;
         Ok((is_written.then(|| writer.finish()).transpose()?, counts))
     }
+
+    /// Opens the rollups that earlier imports have written from the source of `job`.
+    async fn earlier_rollups(&self, job: &Job, base: &Snapshot) -> Result<Vec<RollupCursor>> {
+        let mut blocks = base.blocks(job.range).await?;
+        blocks.retain(|block| {
+            block.provenance.source_hash() == Some(job.source_hash)
+                && block.quarantine_reason.is_none()
+        });
+        let open = |block| {
+            let reader = self.reader(base, block);
+            RollupCursor::new(&reader, Vec::new(), job.range, RollupNeeds::default())
+        };
+        Ok(blocks.into_iter().map(open).collect())
+    }
+}
+
+/// Returns the times for which `rollups` have windows of one series.
+async fn stored_times(rollups: &mut [RollupCursor], labels: &Labels) -> Result<TimeRanges> {
+    let mut windows = Vec::new();
+    for cursor in rollups {
+        if let Some(rollup) = cursor.seek(labels).await? {
+            windows.extend(rollup.decode(cursor.range)?.windows.ranges);
+        }
+    }
+    Ok(windows.into_iter().collect())
 }
 
 /// Returns the windows of one series in the job's time range. `fragments` is sorted by replica.

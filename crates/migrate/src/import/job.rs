@@ -1,22 +1,22 @@
 //! Groups source blocks into jobs. A job is one block, or the blocks of several replicas that cover
 //! the same times.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use ulid::Ulid;
-use varve_bucket::{CutKey, Snapshot};
+use varve_bucket::CutKey;
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TenantId, TimeRange, TimeRanges, window_end};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::deleted::PastDeletions;
 use super::gaps::CONTEXT_MS;
+use super::origins::{OriginRecord, Origins};
 use super::periods::Part;
 use super::relabel::{Relabeling, public_labels};
 use super::undo::UndoMarker;
 use super::{ImportOptions, SourceBlock};
-use crate::error::Result;
 
 /// The partition number of imported blocks. No ingester uses it.
 const PARTITION: u32 = u32::MAX;
@@ -45,6 +45,8 @@ pub struct Job {
     pub(super) cut: CutKey,
     /// The cut numbers of all jobs of the group.
     pub(super) planned_cuts: Arc<HashSet<u64>>,
+    /// The records of earlier imports that have given the blocks other external labels.
+    pub(super) relabeled: Vec<OriginRecord>,
 }
 
 /// The state of a destination tenant that affects the plan.
@@ -54,8 +56,7 @@ pub(super) struct Destination {
     pub(super) undone: Vec<UndoMarker>,
     /// The deletions whose samples the import restores.
     pub(super) restored: PastDeletions,
-    /// The time ranges of the imported rollups, by source hash.
-    pub(super) rollups: HashMap<u64, TimeRanges>,
+    pub(super) origins: Origins,
     /// The ID of this import, if committed jobs must run again.
     pub(super) reimport: Option<Ulid>,
 }
@@ -76,20 +77,16 @@ pub(super) fn jobs(
 ) -> Vec<Job> {
     let mut jobs = Vec::new();
     for batch in batches(parts, &destination.relabeling) {
-        let resolution = batch[0].resolution;
+        let (resolution, source) = (batch[0].resolution, source_hash(&batch, destination, options));
+        let source_hash = source.digest() >> (u64::BITS - CUT_BITS);
         let mut times: TimeRanges =
             batch.iter().flat_map(|p| p.times.as_slice()).copied().collect();
-        let blocks: Vec<SourceBlock> = batch.into_iter().map(|part| part.block).collect();
-        let labels = destination.relabeling.external_labels(&blocks[0].meta);
-        let source = source_hash(&blocks, &labels, options);
-        let (source_hash, whole) = (digest(&source), hull(blocks.iter().map(SourceBlock::range)));
+        let whole = hull(batch.iter().map(|part| part.block.range()));
         if resolution == Resolution::Raw {
             times = hull(times.as_slice().iter().copied()).into();
-        } else if let Some(imported) = destination.rollups.get(&source_hash)
-            && destination.restored.newest_version(whole).is_none()
-        {
-            times = times.without(imported);
         }
+        let blocks: Vec<SourceBlock> = batch.into_iter().map(|part| part.block).collect();
+        let labels = destination.relabeling.external_labels(&blocks[0].meta);
         jobs.extend(times.as_slice().iter().map(|&range| Job {
             tenant: destination.tenant.clone(),
             blocks: blocks.clone(),
@@ -100,6 +97,7 @@ pub(super) fn jobs(
             source_hash,
             cut: cut(source.clone(), range, range != whole, destination),
             planned_cuts: Arc::default(),
+            relabeled: destination.origins.with_other_labels(&blocks, &labels),
         }));
     }
     jobs
@@ -127,17 +125,15 @@ fn batches(mut parts: Vec<Part>, relabeling: &Relabeling) -> Vec<Vec<Part>> {
 }
 
 /// Hashes the blocks of a job, with their final external labels and the selected series.
-fn source_hash(
-    blocks: &[SourceBlock],
-    labels: &BTreeMap<String, String>,
-    options: &ImportOptions,
-) -> Xxh3 {
-    let mut ids: Vec<&str> = blocks.iter().map(|block| block.meta.ulid.as_str()).collect();
+fn source_hash(parts: &[Part], destination: &Destination, options: &ImportOptions) -> Xxh3 {
+    let mut ids: Vec<&str> = parts.iter().map(|part| part.block.meta.ulid.as_str()).collect();
     ids.sort_unstable();
     let mut hash = Xxh3::new();
     ids.iter().for_each(|id| hash.update(id.as_bytes()));
+    let meta = &parts[0].block.meta;
+    let labels = destination.relabeling.external_labels(meta);
     let labels = || labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    if !labels().eq(public_labels(&blocks[0].meta)) {
+    if !labels().eq(public_labels(meta)) {
         let pairs: Vec<&str> = labels().flat_map(|(name, value)| [name, value]).collect();
         hash.update(format!("{{{}}}", pairs.join("\0")).as_bytes());
     }
@@ -157,11 +153,11 @@ fn cut(mut hash: Xxh3, range: TimeRange, is_partial: bool, destination: &Destina
         hash.update(&version.to_le_bytes());
     }
     destination.reimport.iter().for_each(|id| hash.update(&id.to_bytes()));
-    CutKey { partition: PARTITION, window_end: window_end(range.end), cut: digest(&hash) }
-}
-
-fn digest(hash: &Xxh3) -> u64 {
-    hash.digest() >> (u64::BITS - CUT_BITS)
+    CutKey {
+        partition: PARTITION,
+        window_end: window_end(range.end),
+        cut: hash.digest() >> (u64::BITS - CUT_BITS),
+    }
 }
 
 /// Returns the smallest time range that contains all `ranges`.
@@ -180,28 +176,14 @@ impl Job {
         running.iter().all(|other| fits && !other.is_near(self))
     }
 
-    /// Returns whether an import has committed the job's blocks with the external labels `labels`.
-    /// Raw blocks count only if they were imported whole, or for the job's time range.
-    pub(super) async fn is_imported_as(
-        &self,
-        labels: &BTreeMap<String, String>,
-        (destination, snapshot): (&Destination, &Snapshot),
-        options: &ImportOptions,
-    ) -> Result<bool> {
-        let source = source_hash(&self.blocks, labels, options);
-        let whole = hull(self.blocks.iter().map(SourceBlock::range));
-        for range in [self.range, whole] {
-            if snapshot.has_cut(cut(source.clone(), range, range != whole, destination)).await? {
-                return Ok(true);
-            }
-        }
-        Ok(destination.rollups.contains_key(&digest(&source)))
-    }
-
     /// Returns whether two jobs have the same tenant and final external labels.
     pub(super) fn is_same_stream(&self, other: &Self) -> bool {
-        let labels = |job: &Self| job.relabeling.external_labels(&job.blocks[0].meta);
-        self.tenant == other.tenant && labels(self) == labels(other)
+        self.tenant == other.tenant && self.external_labels() == other.external_labels()
+    }
+
+    /// Returns the external labels of the imported series.
+    pub(super) fn external_labels(&self) -> BTreeMap<String, String> {
+        self.relabeling.external_labels(&self.blocks[0].meta)
     }
 
     /// Returns whether the samples of one job can affect the gaps that the other job fills.
@@ -245,6 +227,7 @@ mod tests {
             source_hash: 0,
             cut: CutKey { partition: PARTITION, window_end: 0, cut: 0 },
             planned_cuts: Arc::default(),
+            relabeled: Vec::new(),
         }
     }
 

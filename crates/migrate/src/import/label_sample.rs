@@ -72,19 +72,6 @@ impl LabelSample {
         metric.into_iter().flat_map(|metric| &metric.series).map(|series| &series.labels)
     }
 
-    /// Returns the external labels that would turn the `sampled` series into `other`, if any.
-    pub(super) fn external_labels_for(
-        &self,
-        sampled: &Labels,
-        other: &Labels,
-    ) -> Option<BTreeMap<String, String>> {
-        let is_own = |name: &str| !self.external.contains(name) && !sampled.get(name).is_empty();
-        let is_similar =
-            sampled.iter().all(|(name, value)| other.get(name) == value || !is_own(name));
-        let external = other.iter().filter(|(name, _)| !is_own(name));
-        is_similar.then(|| external.map(|(n, v)| (n.to_owned(), v.to_owned())).collect())
-    }
-
     /// Compares the sampled series with one live series.
     pub(super) fn compare(&mut self, live: &Labels) {
         let Some(metric) = self.metrics.get_mut(&rank(live.metric_name())) else { return };

@@ -25,6 +25,7 @@ mod job;
 mod label_sample;
 mod merges;
 mod options;
+mod origins;
 mod periods;
 mod plan;
 mod progress;
@@ -47,7 +48,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use ulid::Ulid;
 use varve_bucket::Catalog;
-use varve_model::{Error, TenantId, TimeRange, TimeRanges};
+use varve_model::{Error, TenantId, TimeRange};
 use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
 
 use self::deleted::PastDeletions;
@@ -55,6 +56,7 @@ pub use self::find::SourceBlock;
 use self::job::Destination;
 pub use self::job::Job;
 pub use self::options::{ImportOptions, JOB_MEMORY};
+use self::origins::Origins;
 pub use self::plan::{Plan, PlannedStream, SkippedBlock};
 use self::progress::Progress;
 use self::read::MAX_TIME;
@@ -86,7 +88,7 @@ pub struct Counts {
     pub samples: u64,
     /// Number of new downsampled windows.
     pub windows: u64,
-    /// Number of samples that were dropped, because Varve or another replica has their scrape.
+    /// Number of samples and windows that were dropped, because Varve or another replica has them.
     pub duplicates: u64,
     /// Number of samples and windows that were dropped, because a deletion covers them.
     pub deleted: u64,
@@ -155,18 +157,6 @@ impl Import {
         tenant: &TenantId,
         replica_labels: Vec<String>,
     ) -> Result<Destination> {
-        let mut rollups: HashMap<u64, TimeRanges> = HashMap::new();
-        for block in self.catalog.refresh(tenant).await?.all_blocks().await? {
-            // The compactor may have rewritten the block without its expired series.
-            let is_read_again = self.options.reimport && block.level > 0;
-            if let Some(hash) = block.provenance.source_hash()
-                && block.quarantine_reason.is_none()
-                && !is_read_again
-            {
-                let times = rollups.entry(hash).or_default();
-                *times = times.union(&block.range.into());
-            }
-        }
         Ok(Destination {
             tenant: tenant.clone(),
             relabeling: Arc::new(Relabeling::new(&self.options, replica_labels)),
@@ -175,7 +165,7 @@ impl Import {
                 true => PastDeletions::read(&self.catalog, tenant).await?,
                 false => PastDeletions::default(),
             },
-            rollups,
+            origins: Origins::list(&self.catalog, tenant).await?,
             reimport: self.options.reimport.then_some(self.id),
         })
     }

@@ -90,7 +90,7 @@ pub(super) fn parts(
 }
 
 /// Returns the IDs of the original blocks whose samples `block` contains.
-fn sources(block: &SourceBlock) -> impl Iterator<Item = &String> {
+pub(super) fn sources(block: &SourceBlock) -> impl Iterator<Item = &String> {
     block.meta.compaction.sources.iter().flatten()
 }
 

@@ -46,8 +46,6 @@ pub struct Plan {
     pub streams: Vec<PlannedStream>,
     /// The jobs, ordered by tenant, external labels, resolution and time.
     pub jobs: Vec<Job>,
-    /// Number of downsampled blocks that need no job, because they are already imported.
-    pub already_imported: usize,
     /// The blocks that will not be imported.
     pub skipped: Vec<SkippedBlock>,
     /// Possible mistakes in the options.
@@ -88,12 +86,9 @@ impl Plan {
             }
         }
         for (group, ((tenant, ..), parts)) in groups.into_iter().enumerate() {
-            let blocks = parts.len();
             let mut jobs = job::jobs(group, parts, &destinations[&tenant], options);
             let cuts = Arc::new(jobs.iter().map(|job| job.cut.cut).collect());
             jobs.iter_mut().for_each(|job| job.planned_cuts = Arc::clone(&cuts));
-            self.already_imported +=
-                blocks.saturating_sub(jobs.iter().map(|j| j.blocks.len()).sum());
             self.jobs.extend(jobs);
         }
         if !options.supports_rollups && self.jobs.iter().any(|j| j.resolution != Resolution::Raw) {

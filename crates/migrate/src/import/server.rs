@@ -4,7 +4,7 @@
 use varve_federation::{ClusterConfig, Kind};
 use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
 use varve_runtime::config::HumanDuration;
-use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries};
+use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
 use varve_tsdb::{StartTimestamps, chunks};
 
 use super::SourceBlock;
@@ -55,7 +55,9 @@ impl Server {
         let block = |start: i64| {
             let (min_time, max_time) = (start + 1, start + length + 1);
             let ulid = format!("{}/{start}", self.run_id);
-            let meta = BlockMeta { ulid, min_time, max_time, ..BlockMeta::default() };
+            let sources = Some(vec![format!("{}/{start}", self.endpoint)]);
+            let compaction = Compaction { sources, ..Compaction::default() };
+            let meta = BlockMeta { ulid, min_time, max_time, compaction, ..BlockMeta::default() };
             BlockDir::Complete(Box::new(SourceBlock { path: utc(start), meta, is_marked: false }))
         };
         (whole.start..whole.end).step_by(length as usize).map(block).collect()

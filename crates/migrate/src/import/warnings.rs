@@ -88,8 +88,11 @@ impl Import {
             ingester.series((&job.tenant, TimeRange::ALL), &matcher, 0, compare).await?;
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;
-        let earlier = self.compare_earlier_imports(stream, &sample, &snapshot).await?;
         let mut blocks = snapshot.all_blocks().await?;
+        let earlier = match self.compare_earlier_imports(stream, &sample, &snapshot).await? {
+            None => self.compare_origins(stream, &blocks).await?,
+            warning => warning,
+        };
         blocks.retain(|block| is_readable_raw(block) && !block.provenance.is_only_imported());
         let newest = blocks.iter().map(|block| block.max_time).max().unwrap_or_default();
         blocks.retain(|block| {
@@ -108,7 +111,7 @@ impl Import {
     /// Reads the label sets of the newest block of `job`. Blocks the calling thread.
     fn sample(&self, job: &Job) -> Result<SourceLabels> {
         let block = &job.blocks[job.blocks.len() - 1];
-        let external = job.relabeling.external_labels(&block.meta).into_keys().collect();
+        let external = job.external_labels().into_keys().collect();
         let (mut sample, mut matched, mut overridden) =
             (LabelSample::new(external), BTreeSet::new(), None);
         let mut add = |labels: &Labels| {

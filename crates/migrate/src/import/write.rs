@@ -46,7 +46,7 @@ impl Import {
                 ..self.block_spec(job, &base, job.range)
             };
             let (block, counts) =
-                self.write_rollup((job, read), (spec, dir.path()), &deletions, progress)?;
+                self.write_rollup((job, read), (spec, dir.path()), (&base, &deletions), progress)?;
             block.map(|block| runtime.block_on(uploads.upload(block))).transpose()?;
             counts
         };
@@ -55,6 +55,7 @@ impl Import {
             runtime
                 .block_on((self.check_tenant)(job.tenant.clone()))
                 .map_err(MigrateError::Tenant)?;
+            runtime.block_on(self.record_origins(job))?;
             let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {

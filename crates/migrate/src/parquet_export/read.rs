@@ -3,13 +3,11 @@
 //! Raw chunks pass through the external sort, because a day can have thousands of overlapping
 //! sources. A day has few rollup blocks, so these are merged while they are read.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::stream::{BoxStream, Fuse};
-use futures::{StreamExt, TryStreamExt};
+use futures::TryStreamExt;
 use varve_block::merge::Merger;
-use varve_block::{BlockEntry, BlockReader, EncodedRollup, EncodedSeries, block_order};
+use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
 use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Series, TimeRange};
@@ -19,6 +17,7 @@ use super::ParquetExport;
 use super::rows::SeriesData;
 use crate::error::Result;
 use crate::ingesters::Ingester;
+use crate::rollup_cursor::RollupCursor;
 use crate::sorter::{Fragment, Sorted, Sorter};
 
 impl ParquetExport {
@@ -110,8 +109,7 @@ impl ParquetExport {
                 } else {
                     let is_imported = reader.entry().is_imported_rollup();
                     let range = if is_imported { of_imports } else { expired };
-                    let batches = reader.select_rollups(matchers.clone(), range, needs).fuse();
-                    rollups.push(RollupCursor { batches, batch: VecDeque::new(), range });
+                    rollups.push(RollupCursor::new(&reader, matchers.clone(), range, needs));
                 }
             }
         }
@@ -127,14 +125,6 @@ fn fragment(EncodedSeries { labels, chunks }: EncodedSeries) -> Fragment {
     Fragment { part: 0, labels, replica: 0, chunks }
 }
 
-/// The unread series of a rollup block.
-struct RollupCursor {
-    batches: Fuse<BoxStream<'static, varve_block::Result<Vec<EncodedRollup>>>>,
-    batch: VecDeque<EncodedRollup>,
-    /// The part of the day in which the block is read.
-    range: TimeRange,
-}
-
 /// The series of one day, in block order.
 pub(super) struct DaySeries {
     raw: Sorted,
@@ -146,15 +136,11 @@ pub(super) struct DaySeries {
 impl DaySeries {
     /// Returns the deduplicated raw samples and the rollups of the next series.
     pub(super) async fn next(&mut self) -> Result<Option<SeriesData>> {
+        let mut candidates = Vec::from_iter(self.raw.next_labels());
         for cursor in &mut self.rollups {
-            while cursor.batch.is_empty()
-                && let Some(batch) = cursor.batches.try_next().await?
-            {
-                cursor.batch = batch.into();
-            }
+            candidates.extend(cursor.next_labels().await?);
         }
-        let candidates = self.rollups.iter().filter_map(|c| Some(&c.batch.front()?.labels));
-        let first = candidates.chain(self.raw.next_labels()).min_by(|a, b| block_order(a, b));
+        let first = candidates.into_iter().min_by(|a, b| block_order(a, b));
         let Some(labels) = first.cloned() else { return Ok(None) };
 
         let fragments = self.raw.seek(&labels)?;
@@ -162,7 +148,7 @@ impl DaySeries {
         let (floats, histograms) = self.merger.merge(chunks, self.range)?;
         let (mut derived, mut imported) = (Vec::new(), Vec::new());
         for cursor in &mut self.rollups {
-            if let Some(rollup) = cursor.batch.pop_front_if(|rollup| rollup.labels == labels) {
+            if let Some(rollup) = cursor.seek(&labels).await? {
                 let list = if rollup.is_imported { &mut imported } else { &mut derived };
                 list.push(rollup.decode_with(&mut self.merger, cursor.range)?);
             }
