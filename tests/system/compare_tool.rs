@@ -116,6 +116,15 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         false,
         "variable cluster has data",
     );
+    // The query contains this value even without the variable.
+    check(
+        &format!("{past} --var cluster=up --samples up{{cluster='a'}}"),
+        false,
+        "cluster has data",
+    );
+    for tolerance in ["1", "5", "NaN", "-1"] {
+        check(&format!("{past} --var cluster=b --tolerance={tolerance}"), false, "less than 1");
+    }
     check(&format!("{past} --var clust=z"), false, "no dashboard has the variable");
     check(&format!("{past} --var clutser=b"), false, "no dashboard has the variable");
     check(&format!("{past} --var cluster=b --report report.html"), false, "1 differ");

@@ -52,7 +52,7 @@ pub struct CompareOptions {
     pub range_ms: i64,
     /// Query step, at least one second.
     pub step_ms: i64,
-    /// Maximum difference between two values, relative to the larger one.
+    /// Maximum difference between two values, relative to the larger one. It must be less than 1.
     pub tolerance: f64,
     /// Labels that are ignored when series are matched.
     pub ignored_labels: Vec<String>,
@@ -98,6 +98,9 @@ pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), Comm
     let step = options.step_ms;
     if step < 1_000 {
         return Err("--step must be at least 1s".into());
+    }
+    if !(0.0..1.0).contains(&options.tolerance) {
+        return Err("--tolerance must be at least 0 and less than 1; for 5%, pass 0.05".into());
     }
     // Rollups give exact results only at multiples of the step.
     let end = options.end_ms.div_euclid(step) * step;
@@ -206,7 +209,8 @@ impl Comparison {
                 tokio::join!(old.query_range(&query, range), new.query_range(&query, range));
             let outcome = self.evaluate([&title, &query], responses).await?;
             for (name, value) in &self.options.variables {
-                if query.contains(value) && !text.contains(value) {
+                // A query can also get the value through another variable.
+                if refers_to(text, name) || (query.contains(value) && !text.contains(value)) {
                     *self.has_data.entry(name.clone()).or_default() |=
                         matches!(outcome, Outcome::Match | Outcome::Different);
                 }

@@ -47,8 +47,8 @@ pub(crate) struct CompareFlags {
     /// Query resolution step.
     #[arg(long, default_value = "1m")]
     step: HumanDuration,
-    /// Maximum difference between two values, relative to the larger one. Values can differ
-    /// because the servers of an HA pair scrape at different times.
+    /// Maximum difference between two values, as a fraction of the larger one: 0.05 is 5%. Values
+    /// can differ because the servers of an HA pair scrape at different times.
     #[arg(long, default_value_t = 0.001)]
     tolerance: f64,
     /// Label to ignore because only one server has it, such as replica. Can be repeated.
