@@ -261,7 +261,7 @@ fn changed_external_label_is_reported_only_for_the_same_blocks() {
     fixture.import(&["--external-label=cluster=a"]);
     let warns = |flag: &str| {
         let flags = ["--external-label=cluster=b", flag, "--dry-run"];
-        fixture.import(&flags).contains("an earlier import has")
+        fixture.import(&flags).contains("an earlier import has series")
     };
     let end = format!("--end={}", (MIDNIGHT + 50 * INTERVAL) / 1000);
     let flags = ["--jobs=1", "--external-label=zone=z", "--reimport", &end];
@@ -273,6 +273,23 @@ fn changed_external_label_is_reported_only_for_the_same_blocks() {
     std::fs::remove_dir_all(&fixture.source).expect("remove the source");
     scraper.write_block(&fixture.source, 0..100);
     assert_eq!(flags.map(warns), [false; 4]);
+}
+
+#[test]
+fn changed_external_label_is_not_reported_after_the_deletion_of_its_series() {
+    let fixture = Fixture::new();
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    Scraper { external_labels: &[("cluster", "other")], ..scraper }
+        .write_block(&fixture.source, 0..9);
+    scraper.write_block(&fixture.source, 0..100);
+    fixture.import(&["--select={cluster='other'}"]);
+    let flags = |label| ["--select={cluster=''}", label];
+    fixture.import(&flags("--external-label=cluster=wrong"));
+    fixture.varve.compact(&[("force", "true")]);
+    let url = fixture.varve.url("/api/v1/admin/tsdb/delete_series");
+    assert_eq!(post(&url, &[("match[]", "{cluster='wrong'}")]).status, 204);
+    let output = fixture.import(&flags("--external-label=cluster=right"));
+    assert!(!output.contains("warning"), "{output}");
 }
 
 #[test]

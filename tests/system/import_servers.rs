@@ -60,18 +60,21 @@ fn killed_import_from_a_protected_server_resumes() {
 }
 
 #[test]
-fn changed_external_label_is_reported_only_for_the_same_server() {
-    let (sources, new) = ([Fixture::new(), Fixture::new()], Fixture::new());
-    let servers = sources.each_ref().map(|source| {
-        source.import(&kind_dir(&sample_blocks(), "thanos-raw"), &[]);
-        source.varve()
-    });
-    let warns = |server: &Varve, label: &str| {
-        let flags = ["--start=2026-12-01T01:00:00Z", "--end=2026-12-01T03:00:00Z", label];
-        new.import(Path::new(&server.url("")), &flags).contains("an earlier import has")
+fn changed_external_label_is_reported_only_for_the_same_server_and_tenant() {
+    let (old, new) = (Fixture::new(), Fixture::new());
+    for tenant in ["one", "two"] {
+        old.import(&kind_dir(&sample_blocks(), "thanos-raw"), &["--tenant", tenant]);
+    }
+    let server = old.varve();
+    let warns = |path: &str, tenant: &str, zone: &str| {
+        let header = format!("--source-header=X-Scope-OrgID: {tenant}");
+        let label = format!("--external-label=zone={zone}");
+        let flags = ["--start=2026-12-01T01:00:00Z", "--end=2026-12-01T03:00:00Z", &header, &label];
+        new.import(Path::new(&server.url(path)), &flags).contains("an earlier import has series")
     };
-    assert!(!warns(&servers[0], "--external-label=zone=a"));
-    assert!(!warns(&servers[0], "--external-label=zone=a"));
-    assert!(!warns(&servers[1], "--external-label=zone=b"));
-    assert!(warns(&servers[0], "--external-label=zone=c"));
+    assert!(!warns("", "one", "a"));
+    assert!(!warns("", "one", "a"));
+    assert!(!warns("", "two", "b"));
+    assert!(!warns("/prometheus", "one", "c"));
+    assert!(warns("", "one", "d"));
 }

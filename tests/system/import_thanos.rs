@@ -272,7 +272,7 @@ fn changed_external_label_is_reported_after_any_trial_until_the_undo() {
         let id = import_id(&trial);
         let warns = |kind: &str, flags: &[&str]| {
             let output = fixture.import(&source(kind), &[flags, &["--dry-run"]].concat());
-            output.contains(&format!("varve tools undo-import {id}"))
+            output.contains(&format!("`varve tools undo-import {id} --bucket-url "))
         };
         // The source may have replaced the block of the trial with a downsampled block.
         for kind in ["thanos-raw", "thanos-5m"] {
@@ -282,6 +282,40 @@ fn changed_external_label_is_reported_after_any_trial_until_the_undo() {
         }
         assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
         assert!(!warns(kind, &["--external-label=zone=b"]));
+    }
+}
+
+#[test]
+fn changed_external_label_is_reported_after_a_sidecar_has_uploaded_the_block() {
+    let fixture = Fixture::new();
+    fixture.import(&bucket(&fixture, &[json!({})]), &["--external-label=cluster=eks01"]);
+    std::fs::remove_dir_all(fixture.dir.path().join("source")).expect("remove the source");
+    let output = fixture.import(&bucket(&fixture, &[json!({"cluster": "eks-01"})]), &["--dry-run"]);
+    assert!(output.contains("an earlier import has series"), "{output}");
+
+    // The purge of a tenant leaves these objects, and promises that no labels remain.
+    let records = std::fs::read_dir(fixture.dir.path().join("bucket/anonymous/import-origins"));
+    let records: Vec<_> = records.expect("list the records").flatten().map(|r| r.path()).collect();
+    assert_eq!(records.len(), 1);
+    assert!(std::fs::read(&records[0]).expect("read the record").is_empty());
+    assert!(!records[0].to_string_lossy().contains("eks01"));
+}
+
+#[test]
+fn tools_name_a_damaged_block_of_the_destination() {
+    let fixture = Fixture::new();
+    fixture.import(&source("thanos-raw"), &[]);
+    let id = fixture.listed("anonymous")[0].id;
+    let file = fixture.dir.path().join(format!("bucket/anonymous/blocks/{id}/series.parquet"));
+    let damaged = vec![0; std::fs::read(&file).expect("read the file").len()];
+    std::fs::write(&file, damaged).expect("damage the file");
+    let (out, end) = (fixture.dir.path().join("out"), format!("--end={}", T0 + HOUR));
+    for (tool, location, flag) in
+        [("import", source("thanos-raw"), &*end), ("export", out, "--tenant=anonymous")]
+    {
+        let output = fixture.run(tool, &location, &[flag], "");
+        let expected = format!("failed to read block {id} of tenant anonymous");
+        assert!(!output.ok && output.text.contains(&expected), "{}", output.text);
     }
 }
 

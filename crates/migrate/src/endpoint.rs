@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Url};
 use varve_runtime::Files;
 use varve_tls::ClientTls;
@@ -56,6 +56,15 @@ impl Endpoint {
         let client = client.map_err(|e| format!("failed to create an HTTP client: {e}"))?;
         let url = url.trim_end_matches('/').to_owned();
         Ok(Self { url, headers: texts, ca_file, identity_file, client })
+    }
+
+    /// Returns a text that distinguishes data sources behind one URL. A proxy can select the data by
+    /// user or header. The text omits the password and the `Authorization` header, which can change.
+    pub(crate) fn identity(&self) -> String {
+        let user = Url::parse(&self.url).map(|url| url.username().to_owned()).ok();
+        let mut headers = self.headers.clone();
+        headers.retain(|name, _| !name.eq_ignore_ascii_case(AUTHORIZATION.as_str()));
+        format!("{self} {user:?} {headers:?}")
     }
 
     /// Returns the URL of a route below `/api/v1/`.

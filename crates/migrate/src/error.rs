@@ -96,7 +96,17 @@ pub enum MigrateError {
         /// The ID of the merged block.
         block: ulid::Ulid,
     },
-    /// A Varve block could not be read or written.
+    /// A block in Varve's bucket could not be read.
+    #[error("failed to read block {block} of tenant {tenant} from Varve's bucket: {source}")]
+    StoredBlock {
+        /// The tenant that owns the block.
+        tenant: varve_model::TenantId,
+        /// The ID of the block.
+        block: ulid::Ulid,
+        /// The underlying error.
+        source: Box<varve_block::BlockError>,
+    },
+    /// A Varve block could not be decoded or written.
     #[error(transparent)]
     Block(#[from] varve_block::BlockError),
     /// A bucket operation failed.

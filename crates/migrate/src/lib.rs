@@ -16,9 +16,9 @@ mod endpoint;
 mod error;
 mod ingesters;
 mod location;
-mod rollup_cursor;
 mod scratch;
 mod sorter;
+mod stored_block;
 mod table;
 
 pub use endpoint::Endpoint;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use varve_model::TenantId;
-use varve_runtime::SystemClock;
 
 use super::import_limits::{TenantLimits, retention_warnings};
 use super::import_report::{Totals, print_plan, print_progress};
@@ -50,8 +49,9 @@ pub async fn import(
     };
     // Running queriers can use their cached catalog for this long.
     let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
-    let (name, clock, is_reimport) = (source.to_string(), &SystemClock, options.reimport);
-    let import = Import::new(source, catalog, ingesters, check_tenant, clock, scratch, options);
+    let (name, is_reimport) = (source.to_string(), options.reimport);
+    let import =
+        Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
     let import = Arc::new(import);
     let Plan { streams, jobs, skipped, mut warnings, refusals } =
         import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
@@ -87,8 +87,7 @@ pub async fn import(
     let Totals { counts, already_imported, failed, .. } = totals;
     if counts.samples + counts.windows > 0 && !dry_run {
         tokio::time::sleep(staleness.unwrap_or_default()).await;
-        let id = import.id();
-        print(&format!("to undo this import: varve tools undo-import {id} {bucket_flag}"))?;
+        print(&format!("to undo this import: {}", import.undo_command([&import.id()])))?;
     }
     if !failed.is_empty() {
         let blocks = failed.len();

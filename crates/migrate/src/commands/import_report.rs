@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 use tokio::time::Instant;
+use varve_model::rollup::Resolution;
 use varve_runtime::config::HumanDuration;
 
 use super::{CommandError, PrintFn};
@@ -57,6 +58,8 @@ pub(super) async fn print_progress(
 pub(super) struct Totals {
     pub(super) jobs: usize,
     pub(super) is_reimport: bool,
+    /// Whether a finished job has read downsampled blocks.
+    pub(super) has_windows: bool,
     pub(super) finished_jobs: usize,
     pub(super) counts: Counts,
     pub(super) imported: usize,
@@ -68,6 +71,7 @@ impl Totals {
     /// Records the outcome of a job and returns its progress line.
     pub(super) fn record(&mut self, job: &Job, outcome: Outcome) -> String {
         self.finished_jobs += 1;
+        self.has_windows |= job.resolution != Resolution::Raw;
         let (name, blocks) = (job.name(), job.blocks.len());
         let result = match outcome {
             Outcome::Imported(counts) => {
@@ -102,19 +106,21 @@ impl Totals {
             print(&format!("skipped {path}: {reason}"))?;
         }
         let Counts { duplicates, deleted, .. } = *counts;
+        let unit = if self.has_windows { "samples or windows" } else { "samples" };
         if duplicates > 0 {
-            print(&format!(
-                "{duplicates} samples repeat a scrape that Varve or another replica has"
-            ))?;
+            print(&format!("{duplicates} {unit} repeat data that Varve or another replica has"))?;
         }
         if deleted > 0 {
             print(&format!(
-                "{deleted} samples were omitted because a deletion covers them; pass \
+                "{deleted} {unit} were omitted because a deletion covers them; pass \
                  --restore-deleted to import them"
             ))?;
         }
         if *already_imported > 0 && !self.is_reimport {
-            print("to restore imported samples that retention has since removed, pass --reimport")?;
+            print(
+                "to restore imported samples that retention has since removed, pass --reimport; after a \
+                 deletion or a purge, pass --restore-deleted",
+            )?;
         }
         print(&format!(
             "{} {} from {imported} blocks; {already_imported} already imported, {} skipped",

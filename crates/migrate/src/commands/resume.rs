@@ -4,7 +4,6 @@
 
 use std::path::{Path, PathBuf};
 
-use reqwest::Url;
 use ulid::Ulid;
 use varve_runtime::random_bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,10 +24,10 @@ impl ResumeFile {
     pub(super) fn open(dir: &Path, source: &Endpoint, options: &ImportOptions) -> Result<Self> {
         let ImportOptions { tenant, destination_tenant, series_matchers, range, dry_run, .. } =
             options;
-        // A proxy can select the data by user or header. The end defaults to the current time.
-        let user = Url::parse(&source.url).map(|url| url.username().to_owned()).ok();
+        // A token can select the data too. The end defaults to the current time.
         let selection = (tenant, destination_tenant, selector(series_matchers), range.start);
-        let arguments = format!("{source} {user:?} {:?} {selection:?} {dry_run}", source.headers);
+        let arguments =
+            format!("{} {:?} {selection:?} {dry_run}", source.identity(), source.headers);
         let path = dir.join(format!("import-{:016x}.resume", xxh3_64(arguments.as_bytes())));
         let saved = std::fs::read_to_string(&path).ok().filter(|id| Ulid::from_string(id).is_ok());
         let run_id = saved.unwrap_or_else(|| Ulid::from_bytes(random_bytes()).to_string());

@@ -1,16 +1,15 @@
 //! Reads one time slice from the blocks in the bucket into a sorter.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use futures::StreamExt;
-use varve_block::BlockReader;
 use varve_bucket::FileCache;
 use varve_model::{Labels, TimeRange};
 
 use super::Export;
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorter};
+use crate::stored_block::StoredBlock;
 
 /// Converts `[start, end)` to a left-open [`TimeRange`].
 pub(super) fn range((start, end): (i64, i64)) -> TimeRange {
@@ -29,15 +28,14 @@ impl Export {
         let mut sorter = Sorter::new(dir, Labels::cmp);
         let pin = self.catalog.pin(tenant).await?;
         let snapshot = pin.snapshot()?;
-        let deletions = || snapshot.deletions().iter().map(|listed| &listed.deletion);
         let mut blocks = snapshot.blocks(range(slice)).await?;
         blocks.retain(|block| block.resolution == 0 && block.quarantine_reason.is_none());
         for block in blocks {
-            let files = Arc::new(files.files(tenant, &block));
-            let reader = BlockReader::new(block, files).with_deletions(deletions());
+            let block = StoredBlock::new(snapshot, &block, files.files(tenant, &block));
             // A series that several selectors match is read repeatedly, and deduplicated later.
             for matchers in selectors {
-                let mut batches = reader.select(matchers.clone(), range(slice));
+                let mut batches =
+                    block.stream(|reader| reader.select(matchers.clone(), range(slice)));
                 while let Some(batch) = batches.next().await {
                     for series in batch? {
                         let (labels, chunks) = (series.labels, series.chunks);

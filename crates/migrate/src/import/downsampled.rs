@@ -19,8 +19,8 @@ use super::progress::JobProgress;
 use super::read::JobData;
 use super::{Counts, Import, Job};
 use crate::error::Result;
-use crate::rollup_cursor::RollupCursor;
 use crate::sorter::Fragment;
+use crate::stored_block::RollupCursor;
 
 impl Import {
     /// Writes the new, undeleted windows of a job to `dir`. Returns no block for a dry run, or if
@@ -67,11 +67,9 @@ impl Import {
             block.provenance.source_hash() == Some(job.source_hash)
                 && block.quarantine_reason.is_none()
         });
-        let open = |block| {
-            let reader = self.reader(base, block);
-            RollupCursor::new(&reader, Vec::new(), job.range, RollupNeeds::default())
-        };
-        Ok(blocks.into_iter().map(open).collect())
+        let open =
+            |block| self.open(base, block).rollups(Vec::new(), job.range, RollupNeeds::default());
+        Ok(blocks.iter().map(open).collect())
     }
 }
 

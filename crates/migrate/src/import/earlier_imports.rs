@@ -1,7 +1,7 @@
 //! Finds earlier imports that have given the same series other labels. Sums would count the series
 //! of both imports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use futures::TryStreamExt;
 use ulid::Ulid;
@@ -10,10 +10,14 @@ use varve_bucket::Snapshot;
 use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRanges};
 
 use super::label_sample::LabelSample;
+use super::origins::OriginRecord;
 use super::stored::name_matcher;
-use super::undo::undo_command;
 use super::{Import, Job};
 use crate::error::Result;
+
+/// For each sampled series, the first series of earlier imports that may be the same series with
+/// other external labels, and the imports that have that series.
+type Counterparts<'a> = BTreeMap<&'a Labels, (Labels, BTreeSet<Ulid>)>;
 
 impl Import {
     /// Returns a refusal for each label that `jobs` drop and that earlier imports have kept. `jobs`
@@ -28,7 +32,8 @@ impl Import {
             let mut imports = BTreeSet::new();
             for &block in blocks.values() {
                 let matchers = vec![Matcher::new(MatchOp::NotEqual, name, "")?];
-                let series = self.reader(&snapshot, block.clone()).series(matchers, 1);
+                let series =
+                    self.open(&snapshot, block).stream(|reader| reader.series(matchers, 1));
                 if series.try_any(async |batch| !batch.is_empty()).await? {
                     imports.extend(block.provenance.imports());
                 }
@@ -37,7 +42,7 @@ impl Import {
                 refusals.push(format!(
                     "an earlier import into tenant {tenant} has kept the replica label {name}, so \
                      sums would count its series again; run `{}` first",
-                    undo_command(&imports)
+                    self.undo_command(&imports)
                 ));
             }
         }
@@ -45,7 +50,8 @@ impl Import {
     }
 
     /// Returns a warning if earlier imports have most series of `sample` only with other external
-    /// labels. `jobs` must have one stream.
+    /// labels, or have any of these series from the same source with other external labels. `jobs`
+    /// must have one stream.
     pub(super) async fn compare_earlier_imports(
         &self,
         jobs: &[Job],
@@ -53,20 +59,27 @@ impl Import {
         snapshot: &Snapshot,
     ) -> Result<Option<String>> {
         let (all, matcher) = (snapshot.all_blocks().await?, name_matcher(sample.names())?);
-        let (mut equal, mut similar) = (BTreeSet::new(), BTreeMap::<_, (_, BTreeSet<Ulid>)>::new());
+        let records: HashSet<&OriginRecord> = jobs.iter().flat_map(|job| &job.relabeled).collect();
+        let (mut equal, mut similar, mut relabeled) =
+            (BTreeSet::new(), Counterparts::new(), Counterparts::new());
         for block in last_days(&all, jobs) {
-            let mut batches = self.reader(snapshot, block.clone()).series(vec![matcher.clone()], 0);
+            let imports = block.provenance.imports();
+            let is_recorded = |labels| {
+                imports.iter().any(|id| records.contains(&OriginRecord::new(*id, &labels)))
+            };
+            let stored = self.open(snapshot, block);
+            let mut batches = stored.stream(|reader| reader.series(vec![matcher.clone()], 0));
             while let Some(batch) = batches.try_next().await? {
                 for earlier in &batch {
                     for new in sample.series(earlier.metric_name()) {
                         if new == earlier {
                             equal.insert(new);
                         } else if self.may_be_relabeled(earlier, new) {
-                            let first = || (earlier.clone(), BTreeSet::new());
-                            let (example, imports) = similar.entry(new).or_insert_with(first);
-                            if example == earlier {
-                                imports.extend(block.provenance.imports());
-                            }
+                            add_counterpart(&mut similar, new, earlier, imports);
+                        } else if !records.is_empty()
+                            && sample.external_labels_for(new, earlier).is_some_and(is_recorded)
+                        {
+                            add_counterpart(&mut relabeled, new, earlier, imports);
                         }
                     }
                 }
@@ -74,23 +87,36 @@ impl Import {
         }
         similar.retain(|new, _| !equal.contains(new));
         let example = similar.first_key_value().filter(|_| similar.len() >= equal.len());
-        Ok(example.map(|(new, (earlier, imports))| {
+        Ok(example.or(relabeled.first_key_value()).map(|(new, (earlier, imports))| {
             format!(
                 "an earlier import has series such as {earlier}, and this import has {new}. If both \
                  come from the same server, queries such as sum() will count them twice. In that \
                  case, run `{}`, and then repeat this import",
-                undo_command(imports)
+                self.undo_command(imports)
             )
         }))
     }
 
     /// Returns whether adding or omitting `--external-label` can turn `earlier` into `new`. Another
-    /// value of a label identifies another server, unless `origins.rs` finds the same source.
+    /// value of a label usually identifies another server.
     fn may_be_relabeled(&self, earlier: &Labels, new: &Labels) -> bool {
         new.iter().all(|(name, value)| match earlier.get(name) {
             "" => self.options.external_labels.contains_key(name),
             other => other == value,
         })
+    }
+}
+
+fn add_counterpart<'a>(
+    counterparts: &mut Counterparts<'a>,
+    new: &'a Labels,
+    earlier: &Labels,
+    imports: &[Ulid],
+) {
+    let first = || (earlier.clone(), BTreeSet::new());
+    let (example, known) = counterparts.entry(new).or_insert_with(first);
+    if example == earlier {
+        known.extend(imports);
     }
 }
 

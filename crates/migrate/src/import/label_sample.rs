@@ -72,6 +72,18 @@ impl LabelSample {
         metric.into_iter().flat_map(|metric| &metric.series).map(|series| &series.labels)
     }
 
+    /// Returns the external labels that would turn the `sampled` series into `other`, if any.
+    pub(super) fn external_labels_for(
+        &self,
+        sampled: &Labels,
+        other: &Labels,
+    ) -> Option<BTreeMap<String, String>> {
+        let is_own = |name: &str| !self.external.contains(name) && !sampled.get(name).is_empty();
+        let external = other.iter().filter(|(name, _)| !is_own(name));
+        differs_only_in(sampled, other, &self.external)
+            .then(|| external.map(|(n, v)| (n.to_owned(), v.to_owned())).collect())
+    }
+
     /// Compares the sampled series with one live series.
     pub(super) fn compare(&mut self, live: &Labels) {
         let Some(metric) = self.metrics.get_mut(&rank(live.metric_name())) else { return };
@@ -108,16 +120,20 @@ impl LabelSample {
     }
 }
 
+/// Returns whether `other` has all labels of `imported`, apart from the `external` labels.
+fn differs_only_in(imported: &Labels, other: &Labels, external: &BTreeSet<String>) -> bool {
+    imported.iter().all(|(name, value)| other.get(name) == value || external.contains(name))
+}
+
 /// Returns the flags that give `imported` the labels of `live`. Returns `None` if `imported` has a
 /// label that is not external and that `live` lacks.
 fn fix(imported: &Labels, live: &Labels, external: &BTreeSet<String>) -> Option<String> {
-    let extra = || imported.iter().filter(|(name, value)| live.get(name) != *value);
-    if !extra().all(|(name, _)| external.contains(name)) {
+    if !differs_only_in(imported, live, external) {
         return None;
     }
     let missing = live.iter().filter(|(name, value)| imported.get(name) != *value);
     let added = missing.map(|(name, value)| format!("--external-label {name}={value}"));
-    let dropped = extra().filter(|(name, _)| live.get(name).is_empty());
+    let dropped = imported.iter().filter(|(name, _)| live.get(name).is_empty());
     let dropped = dropped.map(|(name, _)| format!("--replica-label {name}"));
     Some(added.chain(dropped).collect::<Vec<_>>().join(" "))
 }

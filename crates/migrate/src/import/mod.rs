@@ -49,7 +49,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use ulid::Ulid;
 use varve_bucket::Catalog;
 use varve_model::{Error, TenantId, TimeRange};
-use varve_runtime::{Clock, random_bytes, random_fraction, spawn_blocking};
+use varve_runtime::{Clock, SystemClock, random_bytes, random_fraction, spawn_blocking};
 
 use self::deleted::PastDeletions;
 pub use self::find::SourceBlock;
@@ -74,6 +74,8 @@ pub struct Import {
     id: Ulid,
     source: Source,
     catalog: Catalog,
+    /// The command-line flag that selects the bucket of `catalog`.
+    bucket_flag: String,
     ingesters: Ingesters,
     check_tenant: TenantCheck,
     scratch: Scratch,
@@ -106,27 +108,43 @@ pub enum Outcome {
 }
 
 impl Import {
-    /// Creates an import from `source` into the bucket of `catalog`. Each job calls `check_tenant`
-    /// when it starts and before it commits.
+    /// Creates an import from `source` into the bucket of `catalog`, which `bucket_flag` selects in
+    /// suggested commands. Each job calls `check_tenant` when it starts and before it commits.
     pub fn new(
         source: Source,
         catalog: Catalog,
+        bucket_flag: String,
         ingesters: Ingesters,
         check_tenant: TenantCheck,
-        clock: &dyn Clock,
         scratch: Scratch,
         mut options: ImportOptions,
     ) -> Self {
         let TimeRange { start, end } = options.range;
         // Leave space for window arithmetic. Samples beyond `MAX_TIME` still cause an error.
         options.range = TimeRange::new(start.max(-2 * MAX_TIME), end.min(2 * MAX_TIME));
-        let (id, progress) = (new_id(clock.now_ms()), Progress::default());
-        Self { id, source, catalog, ingesters, check_tenant, scratch, options, progress }
+        let (id, progress) = (new_id(SystemClock.now_ms()), Progress::default());
+        Self {
+            id,
+            source,
+            catalog,
+            bucket_flag,
+            ingesters,
+            check_tenant,
+            scratch,
+            options,
+            progress,
+        }
     }
 
     /// Returns the ID with which this import can be undone.
     pub fn id(&self) -> Ulid {
         self.id
+    }
+
+    /// Returns the command that undoes `imports`.
+    pub fn undo_command<'a>(&self, imports: impl IntoIterator<Item = &'a Ulid>) -> String {
+        let ids: Vec<String> = imports.into_iter().map(Ulid::to_string).collect();
+        format!("varve tools undo-import {} {}", ids.join(" "), self.bucket_flag)
     }
 
     /// Reads the `meta.json` of each source block and groups the blocks into jobs.

@@ -1,46 +1,59 @@
-//! Records the external labels that each import has given its source blocks.
+//! Records which source blocks each import has read, with a hash of the external labels that it has
+//! given them.
 //!
 //! Two servers can have the same series and differ only in the value of an external label. Stored
 //! series therefore cannot show that one server was imported with two values, but these records can.
+//! A record is an empty object, because the purge of a tenant must leave no labels in the bucket.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use ulid::Ulid;
-use varve_block::BlockEntry;
-use varve_bucket::{Catalog, ObjectPath, paths};
-use varve_model::{TenantId, TimeRanges};
+use varve_bucket::{Catalog, paths};
+use varve_model::TenantId;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::SourceBlock;
 use super::periods::sources;
-use super::relabel::public_labels;
-use super::undo::undo_command;
-use super::{Import, Job, SourceBlock};
 use crate::endpoint::label_text;
 use crate::error::Result;
 
-/// Maximum size of the label set in a record.
-const MAX_RECORD_BYTES: u64 = 1 << 20;
-
-/// The record of one source block and one import. The object contains the external labels as text.
-#[derive(Clone, Debug)]
+/// An import, and the external labels that it has given a source block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OriginRecord {
-    path: ObjectPath,
-    labels_hash: u64,
     import: Ulid,
+    labels_hash: u64,
+}
+
+impl OriginRecord {
+    pub(super) fn new(import: Ulid, labels: &BTreeMap<String, String>) -> Self {
+        Self { import, labels_hash: hash(labels) }
+    }
+
+    /// Stores the record for each of `blocks`. The objects are durable on return.
+    pub(super) async fn store(
+        self,
+        catalog: &Catalog,
+        tenant: &TenantId,
+        blocks: &[SourceBlock],
+    ) -> Result<()> {
+        for origin in blocks.iter().filter_map(|block| origins(block).next()) {
+            let name = format!("{origin:016x}_{:016x}_{}", self.labels_hash, self.import);
+            let path = paths::import_origins(tenant).join(&name);
+            catalog.bucket().put(&path, Default::default()).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The records of a tenant, by the origin of their source block.
 pub(super) struct Origins(HashMap<u64, Vec<OriginRecord>>);
 
 impl Origins {
-    /// Lists the records of a tenant without reading their contents.
     pub(super) async fn list(catalog: &Catalog, tenant: &TenantId) -> Result<Self> {
+        let objects = catalog.bucket().list_dir(&paths::import_origins(tenant)).await?.objects;
         let mut records: HashMap<u64, Vec<OriginRecord>> = HashMap::new();
-        for object in catalog.bucket().list_dir(&paths::import_origins(tenant)).await?.objects {
-            if let Some((origin, labels_hash, import)) = parse(object.path.file_name()) {
-                let record = OriginRecord { path: object.path, labels_hash, import };
-                records.entry(origin).or_default().push(record);
-            }
+        for (origin, record) in objects.iter().filter_map(|o| parse(o.path.file_name())) {
+            records.entry(origin).or_default().push(record);
         }
         Ok(Self(records))
     }
@@ -51,62 +64,24 @@ impl Origins {
         blocks: &[SourceBlock],
         labels: &BTreeMap<String, String>,
     ) -> Vec<OriginRecord> {
-        let labels_hash = xxh3_64(label_text(labels).as_bytes());
+        let labels_hash = hash(labels);
         let records = blocks.iter().flat_map(origins).filter_map(|origin| self.0.get(&origin));
-        records.flatten().filter(|record| record.labels_hash != labels_hash).cloned().collect()
+        records.flatten().filter(|record| record.labels_hash != labels_hash).copied().collect()
     }
 }
 
-impl Import {
-    /// Writes the records of a job. They are durable on return.
-    pub(super) async fn record_origins(&self, job: &Job) -> Result<()> {
-        let labels = label_text(job.external_labels());
-        let labels_hash = xxh3_64(labels.as_bytes());
-        for origin in job.blocks.iter().filter_map(|block| origins(block).next()) {
-            let name = format!("{origin:016x}_{labels_hash:016x}_{}", self.id);
-            let path = paths::import_origins(&job.tenant).join(&name);
-            self.catalog.bucket().put(&path, labels.clone().into()).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns a warning if the `stored` blocks have the source data of `jobs` with other external
-    /// labels. `jobs` must have one stream.
-    pub(super) async fn compare_origins(
-        &self,
-        jobs: &[Job],
-        stored: &[BlockEntry],
-    ) -> Result<Option<String>> {
-        // Records remain after an undo, and a trial can cover another part of the same block.
-        let times: TimeRanges = jobs.iter().map(|job| job.range).collect();
-        let blocks = stored.iter().filter(|block| times.overlaps(block.span()));
-        let present: BTreeSet<&Ulid> = blocks.flat_map(|b| b.provenance.imports()).collect();
-        let mut records = Vec::from_iter(jobs.iter().flat_map(|job| &job.relabeled));
-        records.retain(|record| present.contains(&record.import));
-        let Some(example) = records.first() else { return Ok(None) };
-        let earlier = self.catalog.bucket().get(&example.path, MAX_RECORD_BYTES).await?;
-        Ok(Some(format!(
-            "an earlier import has read the same source with the external labels {}, and this \
-             import has {}. If both imports select the same series, queries such as sum() will \
-             count them twice. In that case, run `{}`, and then repeat this import",
-            String::from_utf8_lossy(&earlier),
-            label_text(jobs[0].external_labels()),
-            undo_command(&records.iter().map(|record| record.import).collect())
-        )))
-    }
+fn hash(labels: &BTreeMap<String, String>) -> u64 {
+    xxh3_64(label_text(labels).as_bytes())
 }
 
-/// Returns the hashes that identify the data of a block. A compaction in the source keeps them.
+/// Returns the hashes that identify the data of a block. Uploads and compactions keep them.
 fn origins(block: &SourceBlock) -> impl Iterator<Item = u64> {
-    let labels = label_text(public_labels(&block.meta));
-    sources(block)
-        .chain([&block.meta.ulid])
-        .map(move |id| xxh3_64(format!("{id}{labels}").as_bytes()))
+    sources(block).chain([&block.meta.ulid]).map(|id| xxh3_64(id.as_bytes()))
 }
 
-/// Parses the origin, the hash of the labels and the import ID from the name of a record.
-fn parse(name: &str) -> Option<(u64, u64, Ulid)> {
+/// Parses the origin and the record from the name of an object.
+fn parse(name: &str) -> Option<(u64, OriginRecord)> {
     let [origin, labels, import] = name.split('_').collect::<Vec<_>>()[..] else { return None };
     let hash = |text| u64::from_str_radix(text, 16).ok();
-    Some((hash(origin)?, hash(labels)?, import.parse().ok()?))
+    Some((hash(origin)?, OriginRecord { import: import.parse().ok()?, labels_hash: hash(labels)? }))
 }

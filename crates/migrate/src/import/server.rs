@@ -6,6 +6,7 @@ use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WIND
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
 use varve_tsdb::{StartTimestamps, chunks};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceBlock;
 use super::find::BlockDir;
@@ -52,10 +53,11 @@ impl Server {
         // A remote read response is held in memory, and an export is streamed.
         let length = if self.victoria.is_some() { DAY_MS } else { WINDOW_MS };
         let whole = self.range.whole(length);
+        let identity = xxh3_64(self.endpoint.identity().as_bytes());
         let block = |start: i64| {
             let (min_time, max_time) = (start + 1, start + length + 1);
             let ulid = format!("{}/{start}", self.run_id);
-            let sources = Some(vec![format!("{}/{start}", self.endpoint)]);
+            let sources = Some(vec![format!("{identity:016x}/{start}")]);
             let compaction = Compaction { sources, ..Compaction::default() };
             let meta = BlockMeta { ulid, min_time, max_time, compaction, ..BlockMeta::default() };
             BlockDir::Complete(Box::new(SourceBlock { path: utc(start), meta, is_marked: false }))

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
+use varve_block::{BlockEntry, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
 use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
 use varve_wire::convert;
@@ -15,6 +15,7 @@ use super::uploads::Uploads;
 use super::{Import, Job};
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorted, Sorter};
+use crate::stored_block::StoredBlock;
 
 /// Maximum number of metric names in one request to an ingester. The ingester holds a snapshot of
 /// all matching series during the request.
@@ -59,8 +60,9 @@ impl Import {
             is_readable_raw(block) && (series.has_replicas || !self.is_own(job, block))
         });
         for block in blocks {
-            let (reader, hashes) = (self.reader(&snapshot, block), Arc::clone(&series.hashes));
-            let mut batches = reader.select_by_hashes(Vec::new(), range.into(), hashes);
+            let (block, hashes) = (self.open(&snapshot, &block), Arc::clone(&series.hashes));
+            let mut batches =
+                block.stream(|reader| reader.select_by_hashes(Vec::new(), range.into(), hashes));
             while let Some(batch) = batches.try_next().await? {
                 batch.into_iter().try_for_each(&mut add)?;
             }
@@ -75,11 +77,9 @@ impl Import {
         is_planned || block.provenance.is_only_from(&[self.id])
     }
 
-    /// Returns a reader that skips deleted samples.
-    pub(super) fn reader(&self, snapshot: &Snapshot, block: BlockEntry) -> BlockReader {
-        let files = Arc::new(self.catalog.bucket().files(snapshot.tenant(), &block));
-        let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
-        BlockReader::new(block, files).with_deletions(deletions)
+    /// Returns a reader for a block of `snapshot`.
+    pub(super) fn open(&self, snapshot: &Snapshot, block: &BlockEntry) -> StoredBlock {
+        StoredBlock::new(snapshot, block, self.catalog.bucket().files(snapshot.tenant(), block))
     }
 }
 

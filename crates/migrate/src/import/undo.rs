@@ -4,8 +4,6 @@
 //! an undo leaves a *marker* with the time range that it cleared. The markers that overlap a job are
 //! part of the job's key.
 
-use std::collections::BTreeSet;
-
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::Cause;
@@ -74,12 +72,6 @@ pub(crate) async fn undo(catalog: &Catalog, tenant: &TenantId, imports: &[Ulid])
         }
     }
     Err(CatalogError::Changed { tenant: tenant.clone() }.into())
-}
-
-/// Returns the command that undoes `imports`.
-pub(super) fn undo_command(imports: &BTreeSet<Ulid>) -> String {
-    let ids: Vec<String> = imports.iter().map(Ulid::to_string).collect();
-    format!("varve tools undo-import {}", ids.join(" "))
 }
 
 /// The marker of an undo.

@@ -88,18 +88,16 @@ impl Import {
             ingester.series((&job.tenant, TimeRange::ALL), &matcher, 0, compare).await?;
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;
+        let earlier = self.compare_earlier_imports(stream, &sample, &snapshot).await?;
         let mut blocks = snapshot.all_blocks().await?;
-        let earlier = match self.compare_earlier_imports(stream, &sample, &snapshot).await? {
-            None => self.compare_origins(stream, &blocks).await?,
-            warning => warning,
-        };
         blocks.retain(|block| is_readable_raw(block) && !block.provenance.is_only_imported());
         let newest = blocks.iter().map(|block| block.max_time).max().unwrap_or_default();
         blocks.retain(|block| {
             block.overlaps(&job.range) || block.max_time > newest.saturating_sub(WINDOW_MS)
         });
         for block in blocks {
-            let mut batches = self.reader(&snapshot, block).series(vec![matcher.clone()], 0);
+            let block = self.open(&snapshot, &block);
+            let mut batches = block.stream(|reader| reader.series(vec![matcher.clone()], 0));
             while let Some(batch) = batches.try_next().await? {
                 batch.iter().for_each(|live| sample.compare(live));
             }

@@ -9,6 +9,7 @@ use varve_model::rollup::Resolution;
 
 use super::deleted::PastDeletions;
 use super::gaps::{CONTEXT_MS, new_samples};
+use super::origins::OriginRecord;
 use super::progress::JobProgress;
 use super::read::JobData;
 use super::uploads::Uploads;
@@ -55,7 +56,8 @@ impl Import {
             runtime
                 .block_on((self.check_tenant)(job.tenant.clone()))
                 .map_err(MigrateError::Tenant)?;
-            runtime.block_on(self.record_origins(job))?;
+            let origin = OriginRecord::new(self.id, &job.external_labels());
+            runtime.block_on(origin.store(&self.catalog, &job.tenant, &job.blocks))?;
             let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {

@@ -3,11 +3,9 @@
 //! Raw chunks pass through the external sort, because a day can have thousands of overlapping
 //! sources. A day has few rollup blocks, so these are merged while they are read.
 
-use std::sync::Arc;
-
 use futures::TryStreamExt;
 use varve_block::merge::Merger;
-use varve_block::{BlockEntry, BlockReader, EncodedSeries, block_order};
+use varve_block::{BlockEntry, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
 use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{Series, TimeRange};
@@ -17,8 +15,8 @@ use super::ParquetExport;
 use super::rows::SeriesData;
 use crate::error::Result;
 use crate::ingesters::Ingester;
-use crate::rollup_cursor::RollupCursor;
 use crate::sorter::{Fragment, Sorted, Sorter};
+use crate::stored_block::{RollupCursor, StoredBlock};
 
 impl ParquetExport {
     /// Returns the ingesters to read, each with the IDs of its replicas.
@@ -96,20 +94,19 @@ impl ParquetExport {
         let needs =
             RollupNeeds { samples: true, min: true, max: true, sum: true, ..Default::default() };
         for block in blocks {
-            let files = Arc::new(self.files.files(snapshot.tenant(), &block));
-            let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
-            let reader = BlockReader::new(block, files).with_deletions(deletions);
+            let files = self.files.files(snapshot.tenant(), &block);
+            let stored = StoredBlock::new(snapshot, &block, files);
             // A series that several selectors match is read repeatedly, and deduplicated later.
             for matchers in &self.options.selectors {
-                if reader.entry().resolution == 0 {
-                    let mut batches = reader.select(matchers.clone(), range);
+                if block.resolution == 0 {
+                    let mut batches =
+                        stored.stream(|reader| reader.select(matchers.clone(), range));
                     while let Some(batch) = batches.try_next().await? {
                         batch.into_iter().try_for_each(|series| sorter.push(fragment(series)))?;
                     }
                 } else {
-                    let is_imported = reader.entry().is_imported_rollup();
-                    let range = if is_imported { of_imports } else { expired };
-                    rollups.push(RollupCursor::new(&reader, matchers.clone(), range, needs));
+                    let range = if block.is_imported_rollup() { of_imports } else { expired };
+                    rollups.push(stored.rollups(matchers.clone(), range, needs));
                 }
             }
         }
