@@ -142,6 +142,8 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         ("up{", true, "1 are invalid"),
         ("up{region='$broken'}", false, "1 have unresolved"),
         ("rate(up[$undefined])", false, "1 have unresolved"),
+        ("label_replace(up{cluster='$undefined'}, 'a', '', '', '')", false, "1 have unresolved"),
+        ("label_replace(up{cluster='a'}, 'a', '$c', 'cluster', '(?P<c>.*)')", true, "2 match"),
         ("up + on () up", false, "1 failed on both servers"),
     ] {
         let variables = json!([{"name": "empty", "query": "label_values(region)"}, {"name": "broken", "query": "label_values({, a)"}]);
@@ -154,9 +156,12 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         {"name": "all", "query": "label_values(cluster)", "includeAll": true},
         {"name": "any", "query": "label_values(cluster)", "includeAll": true, "allValue": ".*"},
         {"name": "b", "query": "label_values(cluster)", "regex": "/B/i"},
+        {"name": "saved", "type": "custom", "current": {"value": "5m"}},
         {"name": "window", "type": "textbox", "current": {"value": "$__rate_interval"}},
     ]});
     let panel = |expr: &str| json!({"targets": [{"expr": expr}]});
+    let typed_panel =
+        |kind: &str| json!({"datasource": {"type": kind}, "targets": [{"expr": "up"}]});
     for (panels, expected) in [
         (
             json!([{"repeat": "all", "targets": [{"expr": "up{cluster='$all'}"}]}]),
@@ -178,13 +183,29 @@ fn compare_succeeds_only_if_it_has_compared_data() {
             "1 differ",
         ),
         (json!([{"libraryPanel": {"uid": "exported"}}]), "1 differ"),
+        (json!([{"libraryPanel": {"uid": "exported"}, "targets": [{"expr": "old"}]}]), "1 differ"),
         (json!([{"libraryPanel": {"uid": "x"}}]), "library panel x is missing"),
+        (json!([{"libraryPanel": {"uid": "x"}, "targets": []}]), "library panel x is missing"),
+        (json!([typed_panel("grafana-amazonprometheus-datasource")]), "1 differ"),
+        (json!([typed_panel("victoriametrics-metrics-datasource")]), "1 differ"),
+        (json!([panel("up{cluster=${b:doublequote}} @ ${__to:date:seconds}")]), "1 differ"),
+        (json!([panel("up{cluster=${b:singlequote}}")]), "1 differ"),
+        (json!([panel("up{cluster=~'${all:lucene}'}")]), "1 have unresolved"),
+        (json!([panel("max_over_time(up[$saved])")]), "1 differ"),
     ] {
         let library = json!({"exported": {"model": panel("up")}});
         let other =
             json!({"spec": {"templating": variables, "panels": panels, "__elements": library}});
         std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
         check(&past, false, expected);
+    }
+    let text = dashboard.to_string();
+    for wrapper in
+        [json!([dashboard]), json!({"data": {"a": text}}), json!({"spec": {"json": text}})]
+    {
+        std::fs::write(dir.path().join("dashboards/other.json"), wrapper.to_string())
+            .expect("write");
+        check(&past, false, "the file wraps its dashboards");
     }
     let schema_v2 = json!({"spec": {"elements": {"panel-1": {"kind": "Panel"}}}}).to_string();
     std::fs::write(dir.path().join("dashboards/other.json"), schema_v2).expect("write");

@@ -53,6 +53,9 @@ pub(super) fn read(dir: &Path) -> Result<Vec<Dashboard>, CommandError> {
         if json["elements"].is_object() {
             let message = "schema v2 is not supported; export the dashboard in the classic model";
             dashboard.omitted.push(message.to_owned());
+        } else if json["panels"].is_null() && json["rows"].is_null() && embeds_panels(&json) {
+            let message = "the file wraps its dashboards; save each dashboard as a separate file";
+            dashboard.omitted.push(message.to_owned());
         }
         if !dashboard.queries.is_empty() || !dashboard.omitted.is_empty() {
             all.push(dashboard);
@@ -64,6 +67,17 @@ pub(super) fn read(dir: &Path) -> Result<Vec<Dashboard>, CommandError> {
         }
         false => Ok(all),
     }
+}
+
+/// Returns whether `json` has panels at any depth, including in a string, as a ConfigMap does.
+fn embeds_panels(json: &Value) -> bool {
+    json.to_string().replace('\\', "").contains(r#""panels""#)
+}
+
+/// Returns whether a data source type has an `expr` field that is not PromQL. PromQL has many types,
+/// such as those of VictoriaMetrics and of managed Prometheus services.
+fn stores_logs(kind: &str) -> bool {
+    kind.contains("loki") || kind.contains("logs")
 }
 
 fn find_json_files(path: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
@@ -88,7 +102,7 @@ fn collect(parent: &Value, library: &Value, dashboard: &mut Dashboard) {
             row = panel;
         }
         if let Some(uid) = panel["libraryPanel"]["uid"].as_str()
-            && panel["targets"].is_null()
+            && (!library[uid].is_null() || panel["targets"][0].is_null())
         {
             panel = &library[uid]["model"];
             dashboard.omitted.extend(panel.is_null().then(|| {
@@ -102,7 +116,7 @@ fn collect(parent: &Value, library: &Value, dashboard: &mut Dashboard) {
                 .into_iter()
                 .find_map(|source| source["type"].as_str().filter(|kind| *kind != "datasource"));
             let text = target["expr"].as_str().unwrap_or_default();
-            if source.is_none_or(|kind| kind == "prometheus") && !text.is_empty() {
+            if !source.is_some_and(stores_logs) && !text.is_empty() {
                 let repeats = [row, panel].into_iter().filter_map(|one| one["repeat"].as_str());
                 let (text, repeats) = (text.to_owned(), repeats.map(str::to_owned).collect());
                 dashboard.queries.push(PanelQuery { panel: name.to_owned(), text, repeats });

@@ -1,6 +1,7 @@
 //! Dashboard variables, resolved to the values that Grafana would show initially.
 
 use std::collections::BTreeMap;
+use std::slice;
 
 use serde_json::Value;
 use varve_model::{METRIC_NAME, RequestMemory, compile_regex, compile_search};
@@ -18,7 +19,7 @@ pub(super) struct Variables(BTreeMap<String, Option<Selection>>);
 struct Selection {
     /// The selected options of a variable that allows several.
     options: Vec<String>,
-    /// The text that replaces the variable in every format, instead of the options.
+    /// The text that replaces the variable without escaping, instead of the options.
     literal: Option<String>,
 }
 
@@ -27,15 +28,27 @@ impl Selection {
         Self { options: Vec::new(), literal: Some(text.into()) }
     }
 
-    /// Returns the text for one of Grafana's variable formats. The default is a regular expression.
-    fn format(&self, format: &str) -> String {
-        match (&self.literal, format, &self.options[..]) {
-            (Some(text), ..) => text.clone(),
-            (_, "csv" | "raw", all) => all.join(","),
-            (_, "pipe", all) => all.join("|"),
-            (_, _, [one]) => escape(one),
-            (_, _, all) => format!("({})", Vec::from_iter(all.iter().map(|o| escape(o))).join("|")),
-        }
+    /// Returns the text for one of Grafana's variable formats, or `None` if the format is not
+    /// supported. The default is a regular expression.
+    fn format(&self, format: &str) -> Option<String> {
+        let values = self.literal.as_ref().map_or(&self.options[..], slice::from_ref);
+        let quoted = |quote: &str| {
+            let escaped = values.iter().map(|value| value.replace(quote, &format!(r"\{quote}")));
+            Vec::from_iter(escaped.map(|value| format!("{quote}{value}{quote}"))).join(",")
+        };
+        Some(match (format, values) {
+            ("doublequote", _) => quoted("\""),
+            ("singlequote", _) => quoted("'"),
+            ("date:seconds", [ms]) => (ms.parse::<i64>().ok()? / 1000).to_string(),
+            (_, [text]) if self.literal.is_some() => text.clone(),
+            ("csv" | "raw", all) => all.join(","),
+            ("pipe", all) => all.join("|"),
+            ("" | "regex", [one]) => escape(one),
+            ("" | "regex", all) => {
+                format!("({})", Vec::from_iter(all.iter().map(|o| escape(o))).join("|"))
+            }
+            _ => return None,
+        })
     }
 }
 
@@ -100,6 +113,7 @@ impl Variables {
                 let seconds = (range.end - range.start).max(300_000) / 30_000;
                 return Some(Selection::literal(format!("{seconds}s")));
             }
+            Some("custom" | "interval") if query.is_empty() => None,
             Some("custom" | "interval") => {
                 let value = |one: &str| one.rsplit(" : ").next().unwrap_or(one).trim().to_owned();
                 Some(query.split(',').map(value).collect())
@@ -167,14 +181,15 @@ impl Variables {
             let reference = parse_reference(rest);
             match reference.and_then(|found| Some((found, self.0.get(found.0)?))) {
                 Some(((name, format, after), value)) => {
-                    out.push_str(&value.as_ref().ok_or(name)?.format(format));
+                    let formatted = value.as_ref().and_then(|value| value.format(format));
+                    out.push_str(&formatted.ok_or(name)?);
                     rest = after;
                 }
                 None => {
                     // In `label_replace`, an undefined name can refer to a capture group.
                     if let Some((name, ..)) = reference
                         && name.starts_with(|c: char| c.is_alphabetic() || c == '_')
-                        && !text.contains("label_replace")
+                        && !text.contains(&format!("<{name}>"))
                     {
                         return Err(name.to_owned());
                     }
