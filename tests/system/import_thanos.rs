@@ -201,6 +201,7 @@ fn receive_tenants_stay_separate() {
     let source = bucket(&fixture, &streams);
     assert_refused(&fixture, &source, &["--destination-tenant", "all"], "would be merged");
     assert_refused(&fixture, &source, &["--replica-label", "tenant_id"], "the tenant label");
+    assert_refused(&fixture, &source, &["--match", "{tenant_id!='a'}"], "use --select");
     assert_refused(&fixture, &source, &["--tenant", "c"], "no block is selected");
     assert_refused(&fixture, &source, &["--replica-label", "k8s_cluster"], "would merge");
     assert_refused(&fixture, fixture.dir.path(), &["--tenant", "source"], "source/a, source/b");
@@ -208,7 +209,7 @@ fn receive_tenants_stay_separate() {
     assert!(output.contains("use --replica-label receive_replica"), "{output}");
 
     let trial = fixture.import(&source, &["--tenant", "a"]);
-    let id = trial.lines().find_map(|line| line.strip_prefix("import ID: ")).expect("an ID");
+    let id = import_id(&trial);
     assert_refused(&fixture, &source, &["--replica-label", "receive_replica"], id);
     assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
     let output = fixture.import(&source, &["--tenant", "default-tenant", "--dry-run"]);
@@ -222,6 +223,25 @@ fn receive_tenants_stay_separate() {
         .map(|tenant| read(&varve.url(&format!("/tenant/{tenant}/api/v1/read"))));
     assert!(!a.is_empty() && a == b && a == default);
     assert!(a.keys().all(|labels| !labels.contains("tenant_id")));
+}
+
+#[test]
+fn tenants_under_another_label_or_with_the_default_name_are_not_merged() {
+    let fixture = Fixture::new();
+    let source = bucket(&fixture, &[json!({"tenant": "a"}), json!({"tenant": "b"})]);
+    let advice = "pass --tenant-label tenant";
+    assert_refused(&fixture, &source, &["--tenant=a"], advice);
+    assert_refused(&fixture, &source, &["--tenant-label=tennant"], "matches no external label");
+    assert!(fixture.import(&source, &["--dry-run"]).contains(advice));
+    let output = fixture.import(&source, &["--tenant=a", "--tenant-label=tenant"]);
+    assert!(output.contains("from 1 blocks") && !output.contains("warning"), "{output}");
+
+    let source = bucket(&fixture, &[json!({"team": "a"}), json!({"team": "b"})]);
+    let output = fixture.import(&source, &["--tenant=b", "--dry-run"]);
+    assert!(output.contains("pass --tenant-label team"), "{output}");
+
+    let streams = ["anonymous", "default-tenant"].map(|name| json!({"tenant_id": name}));
+    assert_refused(&fixture, &bucket(&fixture, &streams), &[], "would be merged");
 }
 
 #[test]
@@ -258,8 +278,20 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
     for remedy in ["--tenant team", "--external-label instance=a"] {
         assert!(output.contains(remedy), "{output}");
     }
-    let output = fixture.import(&source, &["--tenant=team", "--external-label=instance=a"]);
+    let flags = ["--tenant=team", "--external-label=instance=a"];
+    let output = fixture.import(&source, &flags);
     assert!(output.contains(&format!("team/{id}")) && !output.contains("warning"), "{output}");
+
+    for path in ["team/eu", "prod/eu/1", "snapshots/daily"] {
+        copy(&source.join(&id), &source.join(path), &id, |_| {});
+    }
+    let omitted = |flags: &[&str]| -> Vec<String> {
+        let output = fixture.import(&source, &[flags, &["--dry-run"]].concat());
+        let paths = output.lines().filter_map(|line| line.split("in the directory ").nth(1));
+        paths.filter_map(|text| text.split(' ').next()).map(str::to_owned).collect()
+    };
+    assert_eq!(omitted(&[]), ["team", "team/eu", "prod/eu/1"]);
+    assert_eq!(omitted(&flags), ["team/eu"]);
 }
 
 #[test]
@@ -433,12 +465,23 @@ fn marked_block_needs_a_replacement_in_any_stream() {
     std::fs::write(marked.join("deletion-mark.json"), "{}").expect("write the deletion mark");
     assert_refused(&fixture, &dir, &[], "has no replacement");
 
+    // The period before the stream's oldest block could have expired, but the rest could not.
+    copy(&marked, &dir, &older, |meta| {
+        (meta["minTime"], meta["maxTime"]) =
+            (((T0 + HOUR) * 1000).into(), ((T0 + 2 * HOUR) * 1000).into());
+        meta["compaction"]["sources"] = json!([older]);
+    });
+    assert_refused(&fixture, &dir, &[], "has no replacement");
+
     // A compactor that deduplicates removes the replica label.
     let block = source("thanos-raw").join(block_id(&sample_blocks(), "thanos-raw"));
     let id = format!("01MA{:022}", 2);
     copy(&block, &dir, &id, |meta| meta["thanos"]["labels"] = json!({"cluster": "a"}));
-    let output = fixture.import(&dir, &["--start", &T0.to_string()]);
-    assert!(output.contains("marked for deletion") && output.contains("from 1 blocks"), "{output}");
+    let output = fixture.import(&dir, &["--start", &(T0 + 3 * HOUR).to_string()]);
+    assert!(
+        output.contains("marked for deletion\n") && output.contains("from 1 blocks"),
+        "{output}"
+    );
 }
 
 #[test]

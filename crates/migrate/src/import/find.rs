@@ -3,6 +3,8 @@
 //! Blocks are either at the root of the source (a Prometheus data directory or a Thanos bucket) or
 //! in one directory per tenant (a Mimir or Cortex bucket).
 
+use std::collections::VecDeque;
+
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
 use varve_model::{TenantId, TimeRange};
@@ -13,6 +15,10 @@ use crate::{Location, MigrateError};
 
 /// Maximum number of blocks whose metadata is read concurrently.
 const META_CONCURRENCY: usize = 16;
+/// Maximum number of directories that are searched for omitted blocks.
+const MAX_SEARCHED_DIRS: usize = 1_000;
+/// The directory in which Prometheus keeps links to its own blocks.
+const SNAPSHOTS: &str = "snapshots";
 /// The file with which Thanos, Mimir and Cortex mark a block that has been replaced.
 const DELETION_MARK: &str = "deletion-mark.json";
 
@@ -57,26 +63,23 @@ pub(super) enum BlockDir {
     Incomplete(String),
     /// A directory with an invalid `meta.json`, by its path and the error.
     Invalid(String, String),
-    /// A directory with further blocks next to the top-level blocks, by its path.
+    /// A directory with further blocks below the imported blocks, by its path.
     Nested(String),
 }
 
 /// Returns the block directories in path order. If the source has tenant directories, `tenant`
 /// selects one of them.
 pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result<Vec<BlockDir>> {
-    let (top_level, others): (Vec<_>, Vec<_>) =
-        source.dirs("").await?.into_iter().partition(|name| is_block(name));
-    let (mut dirs, mut nested) = (Vec::new(), Vec::new());
-    for name in others {
+    let (top_level, others) = list(source, "").await?;
+    let (mut dirs, mut unread) = (Vec::new(), Vec::new());
+    for name in &others {
         if tenant.map_or(top_level.is_empty(), |tenant| tenant.as_str() == name) {
-            dirs.extend(blocks(source, &name).await?.into_iter().map(|id| format!("{name}/{id}")));
-        } else if !top_level.is_empty() {
-            // A directory such as `lost+found` can be unreadable.
-            let has_blocks = blocks(source, &name).await.is_ok_and(|ids| !ids.is_empty());
-            nested.extend(has_blocks.then_some(BlockDir::Nested(name)));
+            let (blocks, others) = list(source, name).await?;
+            dirs.extend(blocks);
+            unread.extend(others);
         }
     }
-    let (dirs, nested) = if dirs.is_empty() { (top_level, nested) } else { (dirs, Vec::new()) };
+    let (dirs, unread) = if dirs.is_empty() { (top_level, others) } else { (dirs, unread) };
     if dirs.is_empty() {
         let detail =
             "no blocks found at the top level or in tenant directories; pass the directory that \
@@ -84,20 +87,34 @@ pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result
                 .to_owned();
         return Err(MigrateError::Location { location: source.to_string(), detail });
     }
+    let nested = find_nested(source, unread).await;
     let read_meta = |path| read_meta(source, path);
     let found = stream::iter(dirs).map(read_meta).buffered(META_CONCURRENCY);
     found.chain(stream::iter(nested).map(Ok)).try_collect().await
 }
 
-fn is_block(name: &str) -> bool {
-    Ulid::from_string(name).is_ok()
+/// Returns the directories in and below `dirs` that contain blocks.
+async fn find_nested(source: &Location, dirs: Vec<String>) -> Vec<BlockDir> {
+    let (mut pending, mut nested) = (VecDeque::from(dirs), Vec::new());
+    pending.retain(|path| path != SNAPSHOTS);
+    for _ in 0..MAX_SEARCHED_DIRS {
+        let Some(path) = pending.pop_front() else { break };
+        // A directory such as `lost+found` can be unreadable.
+        let (blocks, others) = list(source, &path).await.unwrap_or_default();
+        pending.extend(others);
+        nested.extend((!blocks.is_empty()).then_some(BlockDir::Nested(path)));
+    }
+    nested
 }
 
-/// Returns the subdirectories of `path` whose names are ULIDs.
-async fn blocks(source: &Location, path: &str) -> Result<Vec<String>> {
-    let mut dirs = source.dirs(path).await?;
-    dirs.retain(|name| is_block(name));
-    Ok(dirs)
+/// Returns the paths of the blocks in the directory `path`, and of its other subdirectories.
+async fn list(source: &Location, path: &str) -> Result<(Vec<String>, Vec<String>)> {
+    let (mut blocks, mut others) = (Vec::new(), Vec::new());
+    for name in source.dirs(path).await? {
+        let list = if Ulid::from_string(&name).is_ok() { &mut blocks } else { &mut others };
+        list.push(if path.is_empty() { name } else { format!("{path}/{name}") });
+    }
+    Ok((blocks, others))
 }
 
 async fn read_meta(source: &Location, path: String) -> Result<BlockDir> {

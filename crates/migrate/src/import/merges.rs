@@ -26,12 +26,17 @@ pub(super) fn check(
         let is_replaced = values(name).iter().any(|old| !old.is_empty() && old != value);
         if values(name).len() > 1 && (is_replaced || overlap(streams, name, relabeling)) {
             plan.refuse(format!(
-                "--external-label {name}={value} would merge the blocks with {}; import one of \
-                 them at a time, for example with --select '{{{name}=\"\"}}'",
+                "--external-label {name}={value} would merge the blocks with {}; each of them \
+                 needs its own value. To label only the blocks without {name}, add --select \
+                 '{{{name}=\"\"}}'",
                 list(name)
             ));
         } else if is_replaced {
-            plan.warnings.push(format!("--external-label {name}={value} replaces {}", list(name)));
+            plan.warnings.push(format!(
+                "--external-label {name}={value} replaces {}. If another server already has that \
+                 value, the series of both are merged, and overlapping samples are dropped",
+                list(name)
+            ));
         }
     }
     // In the data of Thanos Receive, Cortex and servers, these are series labels.
@@ -46,6 +51,20 @@ pub(super) fn check(
     for name in names {
         let is_varied = values(name).iter().filter(|value| !value.is_empty()).count() > 1;
         let (is_dropped, is_named_replica) = (relabeling.drops(name), name.contains("replica"));
+        let names_tenants = !is_named_replica && name.split('_').any(|word| word == "tenant");
+        let has_destination = values(name).contains(streams[0].tenant.as_str());
+        if is_varied && (names_tenants || has_destination) {
+            let tenants = format!(
+                "the blocks with {} would all be visible to tenant {}; if the label names tenants, \
+                 pass --tenant-label {name}",
+                list(name),
+                streams[0].tenant
+            );
+            match names_tenants && has_destination {
+                true => plan.refuse(tenants),
+                false => plan.warnings.push(tenants),
+            }
+        }
         if is_varied && is_dropped && name == "cluster" {
             plan.refuse(format!("the replica label cluster would merge {}", list(name)));
         } else if is_varied && is_dropped && !is_named_replica {

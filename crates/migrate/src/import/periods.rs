@@ -55,12 +55,15 @@ pub(super) fn parts(
             // A compaction that deduplicates replicas writes its block to another stream.
             let is_replaced = sources(block).next().is_some()
                 && sources(block).all(|source| of_tenant.contains_key(source));
-            match gaps.as_slice().first().is_some_and(has_older) && !is_replaced {
+            match gaps.as_slice().iter().any(has_older) {
+                _ if is_replaced => plan.skip(path, "marked for deletion"),
                 true => plan.refuse(omit(
                     "the block is marked for deletion and has no replacement; run the import \
                      again if a compaction has just replaced it",
                 )),
-                false => plan.skip(path, "marked for deletion"),
+                false => {
+                    plan.skip(path, "marked for deletion, and no other block lists its sources");
+                }
             }
             continue;
         }

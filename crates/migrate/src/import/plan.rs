@@ -63,12 +63,6 @@ impl Plan {
         options: &ImportOptions,
         destinations: &HashMap<TenantId, Destination>,
     ) {
-        if options.replica_labels.contains(&options.tenant_label) {
-            self.refuse(format!(
-                "{} is the tenant label, not a replica label",
-                options.tenant_label
-            ));
-        }
         let mut groups: BTreeMap<_, Vec<Part>> = BTreeMap::new();
         for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
             let (tenant, destination) = (&of_tenant[0].tenant, &destinations[&of_tenant[0].tenant]);

@@ -40,6 +40,7 @@ impl Stream {
 pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Plan) -> Vec<Stream> {
     let blocks = complete_blocks(dirs, options, plan);
     let has_tenants = blocks.iter().any(|block| source_tenant(block, options).is_some());
+    check_tenant_label(&blocks, options, plan);
     let mut streams: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
     let mut origins: BTreeMap<TenantId, BTreeSet<String>> = BTreeMap::new();
     for mut block in blocks {
@@ -71,6 +72,7 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
             (_, id) if block.directory().is_some() && !["", &name].contains(&id) => {
                 Some(format!("{name}/{id}"))
             }
+            _ if is_default => has_tenants.then(|| RECEIVE_DEFAULT_TENANT.to_owned()),
             _ => has_tenants.then_some(name),
         };
         origins.entry(tenant.clone()).or_default().extend(origin);
@@ -95,6 +97,21 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
         .into_iter()
         .map(|((tenant, labels), blocks)| Stream { tenant, labels, blocks })
         .collect()
+}
+
+/// Refuses the options that refer to the tenant label, but would not separate the tenants.
+fn check_tenant_label(blocks: &[SourceBlock], options: &ImportOptions, plan: &mut Plan) {
+    let name = &options.tenant_label;
+    let is_present = blocks.iter().any(|block| !block.label(name).is_empty());
+    if !is_present && !name.is_empty() && *name != ImportOptions::default().tenant_label {
+        plan.refuse(format!("--tenant-label {name} matches no external label of the source"));
+    }
+    if is_present && options.series_matchers.iter().any(|matcher| matcher.name() == name) {
+        plan.refuse(format!("--match cannot use the tenant label {name}; use --select"));
+    }
+    if options.replica_labels.contains(name) {
+        plan.refuse(format!("{name} is the tenant label, not a replica label"));
+    }
 }
 
 /// Returns the tenant that a block has in the source, if the source has tenants.
@@ -127,7 +144,11 @@ fn complete_blocks(
                 .skip(&path, "meta.json is missing: the block's upload or deletion did not finish"),
             BlockDir::Nested(path) => plan.warnings.push(format!(
                 "the blocks in the directory {path} are omitted, because the source also has \
-                 blocks at its top level; import them separately with --tenant {path}"
+                 blocks at a higher level; {}",
+                match path.contains('/') {
+                    true => "pass that directory as the source of another import".to_owned(),
+                    false => format!("import them separately with --tenant {path}"),
+                }
             )),
             BlockDir::Invalid(path, error) => plan.refuse(format!(
                 "the period of block {path} would be omitted: {error}; repair the block, or pass \
