@@ -1,5 +1,7 @@
 //! Tests the argument forms and output formats that several commands share.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -121,4 +123,54 @@ fn commands_accept_short_addresses_and_dates_and_print_json() {
     assert_eq!(json(format!("tenants show anonymous {url}"))["tenants"][0]["tenant"], "anonymous");
     let blocks = json(format!("tools bucket ls --bucket-url {bucket} --tenants a,anonymous"));
     assert!(blocks[0]["tenant"] == "a" && blocks[1]["block"]["id"].is_string(), "{blocks}");
+}
+
+#[test]
+fn errors_contain_no_password_or_token() {
+    let temporary = tempfile::tempdir().expect("create a directory");
+    let (dir, import) = (temporary.path(), "tools import --bucket-url ./bucket --start 2026-01-01");
+    for (command, url, expected) in [
+        ("cluster status --url", "ann:sesame@127.0.0.1:1", "failed to reach"),
+        ("tenants list --url", "http://ann:sesame@127.0.0.1:1", "failed to reach"),
+        (import, "ann:sesame@127.0.0.1:1", "no such directory"),
+        (import, "htps://ann:sesame@127.0.0.1:1", "scheme"),
+        (import, "HTTP://ann:sesame@127.0.0.1:1", "error sending request"),
+        (import, "http://localhost:1/sesame@127.0.0.1:1", "percent-encode"),
+        (import, "http://127.0.0.1:1/?token=sesame", "no query"),
+    ] {
+        let output = run(dir, &format!("{command} {url}"), 1).concat();
+        assert!(output.contains(expected) && !output.contains("sesame"), "{url}: {output}");
+    }
+
+    let file = "type: FILESYSTEM\nconfig:\n  directory: $(SECRET)\n";
+    std::fs::write(dir.join("objstore.yml"), file).expect("write the file");
+    let mut command = crate::tools(dir);
+    command.args(["bucket", "check", "--objstore-config-file", "objstore.yml"]);
+    let error = command.env("SECRET", "*sesame").output().expect("run varve").stderr;
+    let error = String::from_utf8_lossy(&error);
+    assert!(error.contains("$(SECRET)") && !error.contains("sesame"), "{error}");
+}
+
+#[test]
+fn headers_do_not_follow_a_redirect_to_another_host() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let port = listener.local_addr().expect("an address").port();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let status = if head.contains("/moved") { 401 } else { 307 };
+            let location = format!("Location: http://localhost:{port}/moved");
+            let _ =
+                write!(stream, "HTTP/1.1 {status} X\r\n{location}\r\nConnection: close\r\n\r\n");
+        }
+    });
+    let dir = tempfile::tempdir().expect("create a directory");
+    let error = |host: &str, flags: &str| {
+        let args = format!("tools import http://{host}:{port} --start 2026-01-01{flags}");
+        run(dir.path(), &args, 1).concat()
+    };
+    assert!(error("127.0.0.1", " --source-header=Key:a").contains("to another host"));
+    assert!(error("localhost", " --source-header=Key:a").contains("401 Unauthorized"));
+    assert!(error("127.0.0.1", "").contains("401 Unauthorized"));
 }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use varve_model::{TenantId, with_causes};
-use varve_runtime::Files;
+use varve_runtime::{Files, hide_password};
 use varve_tls::ClientTls;
 use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 
@@ -141,7 +141,10 @@ impl AdminClient {
         // Release 0.1.0 ignores `progress` and the rules in the body.
         match response.headers().get(CONTENT_TYPE).is_some_and(|t| t == "application/x-ndjson") {
             true => Ok(response),
-            false => Err(format!("{} is too old for this command; upgrade it", self.url).into()),
+            false => {
+                Err(format!("{} is too old for this command; upgrade it", hide_password(&self.url))
+                    .into())
+            }
         }
     }
 
@@ -183,12 +186,12 @@ impl AdminClient {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        let url = &self.url;
+        let url = hide_password(&self.url);
         let response = request.send().await.map_err(|error| match error.is_builder() {
             true => format!(
                 "invalid URL {url:?}: expected HOST:PORT or a URL such as http://127.0.0.1:9009"
             ),
-            false => format!("failed to reach {url}: {}", with_causes(&error)),
+            false => format!("failed to reach {url}: {}", with_causes(&error.without_url())),
         })?;
         let status = response.status();
         if status.is_success() {

@@ -18,7 +18,7 @@ pub enum BucketError {
     /// The bucket URL or an option is invalid.
     #[error("failed to open bucket {url:?}: {detail}")]
     Config {
-        /// The URL as given.
+        /// The URL as given, without its password.
         url: String,
         /// A description of the problem.
         detail: String,

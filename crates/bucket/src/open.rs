@@ -19,6 +19,7 @@ use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use parking_lot::Mutex;
 use varve_disk::RealDisk;
 use varve_runtime::config::environment;
+use varve_runtime::hide_password;
 
 use crate::http::Connector;
 use crate::local::LocalStore;
@@ -60,7 +61,7 @@ pub(crate) fn open(url: &str, config: &BucketConfig) -> Result<StorePair> {
     };
     let store = LocalStore::open(Arc::new(RealDisk), std::path::Path::new(&path)).map_err(|e| {
         BucketError::Config {
-            url: url.to_owned(),
+            url: hide_password(url),
             detail: format!("failed to open directory: {e}"),
         }
     })?;
@@ -90,7 +91,7 @@ pub fn unknown_options<'a>(url: &str, config: &'a BucketConfig) -> Vec<&'a str> 
 }
 
 fn resolve(url: &str, config: &BucketConfig) -> Result<Target> {
-    let fail = |detail: String| BucketError::Config { url: url.to_owned(), detail };
+    let fail = |detail: String| BucketError::Config { url: hide_password(url), detail };
     storage_class::validate(url, config).map_err(fail)?;
     let Some((scheme, rest)) = url.split_once("://") else {
         let remote = ["s3:", "s3a:", "az:", "azure:", "gs:", "gcs:", "file:", "memory:"];

@@ -54,6 +54,9 @@ impl Bucket {
                     health.note(operation, None, &metrics.up);
                     return Ok(done);
                 }
+                Err(source) if path.as_str().is_empty() => {
+                    classify(operation, "/".to_owned(), source, attempts)
+                }
                 Err(source) => classify(operation, path.to_string(), source, attempts),
             };
             if attempts > config.max_retries || !is_transient(&error) {

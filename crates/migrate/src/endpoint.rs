@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use varve_runtime::Files;
 use varve_tls::ClientTls;
@@ -39,7 +40,13 @@ impl Endpoint {
         identity_file: Option<PathBuf>,
     ) -> Result<Self, String> {
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        Url::parse(&url).map_err(|e| format!("invalid server URL: {e}"))?;
+        let parsed = Url::parse(&url).map_err(|e| format!("invalid server URL: {e}"))?;
+        // These parts can hold a token or the rest of a password, which messages would then show.
+        if parsed.query().is_some() || parsed.fragment().is_some() || parsed.path().contains('@') {
+            return Err("invalid server URL: it must have no query or fragment; percent-encode \
+                        /, ?, # and @ in a password, and @ in the path"
+                .to_owned());
+        }
         let (mut texts, mut map) = (BTreeMap::new(), HeaderMap::new());
         for header in headers {
             let invalid = || "invalid header: expected NAME: VALUE".to_owned();
@@ -51,10 +58,11 @@ impl Endpoint {
         }
         let identity = identity_file.as_deref().map(|file| (file, file));
         let tls = ClientTls::read(&mut Files::default(), ca_file.as_deref(), identity)?;
-        let client = tls.http_client().default_headers(map);
+        let redirects = if map.is_empty() { Policy::default() } else { same_host_redirects() };
+        let client = tls.http_client().default_headers(map).redirect(redirects);
         let client = client.connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).build();
         let client = client.map_err(|e| format!("failed to create an HTTP client: {e}"))?;
-        let url = url.trim_end_matches('/').to_owned();
+        let url = parsed.as_str().trim_end_matches('/').to_owned();
         Ok(Self { url, headers: texts, ca_file, identity_file, client })
     }
 
@@ -71,6 +79,16 @@ impl Endpoint {
     pub(crate) fn api(&self, route: &str) -> String {
         format!("{}/api/v1/{route}", self.url)
     }
+}
+
+/// Returns a policy that keeps headers, which can hold credentials, from reaching another host.
+fn same_host_redirects() -> Policy {
+    Policy::custom(|attempt| {
+        match attempt.previous().iter().all(|url| url.host() == attempt.url().host()) {
+            true => Policy::default().redirect(attempt),
+            false => attempt.error("a request with headers cannot be redirected to another host"),
+        }
+    })
 }
 
 /// Formats milliseconds since the epoch as a time parameter of the Prometheus API.

@@ -12,6 +12,7 @@ use prometheus::Registry;
 use tokio::runtime::Handle;
 use varve_bucket::{Bucket, BucketConfig, BucketError, ObjectPath, paths};
 use varve_model::TenantId;
+use varve_runtime::hide_password;
 use varve_tsdb::block::{BlockFiles, LocalFiles, META_JSON};
 
 use crate::error::Result;
@@ -48,7 +49,7 @@ impl Location {
         }
         if !Path::new(path).is_dir() {
             let detail = "no such directory".to_owned();
-            return Err(MigrateError::Location { location: location.to_owned(), detail });
+            return Err(MigrateError::Location { location: hide_password(location), detail });
         }
         Ok(Self::Dir(path.into()))
     }

@@ -16,6 +16,7 @@ mod connections;
 mod failpoint;
 mod fair_semaphore;
 mod files;
+mod password;
 mod random;
 mod shutdown;
 #[cfg(feature = "failpoints")]
@@ -33,6 +34,7 @@ pub use connections::{ConnectionLimits, Connections};
 pub use failpoint::{configure_failpoints_from_env, fail};
 pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
 pub use files::{Files, watch_files};
+pub use password::hide_password;
 pub use random::{random_bytes, random_fraction};
 pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]

@@ -77,7 +77,11 @@ impl Variables {
         let forms = self.substitutions.iter().flat_map(|(value, written)| {
             let quoted = format!("{value:?}");
             let escaped = quoted[1..quoted.len() - 1].to_owned();
-            [escaped, value.trim().to_owned()].map(|form| (form, written))
+            // A YAML parser reports an unquoted `*name` as an alias, without the asterisk.
+            let alias = value.trim().strip_prefix('*').filter(|name| !name.is_empty());
+            let forms =
+                [escaped, value.trim().to_owned()].into_iter().chain(alias.map(str::to_owned));
+            forms.map(move |form| (form, written))
         });
         let mut forms: Vec<_> = forms.collect();
         forms.sort_by_key(|(form, _)| Reverse(form.len()));

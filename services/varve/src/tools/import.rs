@@ -150,7 +150,8 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
 impl ImportFlags {
     fn source(&self, source: String) -> Result<ImportSource, Failure> {
         let (ca, identity) = (self.source_ca_file.clone(), self.source_identity_file.clone());
-        if !source.starts_with("http://") && !source.starts_with("https://") {
+        let scheme = source.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        if !matches!(scheme.as_deref(), Some("http" | "https")) {
             if !self.source_header.is_empty() || ca.is_some() || identity.is_some() {
                 return Err("--source-header, --source-ca-file and --source-identity-file apply \
                             only to a server; for a bucket, use --source-objstore-config-file"
