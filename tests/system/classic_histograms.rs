@@ -4,7 +4,7 @@
 use varve_model::Series;
 use varve_promql::parse::{SequenceValue, parse_series_desc};
 use varve_tests::differ::query::Query;
-use varve_tests::differ::servers::{Server, client};
+use varve_tests::differ::servers::{FEATURES, Server, client};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::varve::Varve;
@@ -123,6 +123,32 @@ fn converted_histograms_match_prometheus() {
 #[test]
 fn converted_histograms_match_prometheus_with_shards() {
     check_migration("{forced_shards: 8, split_interval: 20m}");
+}
+
+#[test]
+fn converted_buckets_of_several_clusters_keep_the_order_of_their_bounds() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let options = OracleOptions { all_features: true, ..OracleOptions::default() };
+    let Some(oracle) = Oracle::start(dir.path(), &options) else { return };
+    let config = format!("querier: {{features: {FEATURES}}}\n");
+    let remote = Varve::new(BINARY, "remote", dir.path()).config(&config).started();
+    let cluster = format!("{{label_value: '2', kind: varve, url: '{}'}}", remote.url(""));
+    let config =
+        format!("{config}federation: {{label: a, label_value: '1', clusters: [{cluster}]}}");
+    let local = Varve::new(BINARY, "local", dir.path()).config(&config).started();
+    let [local, remote] = [&local, &remote]
+        .map(|varve| Server { url: varve.url(""), write_path: "/api/v1/write".to_owned() });
+    let oracle = Server { url: oracle.url().to_owned(), write_path: "/append".to_owned() };
+    for (server, value) in [(&local, 1), (&remote, 2)] {
+        write(server, &[format!("h {HISTOGRAM}x5")]);
+        write(&oracle, &[format!("h{{a='{value}'}} {HISTOGRAM}x5")]);
+    }
+    for text in ["h_bucket + on (le) h_bucket", "limitk(2, h_bucket)", "limitk(4, h_bucket)"] {
+        for (end, step) in [(START, 0), (START + 2 * MINUTE, MINUTE)] {
+            let query = Query { text: text.to_owned(), start: START, end, step, lookback: None };
+            assert_eq!(outcome(&local, &query), outcome(&oracle, &query), "{query:?}");
+        }
+    }
 }
 
 #[test]

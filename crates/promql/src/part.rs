@@ -108,7 +108,7 @@ impl Part {
         self.labels.iter().fold(source, add)
     }
 
-    /// Adds the labels that were not added to the stored series, and restores the order of a matrix.
+    /// Adds the labels that were not added to the stored series. A sorted matrix stays sorted.
     pub(crate) fn add_result_labels(&self, value: &mut QueryValue) {
         let labels = self.labels.iter().zip(self.result_labels.iter().flatten());
         let labels: Vec<_> = labels.filter_map(|(label, has)| has.then_some(label)).collect();
@@ -117,8 +117,11 @@ impl Part {
             _ if labels.is_empty() => {}
             QueryValue::Vector(samples) => samples.iter_mut().for_each(|one| add(&mut one.labels)),
             QueryValue::Matrix(series) => {
+                let was_sorted = series.is_sorted_by_key(|one| &one.labels);
                 series.iter_mut().for_each(|one| add(&mut one.labels));
-                series.sort_by(|a, b| a.labels.cmp(&b.labels));
+                if was_sorted {
+                    series.sort_by(|a, b| a.labels.cmp(&b.labels));
+                }
             }
             QueryValue::Scalar { .. } | QueryValue::String { .. } => {}
         }

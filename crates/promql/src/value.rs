@@ -84,8 +84,9 @@ pub enum QueryValue {
     /// An instant vector, with one sample per series at the evaluation time. The order is arbitrary
     /// unless the query defines one, for example with `sort` or `topk`.
     Vector(Vec<InstantSample>),
-    /// A range vector, sorted by labels. The floats and histograms of a series are each ordered by
-    /// time and never share a timestamp. Their `starts` columns are empty.
+    /// A range vector, sorted by labels unless it is an operand with converted histograms. The
+    /// floats and histograms of a series are each ordered by time and never share a timestamp.
+    /// Their `starts` columns are empty.
     Matrix(Vec<Series>),
 }
 

@@ -62,7 +62,15 @@ pub(crate) async fn value(
                 }
                 false => {
                     let of = |row| ctx.check().map(|()| series(node.grid, row));
-                    matrix(ctx, rows.into_iter().map(of).collect::<Result<_, _>>()?).await?
+                    let mut all: Vec<Series> =
+                        rows.into_iter().map(of).collect::<Result<_, _>>()?;
+                    // Converted buckets are ordered by their bounds, and the operators that use
+                    // an operand depend on that order.
+                    if plan.is_operand && keeps_duplicates {
+                        all.retain(|series| !series.is_empty());
+                        return Ok(QueryValue::Matrix(all));
+                    }
+                    matrix(ctx, all).await?
                 }
             })
         }

@@ -110,7 +110,10 @@ impl Received {
         let (Some(a), node) = (part.merged_by, part.node) else { return Ok(Some(all)) };
         if !matches!(a.op, AggregateOp::Sum | AggregateOp::Avg) {
             // `topk` and `limitk` prefer earlier series, and a single store orders them by labels.
-            all.rows.sort_by(|x, y| Labels::cmp(&x.labels, &y.labels));
+            // Converted buckets are ordered by their bounds instead.
+            if !ctx.converts_histograms {
+                all.rows.sort_by(|x, y| Labels::cmp(&x.labels, &y.labels));
+            }
             return aggregate_results(ctx, node, (a, a.op), all.rows).await.map(Some);
         }
         if effects.iter().any(|one| reports_conflict(&one.annotations)) {
