@@ -32,6 +32,8 @@ pub(super) struct Replica {
     pub(super) advances: u32,
     /// The timestamp of the first sample that has not arrived.
     pub(super) delivered_ms: i64,
+    /// Like `delivered_ms`, but an eighth of the series may be late even after a backlog.
+    tolerant_ms: i64,
     /// Whether all series have ended with stale markers.
     pub(super) has_ended: bool,
     /// Whether a request has had series of this and of another sender.
@@ -103,6 +105,12 @@ impl Replica {
         let mut replica = Self::default();
         replica.record(&[sender], sender.seen_ms, timing);
         replica
+    }
+
+    /// Returns the time up to which the sender has caught up. After a backlog, `delivered_ms` still
+    /// waits for the few series that have ended without stale markers.
+    pub(super) fn reached_ms(&self) -> i64 {
+        self.delivered_ms.max(self.tolerant_ms)
     }
 
     /// Records a poll. `reports` has one entry for each distributor that knows the sender.
@@ -180,8 +188,10 @@ impl Replica {
         let Some(tolerant_ms) = due.get(late.min(due.len() / LATE_SERIES_RATIO)).copied() else {
             // The interval is not known yet. With the default settings, this assumes one minute.
             self.delivered_ms = self.newest_ms.saturating_add(2 * timing.normal_delay);
+            self.tolerant_ms = self.delivered_ms;
             return;
         };
+        self.tolerant_ms = tolerant_ms;
         if tolerant_ms < now - timing.normal_delay {
             self.strict_until_ms = now + timing.normal_delay;
         }

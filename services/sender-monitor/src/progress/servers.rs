@@ -141,7 +141,7 @@ impl Servers {
         let servers = self.tenants.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         let mut hasher = DefaultHasher::new();
         for (name, replica) in servers.flat_map(|server| &server.replicas) {
-            let is_active = replica.delivered_ms >= self.polled_ms - timing.max_active_lag();
+            let is_active = replica.reached_ms() >= self.polled_ms - timing.max_active_lag();
             let learned = replica.advances.min(LEARNING_POLLS);
             (name, learned, replica.has_ended, is_active).hash(&mut hasher);
         }
@@ -212,7 +212,9 @@ impl Servers {
                 for (prometheus, server) in servers {
                     let is_regular =
                         !cluster.is_empty() || !prometheus.is_empty() || server.is_regular();
-                    let delivered_ms = server.delivered_ms().filter(|_| is_regular);
+                    let reached_ms = server.latest(Replica::reached_ms);
+                    let reached_ms =
+                        server.delivered_ms().filter(|_| is_regular).map(|_| reached_ms);
                     let seen_ms = server.latest(|replica| replica.seen_ms);
                     server.replicas.retain(|name, replica| {
                         let key = [tenant, cluster, prometheus, name].map(String::clone);
@@ -224,7 +226,7 @@ impl Servers {
                     let has_failed = server.latest(|replica| replica.failed_ms) > previous;
                     let failing_ms = if has_failed { MAX_FAILURE_DELAY_MS } else { 0 };
                     let since = (previous - timing.max_active_lag() - failing_ms).max(1);
-                    was_active.push(delivered_ms.is_some_and(|ms| ms >= since));
+                    was_active.push(reached_ms.is_some_and(|ms| ms >= since));
                 }
             }
             let servers = clusters.values_mut().flat_map(BTreeMap::values_mut);

@@ -313,6 +313,25 @@ fn cluster_that_returns_just_before_a_crash_is_awaited() {
 }
 
 #[test]
+fn cluster_that_returns_without_some_series_just_before_a_crash_is_awaited() {
+    for (ended, is_awaited) in [(4, true), (32, false)] {
+        let mut fleet = Fleet::new(&["eu", "us"]);
+        fleet.run(8 * MINUTE);
+        fleet.set(0, 64, Delivery::Silent);
+        fleet.run(8 * MINUTE);
+        let revision = fleet.servers.revision(TIMING);
+        fleet.set(0, 64, Delivery::After(0));
+        fleet.set(0, ended, Delivery::Silent);
+        fleet.run(15 * SECOND);
+        let has_changed = fleet.servers.revision(TIMING) != revision;
+        fleet.outage(9 * MINUTE);
+        fleet.set(1, 64, Delivery::After(0));
+        fleet.run(15 * SECOND);
+        assert_eq!((fleet.awaited().is_some(), has_changed), (is_awaited, is_awaited));
+    }
+}
+
+#[test]
 fn one_sender_that_returns_while_another_falls_behind_changes_the_revision() {
     let mut fleet = Fleet::new(&["eu", "us"]);
     fleet.run(8 * MINUTE);
