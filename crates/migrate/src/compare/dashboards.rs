@@ -75,7 +75,7 @@ fn embeds_panels(json: &Value) -> bool {
 }
 
 /// Returns whether a data source type has an `expr` field that is not PromQL. PromQL has many types,
-/// such as those of VictoriaMetrics and of managed Prometheus services.
+/// because VictoriaMetrics and managed Prometheus services have their own plugins.
 fn stores_logs(kind: &str) -> bool {
     kind.contains("loki") || kind.contains("logs")
 }
