@@ -32,8 +32,6 @@ pub(super) struct Replica {
     pub(super) advances: u32,
     /// The timestamp of the first sample that has not arrived.
     pub(super) delivered_ms: i64,
-    /// Like `delivered_ms`, but an eighth of the series may be late even after a backlog.
-    tolerant_ms: i64,
     /// Whether all series have ended with stale markers.
     pub(super) has_ended: bool,
     /// Whether a request has had series of this and of another sender.
@@ -66,6 +64,28 @@ struct Series {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// The newest timestamp that a distributor has received without sampling the series of a rank, by
+/// rank. Distributors can have different sampling levels, and a series can move between them.
+struct Unsampled([i64; u64::BITS as usize + 1]);
+
+impl Unsampled {
+    fn new(reports: &[&v1::Sender]) -> Self {
+        let mut by_rank = [i64::MIN; _];
+        for report in reports {
+            let level = report.progress.as_ref().map_or(0, |progress| progress.level);
+            for newest_ms in by_rank.iter_mut().take(level as usize) {
+                *newest_ms = report.newest_ms.max(*newest_ms);
+            }
+        }
+        Self(by_rank)
+    }
+
+    /// Returns whether the series `id` may have an unreported sample after `newest_ms`.
+    fn may_follow(&self, id: u64, newest_ms: i64) -> bool {
+        self.0[id.trailing_zeros() as usize] > newest_ms
+    }
 }
 
 impl Series {
@@ -107,16 +127,16 @@ impl Replica {
         replica
     }
 
-    /// Returns the time up to which the sender has caught up. After a backlog, `delivered_ms` still
-    /// waits for the few series that have ended without stale markers.
+    /// Returns the time that the sender's fastest queue has reached. After a backlog, `delivered_ms`
+    /// still waits for the other queues, and for series that have ended without stale markers.
     pub(super) fn reached_ms(&self) -> i64 {
-        self.delivered_ms.max(self.tolerant_ms)
+        self.delivered_ms.max(self.newest_ms)
     }
 
     /// Records a poll. `reports` has one entry for each distributor that knows the sender.
     pub(super) fn record(&mut self, reports: &[&v1::Sender], now: i64, timing: Timing) {
-        let (seen_before_ms, mut has_advanced) = (self.seen_ms, false);
-        let (mut level, mut reported) = (0, BTreeSet::new());
+        let (mut has_advanced, mut reported) = (false, BTreeSet::new());
+        let unsampled = Unsampled::new(reports);
         for report in reports {
             let is_newest = report.newest_ms > self.newest_ms;
             has_advanced |= is_newest;
@@ -129,10 +149,9 @@ impl Replica {
             };
             self.shares_requests |= !report.writes_alone;
             self.failed_ms = self.failed_ms.max(progress.failed_ms);
-            if report.seen_ms > seen_before_ms {
-                level = level.max(progress.level);
-            }
-            for series in &progress.series {
+            for series in
+                progress.series.iter().filter(|s| !unsampled.may_follow(s.id, s.newest_ms))
+            {
                 reported.insert(series.id);
                 has_advanced |= self.record_series(series, now, timing);
             }
@@ -142,7 +161,8 @@ impl Replica {
             (self.advanced_ms, self.advances) = (now, self.advances.saturating_add(1));
             self.series.retain(|id, series| {
                 series.age(self.newest_ms, elapsed_ms, timing);
-                id.trailing_zeros() >= level && (series.due_ms().is_some() || reported.contains(id))
+                !unsampled.may_follow(*id, series.newest_ms)
+                    && (series.due_ms().is_some() || reported.contains(id))
             });
             self.has_ended = self.all_series_have_ended(timing);
         }
@@ -188,10 +208,8 @@ impl Replica {
         let Some(tolerant_ms) = due.get(late.min(due.len() / LATE_SERIES_RATIO)).copied() else {
             // The interval is not known yet. With the default settings, this assumes one minute.
             self.delivered_ms = self.newest_ms.saturating_add(2 * timing.normal_delay);
-            self.tolerant_ms = self.delivered_ms;
             return;
         };
-        self.tolerant_ms = tolerant_ms;
         if tolerant_ms < now - timing.normal_delay {
             self.strict_until_ms = now + timing.normal_delay;
         }

@@ -205,8 +205,8 @@ impl Servers {
             self.server(key.clone()).replicas.entry(key[3].clone()).or_default();
         }
         for (tenant, clusters) in &mut self.tenants {
-            // A server counts as active if it was up to date. A sender without external labels may
-            // be a one-off test, so it must also have written repeatedly.
+            // A server counts as active if any of its queues was up to date. A sender without
+            // external labels may be a one-off test, so it must also have written repeatedly.
             let mut was_active = Vec::new();
             for (cluster, servers) in &mut *clusters {
                 for (prometheus, server) in servers {

@@ -295,39 +295,40 @@ fn tenants_share_the_capacity_for_senders() {
 }
 
 #[test]
-fn cluster_that_returns_just_before_a_crash_is_awaited() {
-    let mut fleet = Fleet::new(&["eu", "us"]);
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(8 * MINUTE);
-    let (revision, saved) = (fleet.servers.revision(TIMING), serde_json::to_value(&fleet.servers));
-    fleet.set(0, 64, Delivery::After(0));
-    fleet.run(10 * SECOND);
-    // Within this time, only a new revision is saved.
-    if fleet.servers.revision(TIMING) == revision {
-        fleet.servers = serde_json::from_value(saved.unwrap()).unwrap();
+fn series_that_move_to_a_distributor_with_a_smaller_sample_are_not_late() {
+    let mut fleet = Fleet::new(&["eu"]);
+    fleet.senders[0].series.iter_mut().for_each(|series| series.0.interval_ms = SCRAPE_INTERVAL);
+    let former = fleet.senders[0].write(fleet.now);
+    for poll in 0..40 {
+        fleet.now += 5 * SECOND;
+        // Every second poll finds no new write.
+        let mut current = fleet.senders[0].write(fleet.now - poll % 2 * 5 * SECOND);
+        let progress = current.progress.as_mut().unwrap();
+        progress.level = 1;
+        progress.series.retain(|series| series.id % 2 == 0);
+        fleet.servers.record(vec![vec![former.clone()], vec![current]], fleet.now, TIMING);
+        assert_eq!(fleet.lag("eu"), 0, "poll {poll}");
     }
-    fleet.outage(9 * MINUTE);
-    fleet.set(1, 64, Delivery::After(0));
-    fleet.run(MINUTE);
-    assert!(fleet.awaited().is_some_and(|name| name.contains("eu")));
 }
 
 #[test]
-fn cluster_that_returns_without_some_series_just_before_a_crash_is_awaited() {
-    for (ended, is_awaited) in [(4, true), (32, false)] {
+fn cluster_that_returns_just_before_a_crash_is_awaited() {
+    // The late series have ended without stale markers, or their queues still wait for a retry.
+    for late_series in [0, 4, 48] {
         let mut fleet = Fleet::new(&["eu", "us"]);
         fleet.run(8 * MINUTE);
         fleet.set(0, 64, Delivery::Silent);
         fleet.run(8 * MINUTE);
         let revision = fleet.servers.revision(TIMING);
         fleet.set(0, 64, Delivery::After(0));
-        fleet.set(0, ended, Delivery::Silent);
-        fleet.run(15 * SECOND);
-        let has_changed = fleet.servers.revision(TIMING) != revision;
+        fleet.set(0, late_series, Delivery::Silent);
+        fleet.run(10 * SECOND);
+        // Within this time, only a new revision is saved.
+        assert_ne!(fleet.servers.revision(TIMING), revision, "{late_series}");
         fleet.outage(9 * MINUTE);
         fleet.set(1, 64, Delivery::After(0));
-        fleet.run(15 * SECOND);
-        assert_eq!((fleet.awaited().is_some(), has_changed), (is_awaited, is_awaited));
+        fleet.run(MINUTE);
+        assert!(fleet.awaited().is_some_and(|name| name.contains("eu")), "{late_series}");
     }
 }
 
