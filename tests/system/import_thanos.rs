@@ -292,6 +292,14 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
     };
     assert_eq!(omitted(&[]), ["team", "team/eu", "prod/eu/1"]);
     assert_eq!(omitted(&flags), ["team/eu"]);
+
+    let is_cut_short =
+        || fixture.import(&source, &["--dry-run"]).contains("after 1000 directories");
+    assert!(!is_cut_short());
+    for number in 0..1_000 {
+        std::fs::create_dir_all(source.join(format!("logs/{number}"))).expect("create a directory");
+    }
+    assert!(is_cut_short());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::{Location, MigrateError};
 /// Maximum number of blocks whose metadata is read concurrently.
 const META_CONCURRENCY: usize = 16;
 /// Maximum number of directories that are searched for omitted blocks.
-const MAX_SEARCHED_DIRS: usize = 1_000;
+pub(super) const MAX_SEARCHED_DIRS: usize = 1_000;
 /// The directory in which Prometheus keeps links to its own blocks.
 const SNAPSHOTS: &str = "snapshots";
 /// The file with which Thanos, Mimir and Cortex mark a block that has been replaced.
@@ -65,6 +65,8 @@ pub(super) enum BlockDir {
     Invalid(String, String),
     /// A directory with further blocks below the imported blocks, by its path.
     Nested(String),
+    /// The first directory that the search for further blocks has not reached, by its path.
+    Unsearched(String),
 }
 
 /// Returns the block directories in path order. If the source has tenant directories, `tenant`
@@ -93,7 +95,7 @@ pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result
     found.chain(stream::iter(nested).map(Ok)).try_collect().await
 }
 
-/// Returns the directories in and below `dirs` that contain blocks.
+/// Returns the directories in and below `dirs` that contain blocks, and where the search has stopped.
 async fn find_nested(source: &Location, dirs: Vec<String>) -> Vec<BlockDir> {
     let (mut pending, mut nested) = (VecDeque::from(dirs), Vec::new());
     pending.retain(|path| path != SNAPSHOTS);
@@ -104,6 +106,7 @@ async fn find_nested(source: &Location, dirs: Vec<String>) -> Vec<BlockDir> {
         pending.extend(others);
         nested.extend((!blocks.is_empty()).then_some(BlockDir::Nested(path)));
     }
+    nested.extend(pending.pop_front().map(BlockDir::Unsearched));
     nested
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::{TenantId, TimeRanges};
 
-use super::find::BlockDir;
+use super::find::{BlockDir, MAX_SEARCHED_DIRS};
 use super::relabel::is_public;
 use super::{ImportOptions, Plan, SourceBlock};
 
@@ -128,9 +128,10 @@ fn complete_blocks(
     for dir in dirs {
         let path = match &dir {
             BlockDir::Complete(block) => &block.path,
-            BlockDir::Incomplete(path) | BlockDir::Invalid(path, _) | BlockDir::Nested(path) => {
-                path
-            }
+            BlockDir::Incomplete(path)
+            | BlockDir::Invalid(path, _)
+            | BlockDir::Nested(path)
+            | BlockDir::Unsearched(path) => path,
         };
         let id = path.rsplit('/').next().unwrap_or_default().to_owned();
         if options.skipped_blocks.contains(&id) {
@@ -149,6 +150,10 @@ fn complete_blocks(
                     true => "pass that directory as the source of another import".to_owned(),
                     false => format!("import them separately with --tenant {path}"),
                 }
+            )),
+            BlockDir::Unsearched(path) => plan.warnings.push(format!(
+                "the search for omitted blocks stopped at {path}, after {MAX_SEARCHED_DIRS} \
+                 directories; import any blocks in the remaining directories separately"
             )),
             BlockDir::Invalid(path, error) => plan.refuse(format!(
                 "the period of block {path} would be omitted: {error}; repair the block, or pass \
