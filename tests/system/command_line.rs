@@ -1,7 +1,5 @@
 //! Tests the argument forms and output formats that several commands share.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,7 +14,7 @@ use crate::BINARY;
 
 /// Runs a command in `dir`, asserts its exit code, and returns its standard output and error.
 #[track_caller]
-fn run(dir: &Path, args: &str, code: i32) -> [String; 2] {
+pub(crate) fn run(dir: &Path, args: &str, code: i32) -> [String; 2] {
     let output =
         Command::new(BINARY).args(args.split(' ')).current_dir(dir).output().expect("run varve");
     let texts =
@@ -149,28 +147,4 @@ fn errors_contain_no_password_or_token() {
     let error = command.env("SECRET", "*sesame").output().expect("run varve").stderr;
     let error = String::from_utf8_lossy(&error);
     assert!(error.contains("$(SECRET)") && !error.contains("sesame"), "{error}");
-}
-
-#[test]
-fn headers_do_not_follow_a_redirect_to_another_host() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
-    let port = listener.local_addr().expect("an address").port();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let status = if head.contains("/moved") { 401 } else { 307 };
-            let location = format!("Location: http://localhost:{port}/moved");
-            let _ =
-                write!(stream, "HTTP/1.1 {status} X\r\n{location}\r\nConnection: close\r\n\r\n");
-        }
-    });
-    let dir = tempfile::tempdir().expect("create a directory");
-    let error = |host: &str, flags: &str| {
-        let args = format!("tools import http://{host}:{port} --start 2026-01-01{flags}");
-        run(dir.path(), &args, 1).concat()
-    };
-    assert!(error("127.0.0.1", " --source-header=Key:a").contains("to another host"));
-    assert!(error("localhost", " --source-header=Key:a").contains("401 Unauthorized"));
-    assert!(error("127.0.0.1", "").contains("401 Unauthorized"));
 }

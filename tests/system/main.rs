@@ -74,6 +74,7 @@ mod query_plan;
 mod query_stats;
 mod random_kills;
 mod recent_data;
+mod redirects;
 mod reference;
 mod reference_cache;
 mod regexes;

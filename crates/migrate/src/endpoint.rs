@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Url};
 use varve_runtime::Files;
-use varve_tls::ClientTls;
+use varve_tls::{ClientTls, redirect_policy};
 
 /// Timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,7 +57,7 @@ impl Endpoint {
         }
         let identity = identity_file.as_deref().map(|file| (file, file));
         let tls = ClientTls::read(&mut Files::default(), ca_file.as_deref(), identity)?;
-        let redirects = if map.is_empty() { Policy::default() } else { same_host_redirects() };
+        let redirects = redirect_policy(!map.is_empty());
         let client = tls.http_client().default_headers(map).redirect(redirects);
         let client = client.connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).build();
         let client = client.map_err(|e| format!("failed to create an HTTP client: {e}"))?;
@@ -79,16 +78,6 @@ impl Endpoint {
     pub(crate) fn api(&self, route: &str) -> String {
         format!("{}/api/v1/{route}", self.url)
     }
-}
-
-/// Returns a policy that keeps headers, which can hold credentials, from reaching another host.
-fn same_host_redirects() -> Policy {
-    Policy::custom(|attempt| {
-        match attempt.previous().iter().all(|url| url.host() == attempt.url().host()) {
-            true => Policy::default().redirect(attempt),
-            false => attempt.error("a request with headers cannot be redirected to another host"),
-        }
-    })
 }
 
 /// Formats milliseconds since the epoch as a time parameter of the Prometheus API.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use reqwest::ClientBuilder;
+use reqwest::redirect::Policy;
 use rustls::ClientConfig;
 use rustls::crypto::ring;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -103,6 +104,17 @@ impl ClientTls {
 /// Returns a builder for an HTTP client with the default [`ClientTls`] settings.
 pub fn http_client() -> ClientBuilder {
     ClientTls::default().http_client()
+}
+
+/// Returns the redirect policy for a client. Configured headers can hold credentials, so a redirect
+/// to another host is an error if the client `has_headers`.
+pub fn redirect_policy(has_headers: bool) -> Policy {
+    Policy::custom(move |attempt| {
+        if has_headers && attempt.previous().iter().any(|url| url.host() != attempt.url().host()) {
+            return attempt.error("a request with headers cannot be redirected to another host");
+        }
+        Policy::default().redirect(attempt)
+    })
 }
 
 /// Installs `ring` as the process-wide TLS cryptography provider. Later calls have no effect.

@@ -27,7 +27,7 @@ mod trust;
 mod verifier;
 
 pub use acceptor::Acceptor;
-pub use client::{ClientTls, http_client, install_crypto_provider};
+pub use client::{ClientTls, http_client, install_crypto_provider, redirect_policy};
 pub use connector::Connector;
 pub use listener::{ClientAuth, ListenerTls, Version};
 pub use peer::PeerTls;

@@ -23,6 +23,7 @@ use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_runtime::trace::{self, Span};
 use varve_runtime::watch_files;
+use varve_tls::redirect_policy;
 use varve_wire::OWN_DATA_HEADER;
 
 use crate::client::{
@@ -101,8 +102,10 @@ impl HttpClient {
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
         let (mut headers, cluster) = (config.header_map()?, config.clone());
         let tenant = take_tenant(config, &mut headers)?;
+        let has_headers = !headers.is_empty();
         let client = watch_files("certificates", move |files| {
             let builder = cluster.read_tls(files)?.http_client();
+            let builder = builder.redirect(redirect_policy(has_headers));
             builder.connect_timeout(CONNECT_TIMEOUT).build().map_err(|e| e.to_string())
         });
         let client = client.map_err(|e| config.error("TLS settings", &e))?;

@@ -44,6 +44,8 @@ pub struct ExportSettings {
     pub(super) is_grpc: bool,
     /// The URL to which spans are sent, including the path.
     pub(super) endpoint: Url,
+    /// Whether requests carry configured headers, which the exporter reads itself.
+    pub(super) has_headers: bool,
     pub(super) request_timeout: Duration,
     /// Timeout for one batch, including its retries.
     pub(super) export_timeout: Duration,
@@ -97,6 +99,7 @@ impl ExportSettings {
         Ok(Some(Self {
             is_grpc,
             endpoint: variables.endpoint(is_grpc)?,
+            has_headers: variables.otlp("HEADERS").value.is_some(),
             request_timeout: duration(variables.otlp("TIMEOUT"), DEFAULT_REQUEST_TIMEOUT_MS)?,
             export_timeout: duration(
                 variables.get("OTEL_BSP_EXPORT_TIMEOUT"),

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 use varve_runtime::watch_files;
-use varve_tls::Connector;
+use varve_tls::{Connector, redirect_policy};
 
 use super::{ExportSettings, ExportStatus};
 
@@ -29,6 +29,7 @@ pub(super) fn exporter(
         let tls = settings.clone();
         let client = watch_files("certificates", move |files| {
             let builder = tls.read_tls(files)?.http_client();
+            let builder = builder.redirect(redirect_policy(tls.has_headers));
             builder.timeout(timeout).build().map_err(|error| error.to_string())
         })?;
         let builder =
