@@ -15,6 +15,8 @@ use super::Timing;
 
 /// One in this number of series may be late while the sender is up to date.
 const LATE_SERIES_RATIO: usize = 8;
+/// Time for which a distributor reports a series after its last write.
+const SERIES_RETENTION_MS: i64 = 10 * 60_000;
 
 /// A sender: one Prometheus server, or one replica of an HA pair. Saved as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -66,26 +68,11 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The newest timestamp that a distributor has received without sampling the series of a rank, by
-/// rank. Distributors can have different sampling levels, and a series can move between them.
-struct Unsampled([i64; u64::BITS as usize + 1]);
-
-impl Unsampled {
-    fn new(reports: &[&v1::Sender]) -> Self {
-        let mut by_rank = [i64::MIN; _];
-        for report in reports {
-            let level = report.progress.as_ref().map_or(0, |progress| progress.level);
-            for newest_ms in by_rank.iter_mut().take(level as usize) {
-                *newest_ms = report.newest_ms.max(*newest_ms);
-            }
-        }
-        Self(by_rank)
-    }
-
-    /// Returns whether the series `id` may have an unreported sample after `newest_ms`.
-    fn may_follow(&self, id: u64, newest_ms: i64) -> bool {
-        self.0[id.trailing_zeros() as usize] > newest_ms
-    }
+/// Returns the sampling level that all distributors with recent writes cover. A series outside that
+/// level would appear late at one distributor after it has moved to another that omits it.
+fn common_level(reports: &[&v1::Sender], now: i64) -> u32 {
+    let recent = reports.iter().filter(|report| now - report.seen_ms < SERIES_RETENTION_MS);
+    recent.filter_map(|report| Some(report.progress.as_ref()?.level)).max().unwrap_or(0)
 }
 
 impl Series {
@@ -130,13 +117,14 @@ impl Replica {
     /// Returns the time that the sender's fastest queue has reached. After a backlog, `delivered_ms`
     /// still waits for the other queues, and for series that have ended without stale markers.
     pub(super) fn reached_ms(&self) -> i64 {
-        self.delivered_ms.max(self.newest_ms)
+        // A sample can have a future timestamp.
+        self.delivered_ms.max(self.newest_ms.min(self.seen_ms))
     }
 
     /// Records a poll. `reports` has one entry for each distributor that knows the sender.
     pub(super) fn record(&mut self, reports: &[&v1::Sender], now: i64, timing: Timing) {
         let (mut has_advanced, mut reported) = (false, BTreeSet::new());
-        let unsampled = Unsampled::new(reports);
+        let level = common_level(reports, now);
         for report in reports {
             let is_newest = report.newest_ms > self.newest_ms;
             has_advanced |= is_newest;
@@ -150,7 +138,7 @@ impl Replica {
             self.shares_requests |= !report.writes_alone;
             self.failed_ms = self.failed_ms.max(progress.failed_ms);
             for series in
-                progress.series.iter().filter(|s| !unsampled.may_follow(s.id, s.newest_ms))
+                progress.series.iter().filter(|series| series.id.trailing_zeros() >= level)
             {
                 reported.insert(series.id);
                 has_advanced |= self.record_series(series, now, timing);
@@ -161,8 +149,7 @@ impl Replica {
             (self.advanced_ms, self.advances) = (now, self.advances.saturating_add(1));
             self.series.retain(|id, series| {
                 series.age(self.newest_ms, elapsed_ms, timing);
-                !unsampled.may_follow(*id, series.newest_ms)
-                    && (series.due_ms().is_some() || reported.contains(id))
+                id.trailing_zeros() >= level && (series.due_ms().is_some() || reported.contains(id))
             });
             self.has_ended = self.all_series_have_ended(timing);
         }

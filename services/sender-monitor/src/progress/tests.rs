@@ -124,6 +124,14 @@ impl Sender {
     }
 }
 
+/// Returns the report of a distributor that samples at `level`.
+fn at_level(mut report: v1::Sender, level: u32) -> v1::Sender {
+    let progress = report.progress.as_mut().unwrap();
+    progress.level = level;
+    progress.series.retain(|series| series.id.trailing_zeros() >= level);
+    report
+}
+
 #[test]
 fn cluster_is_as_far_as_its_slowest_queue() {
     for delivery in [Delivery::Silent, Delivery::After(3 * MINUTE + 10 * SECOND)] {
@@ -302,13 +310,37 @@ fn series_that_move_to_a_distributor_with_a_smaller_sample_are_not_late() {
     for poll in 0..40 {
         fleet.now += 5 * SECOND;
         // Every second poll finds no new write.
-        let mut current = fleet.senders[0].write(fleet.now - poll % 2 * 5 * SECOND);
-        let progress = current.progress.as_mut().unwrap();
-        progress.level = 1;
-        progress.series.retain(|series| series.id % 2 == 0);
+        let current = at_level(fleet.senders[0].write(fleet.now - poll % 2 * 5 * SECOND), 1);
         fleet.servers.record(vec![vec![former.clone()], vec![current]], fleet.now, TIMING);
         assert_eq!(fleet.lag("eu"), 0, "poll {poll}");
     }
+}
+
+#[test]
+fn stalled_queue_is_noticed_after_a_distributor_with_a_smaller_sample_has_left() {
+    let mut fleet = Fleet::new(&["eu"]);
+    fleet.senders[0].series.iter_mut().for_each(|series| series.0.interval_ms = SCRAPE_INTERVAL);
+    fleet.set(0, 16, Delivery::Silent);
+    fleet.run(10 * SECOND);
+    let former = at_level(fleet.senders[0].write(fleet.now), 2);
+    for _ in 0..40 {
+        fleet.now += 5 * SECOND;
+        let current = fleet.senders[0].write(fleet.now);
+        fleet.servers.record(vec![vec![former.clone()], vec![current]], fleet.now, TIMING);
+    }
+    assert_eq!(fleet.lag("eu"), 3);
+}
+
+#[test]
+fn stopped_sender_with_a_future_timestamp_is_not_awaited() {
+    let mut fleet = Fleet::new(&["eu", "us"]);
+    fleet.senders[0].report.newest_ms = fleet.now + 10 * MINUTE;
+    fleet.set(0, 64, Delivery::Silent);
+    fleet.run(3 * MINUTE);
+    fleet.outage(MINUTE);
+    fleet.set(1, 64, Delivery::After(0));
+    fleet.run(MINUTE);
+    assert_eq!(fleet.awaited(), None);
 }
 
 #[test]
