@@ -300,6 +300,15 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
         std::fs::create_dir_all(source.join(format!("logs/{number}"))).expect("create a directory");
     }
     assert!(is_cut_short());
+
+    let mimir = fixture.dir.path().join("mimir");
+    copy(&source.join(&id), &mimir.join("0"), &id, |_| {});
+    for tenant in 0..1_100 {
+        std::fs::create_dir_all(mimir.join(format!("{tenant}/markers")))
+            .expect("create a directory");
+    }
+    let output = fixture.import(&mimir, &["--dry-run"]);
+    assert!(!output.contains("after 1000 directories"), "{output}");
 }
 
 #[test]

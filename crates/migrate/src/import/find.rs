@@ -19,6 +19,8 @@ const META_CONCURRENCY: usize = 16;
 pub(super) const MAX_SEARCHED_DIRS: usize = 1_000;
 /// The directory in which Prometheus keeps links to its own blocks.
 const SNAPSHOTS: &str = "snapshots";
+/// The end of the path of each tenant's deletion marks in a Mimir or Cortex bucket.
+const MARKERS: &str = "/markers";
 /// The file with which Thanos, Mimir and Cortex mark a block that has been replaced.
 const DELETION_MARK: &str = "deletion-mark.json";
 
@@ -95,10 +97,11 @@ pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result
     found.chain(stream::iter(nested).map(Ok)).try_collect().await
 }
 
-/// Returns the directories in and below `dirs` that contain blocks, and where the search has stopped.
+/// Returns the directories in and below `dirs` that contain blocks, and the first directory that
+/// was not searched.
 async fn find_nested(source: &Location, dirs: Vec<String>) -> Vec<BlockDir> {
     let (mut pending, mut nested) = (VecDeque::from(dirs), Vec::new());
-    pending.retain(|path| path != SNAPSHOTS);
+    pending.retain(|path| path != SNAPSHOTS && !path.ends_with(MARKERS));
     for _ in 0..MAX_SEARCHED_DIRS {
         let Some(path) = pending.pop_front() else { break };
         // A directory such as `lost+found` can be unreadable.
