@@ -1,5 +1,4 @@
-//! Configured headers can hold credentials, so no client sends them through a redirect to another
-//! host.
+//! Requests with credentials or configured headers must not follow a redirect to another server.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,14 +11,22 @@ use crate::BINARY;
 use crate::command_line::run;
 use crate::tenants::TIMEOUT;
 
-const REFUSED: &str = "cannot be redirected to another host";
+const REFUSED: &str = "cannot be redirected to another server";
 const FOLLOWED: &str = "401 Unauthorized";
 
 /// Starts a server that redirects to a path on `localhost` with status 401. Returns its port.
 fn start_server() -> u16 {
+    start_redirecting_to(None)
+}
+
+/// Like [`start_server`], but redirects to the port `target` if it is set.
+fn start_redirecting_to(target: Option<u16>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
     let port = listener.local_addr().expect("get the local address").port();
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|s| drop(respond(s, port))));
+    let target = target.unwrap_or(port);
+    std::thread::spawn(move || {
+        listener.incoming().flatten().for_each(|s| drop(respond(s, target)));
+    });
     port
 }
 
@@ -35,7 +42,7 @@ fn respond(mut stream: TcpStream, port: u16) -> io::Result<()> {
 }
 
 #[test]
-fn import_keeps_headers_on_one_host() {
+fn import_keeps_headers_on_one_server() {
     let (port, dir) = (start_server(), tempfile::tempdir().expect("create a directory"));
     let error = |host: &str, flags: &str| {
         let args = format!("tools import http://{host}:{port} --start 2026-01-01{flags}");
@@ -43,11 +50,39 @@ fn import_keeps_headers_on_one_host() {
     };
     assert!(error("127.0.0.1", " --source-header=Key:a").contains(REFUSED));
     assert!(error("localhost", " --source-header=Key:a").contains(FOLLOWED));
+    assert!(error("user:password@127.0.0.1", "").contains(REFUSED));
     assert!(error("127.0.0.1", "").contains(FOLLOWED));
 }
 
 #[test]
-fn federation_keeps_headers_on_one_host() {
+fn cluster_commands_keep_credentials_on_one_server() {
+    let (port, dir) = (start_server(), tempfile::tempdir().expect("create a directory"));
+    let error = |address: &str, flags: &str| {
+        run(dir.path(), &format!("cluster status --url http://{address}{flags}"), 1).concat()
+    };
+    let other_port = format!("localhost:{}", start_redirecting_to(Some(port)));
+    assert!(error(&other_port, " --token=a").contains(REFUSED));
+    assert!(error(&format!("user:password@{other_port}"), "").contains(REFUSED));
+    assert!(!error(&other_port, "").contains(REFUSED));
+}
+
+#[test]
+fn notifications_keep_credentials_on_one_server() {
+    let (port, dir) = (start_server(), tempfile::tempdir().expect("create a directory"));
+    let rules = dir.path().join("rules.yml");
+    let group = "groups: [{name: a, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]";
+    std::fs::write(&rules, group).expect("write the rules");
+    let targets = format!("static_configs: [{{targets: ['127.0.0.1:{port}']}}]");
+    let alerting = format!("{{alertmanagers: [{{authorization: {{credentials: a}}, {targets}}}]}}");
+    let config = format!("ruler: {{rule_files: [{}], alerting: {alerting}}}", rules.display());
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    wait_for("the failed notification is logged", TIMEOUT, || {
+        varve.process().output().contains(REFUSED).then_some(())
+    });
+}
+
+#[test]
+fn federation_keeps_headers_on_one_server() {
     let (port, dir) = (start_server(), tempfile::tempdir().expect("create a directory"));
     let clusters = format!(
         "[{{label_value: a, url: 'http://127.0.0.1:{port}', headers: {{Key: a}}}}, \
@@ -64,7 +99,7 @@ fn federation_keeps_headers_on_one_host() {
 }
 
 #[test]
-fn trace_export_keeps_headers_on_one_host() {
+fn trace_export_keeps_headers_on_one_server() {
     let (port, dir) = (start_server(), tempfile::tempdir().expect("create a directory"));
     let varve = Varve::new(BINARY, "varve", dir.path())
         .env("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://127.0.0.1:{port}"))

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use varve_model::{TenantId, with_causes};
 use varve_runtime::{Files, hide_password};
-use varve_tls::ClientTls;
+use varve_tls::{ClientTls, redirect_policy};
 use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
 
 use crate::ClientError;
@@ -51,7 +51,8 @@ impl AdminClient {
     pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
         let identity = options.identity_file.as_deref().map(|path| (path, path));
         let tls = ClientTls::read(&mut Files::default(), options.ca_file.as_deref(), identity)?;
-        let builder = tls.http_client().read_timeout(REQUEST_TIMEOUT);
+        let redirects = redirect_policy(options.token.is_some() || options.url.contains('@'));
+        let builder = tls.http_client().read_timeout(REQUEST_TIMEOUT).redirect(redirects);
         let uses_tls = options.ca_file.is_some() || identity.is_some();
         let url = match options.url {
             url if url.contains(":/") => url,

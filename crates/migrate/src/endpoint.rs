@@ -57,7 +57,7 @@ impl Endpoint {
         }
         let identity = identity_file.as_deref().map(|file| (file, file));
         let tls = ClientTls::read(&mut Files::default(), ca_file.as_deref(), identity)?;
-        let redirects = redirect_policy(!map.is_empty());
+        let redirects = redirect_policy(!map.is_empty() || parsed.authority().contains('@'));
         let client = tls.http_client().default_headers(map).redirect(redirects);
         let client = client.connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).build();
         let client = client.map_err(|e| format!("failed to create an HTTP client: {e}"))?;

@@ -106,12 +106,20 @@ pub fn http_client() -> ClientBuilder {
     ClientTls::default().http_client()
 }
 
-/// Returns the redirect policy for a client. Configured headers can hold credentials, so a redirect
-/// to another host is an error if the client `has_headers`.
-pub fn redirect_policy(has_headers: bool) -> Policy {
+/// Returns the redirect policy for a client. If the client `has_credentials`, which includes any
+/// configured header, a redirect to another origin is an error. An upgrade to HTTPS is allowed.
+pub fn redirect_policy(has_credentials: bool) -> Policy {
     Policy::custom(move |attempt| {
-        if has_headers && attempt.previous().iter().any(|url| url.host() != attempt.url().host()) {
-            return attempt.error("a request with headers cannot be redirected to another host");
+        let is_safe = attempt.previous().last().is_some_and(|from| {
+            let to = attempt.url();
+            let is_upgrade = (from.scheme(), to.scheme()) == ("http", "https");
+            from.origin() == to.origin() || (is_upgrade && from.host() == to.host())
+        });
+        if has_credentials && !is_safe {
+            return attempt.error(
+                "a request with credentials or headers cannot be redirected to another server; \
+                 configure the final URL",
+            );
         }
         Policy::default().redirect(attempt)
     })

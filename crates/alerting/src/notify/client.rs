@@ -10,7 +10,7 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use tokio::sync::watch;
 use varve_model::with_causes;
 use varve_runtime::{Files, watch_files};
-use varve_tls::ClientTls;
+use varve_tls::{ClientTls, redirect_policy};
 
 use super::PostableAlert;
 use crate::AlertmanagerConfig;
@@ -57,6 +57,9 @@ impl Transport {
         let mut builder = ClientTls::read(files, tls.ca_file.as_deref(), identity)?
             .insecure_skip_verify(tls.insecure_skip_verify)
             .http_client()
+            .redirect(redirect_policy(
+                config.authorization.is_some() || config.basic_auth.is_some(),
+            ))
             .timeout(config.timeout.0);
         if let Some(auth) = &config.authorization {
             let credentials = secret(files, &auth.credentials, auth.credentials_file.as_ref())?;
