@@ -31,7 +31,10 @@ fn rolling_restart_of_three_nodes_loses_no_samples() {
 fn nodes_that_stop_at_almost_the_same_time_exit_cleanly() {
     let seed = seed("nodes_that_stop_at_almost_the_same_time_exit_cleanly");
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let config = format!("cluster: {{partitions: 8}}{CONFIG}");
+    // With the default timeout, a write to 24 replicas can finish on a busy machine, and each
+    // shutdown has requests in flight for longer.
+    let config = CONFIG.replace("request_timeout: 500ms, ", "");
+    let config = format!("cluster: {{partitions: 8}}{config}");
     let mut cluster = Cluster::of_three(dir.path(), &config).started();
     let (workload, threads) = Workload::start(cluster.urls(), seed);
     for delay_ms in [0, 5, 20] {
