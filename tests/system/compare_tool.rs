@@ -151,6 +151,22 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
         check(&past, succeeds, expected);
     }
+    // These queries have data even for a misspelled value of the variable.
+    for expr in [
+        "count(up{cluster!='$cluster'})",
+        "count(up{cluster!~'$cluster'})",
+        "up{cluster='$cluster'} or count(up)",
+    ] {
+        let other = json!({"title": "Other", "panels": [{"targets": [{"expr": expr}]}]});
+        std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
+        check(&format!("{past} --var cluster=x"), false, "variable cluster has data");
+        check(&format!("{past} --var cluster=b"), false, "queries differ");
+    }
+    // A variable that only excludes series, or is not part of a selector, needs no series.
+    let expr = "max_over_time(up{cluster='a', job!='$excluded'}[$window])";
+    let other = json!({"title": "Other", "panels": [{"targets": [{"expr": expr}]}]});
+    std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
+    check(&format!("{past} --var excluded=x --var window=5m"), true, "2 match");
     // Each of these dashboards shows cluster b, which differs.
     let variables = json!({"list": [
         {"name": "all", "query": "label_values(cluster)", "includeAll": true},

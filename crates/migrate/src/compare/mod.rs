@@ -9,7 +9,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use varve_model::METRIC_NAME;
+use varve_model::{MatchOp, Matcher};
 use varve_promql::parse::{Options, parse_expr};
 
 use self::dashboards::PanelQuery;
@@ -19,7 +19,6 @@ use self::server::{Range, Series, Server};
 use self::variables::{Variables, refers_to};
 use crate::Endpoint;
 use crate::commands::{CommandError, PrintFn};
-use crate::endpoint::selector;
 use crate::import::gaps::preference;
 
 /// Length of the period whose raw samples are compared at once.
@@ -210,9 +209,12 @@ impl Comparison {
             let outcome = self.evaluate([&title, &query], responses).await?;
             for (name, value) in &self.options.variables {
                 // A query can also get the value through another variable.
-                if refers_to(text, name) || (query.contains(value) && !text.contains(value)) {
+                if (refers_to(text, name) || (query.contains(value) && !text.contains(value)))
+                    && self.has_data.get(name) != Some(&true)
+                    && let Some(selects_series) = self.selects_series(&query, value).await
+                {
                     *self.has_data.entry(name.clone()).or_default() |=
-                        matches!(outcome, Outcome::Match | Outcome::Different);
+                        selects_series && matches!(outcome, Outcome::Match | Outcome::Different);
                 }
             }
         }
@@ -289,15 +291,29 @@ impl Comparison {
     /// result without any data.
     async fn reads_data(&self, query: &str) -> bool {
         let Ok(expr) = parse_expr(query, &Options::all()) else { return true };
-        let selectors: Vec<String> =
-            expr.selectors().iter().map(|one| selector(&one.matchers)).collect();
-        for selector in selectors {
-            let names = self.servers[1].label_values(METRIC_NAME, &selector, self.range).await;
-            if names.is_ok_and(|names| !names.is_empty()) {
-                return true;
-            }
+        self.servers[1].has_series(&expr.selectors(), self.range).await
+    }
+
+    /// Returns whether the selectors of `query` that require `value` have series on either server,
+    /// or `None` if the query only excludes the value. Any value outside of the selectors passes.
+    async fn selects_series(&self, query: &str, value: &str) -> Option<bool> {
+        let Ok(expr) = parse_expr(query, &Options::all()) else { return Some(true) };
+        let mut selectors = expr.selectors();
+        let has_value = |matcher: &Matcher| matcher.value().contains(value);
+        if !selectors.iter().flat_map(|one| &one.matchers).any(has_value) {
+            return Some(true);
         }
-        false
+        let requires_value =
+            |m: &Matcher| has_value(m) && matches!(m.op(), MatchOp::Equal | MatchOp::Regex);
+        selectors.retain(|one| one.matchers.iter().any(requires_value));
+        if selectors.is_empty() {
+            return None;
+        }
+        let [old, new] = &self.servers;
+        Some(
+            old.has_series(&selectors, self.range).await
+                || new.has_series(&selectors, self.range).await,
+        )
     }
 
     fn record(

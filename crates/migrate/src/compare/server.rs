@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use reqwest::RequestBuilder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use varve_model::with_causes;
+use varve_model::{METRIC_NAME, with_causes};
+use varve_promql::ast::VectorSelector;
 
 use crate::Endpoint;
-use crate::endpoint::seconds;
+use crate::endpoint::{seconds, selector};
 
 /// The time range and step of the queries, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +89,17 @@ impl Server {
         query.extend((!selector.is_empty()).then(|| ("match[]", selector.to_owned())));
         let url = self.endpoint.api(&format!("label/{label}/values"));
         self.send(self.endpoint.client.get(url).query(&query)).await
+    }
+
+    /// Returns whether any of `selectors` has series in `range`. A failed request finds none.
+    pub(super) async fn has_series(&self, selectors: &[&VectorSelector], range: Range) -> bool {
+        for one in selectors {
+            let names = self.label_values(METRIC_NAME, &selector(&one.matchers), range).await;
+            if names.is_ok_and(|names| !names.is_empty()) {
+                return true;
+            }
+        }
+        false
     }
 
     async fn evaluate(
