@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use ulid::Ulid;
 use varve_model::varint::put_varint;
 use varve_model::{Labels, Series};
 use varve_testkit::blocks::sample_blocks;
@@ -466,6 +467,38 @@ fn undo_reports_downsampled_windows() {
     let output = fixture.run("undo-import", Path::new(import_id(&output)), &[], "").text;
     assert!(output.contains("blocks with downsampled windows"), "{output}");
     assert!(fixture.listed("anonymous").is_empty());
+}
+
+#[test]
+fn raw_block_replaces_a_downsampled_block_only_where_no_expired_source_can_overlap() {
+    let id = |hour: i64| Ulid::from_parts((T0 + hour * HOUR) as u64 * 1000, 0).to_string();
+    // Only the expired source has the series `up`. An ID before its samples proves nothing.
+    for (created_hour, kept_hours) in [(97, 41), (10, 8), (-1, 41)] {
+        let fixture = Fixture::new();
+        let dir = fixture.dir.path().join("source");
+        let add = |block: &Path, number: u8, end_hour: i64, sources: &[String]| {
+            copy(block, &dir, &format!("01MA{number:022}"), |meta| {
+                meta["thanos"]["labels"] = json!({});
+                meta["maxTime"] = ((T0 + end_hour * HOUR) * 1000).into();
+                meta["compaction"]["sources"] = json!(sources);
+            });
+        };
+        let sample = |kind| source(kind).join(block_id(&sample_blocks(), kind));
+        write_hourly_block(fixture.dir.path(), "0", 0..96 * 60);
+        let hourly = fixture.dir.path().join(format!("01MA{:022}", 0));
+        add(&sample("thanos-raw"), 0, 48, &[id(49)]);
+        add(&sample("thanos-5m"), 1, 72, &[id(49), id(73)]);
+        add(&hourly, 2, 96, &[id(49), id(created_hour)]);
+        fixture.import(&dir, &[]);
+        fixture.import(&source("thanos-raw"), &["--tenant", "raw"]);
+
+        let varve = fixture.varve();
+        let (counts, _) = graph(&varve, "anonymous", "count_over_time(up{job=''}[1h])", HOUR);
+        assert_eq!(counts, vec![60.0; kept_hours], "created in hour {created_hour}");
+        for query in ["count_over_time(node_load1[1h])", "sum(rate(http_requests_total[1h]))"] {
+            assert_eq!(graph(&varve, "anonymous", query, HOUR), graph(&varve, "raw", query, HOUR));
+        }
+    }
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Chooses the finest resolution for each period of a stream.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::slice;
 
+use ulid::Ulid;
 use varve_model::rollup::Resolution;
 use varve_model::{TimeRange, TimeRanges};
 
@@ -104,11 +105,22 @@ fn without_finer(block: &SourceBlock, by_source: &BySource<'_>) -> TimeRanges {
         let all = by_source.get(source).into_iter().flatten();
         all.filter(|other| other.meta.resolution() < block.meta.resolution())
     };
-    let covered: HashSet<TimeRange> = sources(block).flat_map(finer).map(|b| b.range()).collect();
-    if !covered.is_empty() && sources(block).all(|source| finer(source).next().is_some()) {
-        return TimeRanges::EMPTY;
-    }
     let all = TimeRanges::from(block.range());
-    // If nothing is left, the remaining sources overlap the finer blocks.
-    Some(all.without(&covered.into_iter().collect())).filter(|left| !left.is_empty()).unwrap_or(all)
+    let coarse_only = sources(block).filter(|source| finer(source).next().is_none());
+    match coarse_only.map(|source| latest_sample_time(source, block)).max() {
+        // Until then, a source without a finer block can overlap the finer blocks.
+        Some(end) => {
+            let covered: TimeRanges = sources(block).flat_map(finer).map(|b| b.range()).collect();
+            all.without(&covered.intersection(&TimeRange::new(end, i64::MAX).into()))
+        }
+        None if sources(block).next().is_some() => TimeRanges::EMPTY,
+        None => all,
+    }
+}
+
+/// Returns an upper bound for the sample times of one source of `block`. The ID of a block contains
+/// its creation time, which follows its samples.
+fn latest_sample_time(source: &str, block: &SourceBlock) -> i64 {
+    let created = source.parse::<Ulid>().ok().and_then(|id| i64::try_from(id.timestamp_ms()).ok());
+    created.filter(|time| *time > block.meta.min_time).unwrap_or(i64::MAX)
 }
