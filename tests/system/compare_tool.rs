@@ -151,22 +151,29 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
         check(&past, succeeds, expected);
     }
-    // These queries have data even for a misspelled value of the variable.
-    for expr in [
-        "count(up{cluster!='$cluster'})",
-        "count(up{cluster!~'$cluster'})",
-        "up{cluster='$cluster'} or count(up)",
+    let variables = json!({"list": [
+        {"name": "letter", "type": "constant", "query": "z"},
+        {"name": "wanted", "type": "textbox", "query": "a"},
+        {"name": "filter", "type": "constant", "query": "cluster='$wanted'"},
+        {"name": "chained", "query": "label_values(up{cluster='$wanted'}, cluster)"},
+    ]});
+    for (expr, wrong, valid) in [
+        ("count(up{cluster!='$cluster'})", "cluster=x", "cluster=a"),
+        ("count(up{cluster!~'$cluster'})", r"cluster=x\\.y", "cluster=a"),
+        ("up{cluster='$cluster'} or count(up)", "cluster=u", "cluster=a"),
+        ("up{cluster='a', job!='$letter'}", "cluster=z", "cluster=a"),
+        ("up{$filter} or count(up)", "wanted=x", "wanted=a"),
+        ("up{cluster='$chained'} or count(up)", "wanted=x", "wanted=a"),
+        // These values need no series of their own.
+        ("up{cluster='a', job!='$excluded'}", "cluster=x", "excluded=x"),
+        ("up:max5m or max_over_time(up{cluster='a'}[$window])", "window=x", "window=5m"),
     ] {
-        let other = json!({"title": "Other", "panels": [{"targets": [{"expr": expr}]}]});
+        let panels = json!([{"targets": [{"expr": expr}]}]);
+        let other = json!({"title": "Other", "templating": variables, "panels": panels});
         std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
-        check(&format!("{past} --var cluster=x"), false, "variable cluster has data");
-        check(&format!("{past} --var cluster=b"), false, "queries differ");
+        check(&format!("{past} --var {wrong}"), false, "has data; check --var");
+        check(&format!("{past} --var {valid}"), true, "0 differ");
     }
-    // A variable that only excludes series, or is not part of a selector, needs no series.
-    let expr = "max_over_time(up{cluster='a', job!='$excluded'}[$window])";
-    let other = json!({"title": "Other", "panels": [{"targets": [{"expr": expr}]}]});
-    std::fs::write(dir.path().join("dashboards/other.json"), other.to_string()).expect("write");
-    check(&format!("{past} --var excluded=x --var window=5m"), true, "2 match");
     // Each of these dashboards shows cluster b, which differs.
     let variables = json!({"list": [
         {"name": "all", "query": "label_values(cluster)", "includeAll": true},

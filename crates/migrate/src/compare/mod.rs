@@ -2,6 +2,7 @@
 
 mod dashboards;
 mod difference;
+mod overrides;
 mod report;
 mod server;
 mod variables;
@@ -9,11 +10,11 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use varve_model::{MatchOp, Matcher};
 use varve_promql::parse::{Options, parse_expr};
 
 use self::dashboards::PanelQuery;
 use self::difference::Difference;
+use self::overrides::QueryResult;
 use self::report::Report;
 use self::server::{Range, Series, Server};
 use self::variables::{Variables, refers_to};
@@ -181,44 +182,42 @@ impl Comparison {
             for message in &dashboard.omitted {
                 (self.print)(&format!("{}: {message}", dashboard.title))?;
             }
-            for query in &dashboard.queries {
-                self.compare_panel(&dashboard.title, query, &variables).await?;
+            let mut results = Vec::new();
+            for panel in &dashboard.queries {
+                results.extend(self.compare_panel(&dashboard.title, panel, &variables).await?);
             }
+            self.check_overrides(dashboard, &variables, &results).await;
         }
         Ok(dashboards.iter().filter(|dashboard| !dashboard.omitted.is_empty()).count())
     }
 
-    async fn compare_panel(
+    /// Compares each expanded query of a panel.
+    async fn compare_panel<'a>(
         &mut self,
         dashboard: &str,
-        PanelQuery { panel, text, repeats }: &PanelQuery,
+        source: &'a PanelQuery,
         variables: &Variables,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Vec<QueryResult<'a>>, CommandError> {
+        let PanelQuery { panel, text, repeats } = source;
         let (title, range) = (format!("{dashboard} / {panel}"), self.range);
         let queries = match variables.expand(text, repeats) {
             Ok(queries) => queries,
             Err(name) => {
                 let detail = format!("failed to resolve ${name}; pass --var {name}=VALUE");
-                return self.record(Outcome::Unresolved, [&title, text, &detail], None);
+                self.record(Outcome::Unresolved, [&title, text, &detail], None)?;
+                return Ok(Vec::new());
             }
         };
+        let mut results = Vec::new();
         for query in queries {
             let [old, new] = &self.servers;
             let responses =
                 tokio::join!(old.query_range(&query, range), new.query_range(&query, range));
             let outcome = self.evaluate([&title, &query], responses).await?;
-            for (name, value) in &self.options.variables {
-                // A query can also get the value through another variable.
-                if (refers_to(text, name) || (query.contains(value) && !text.contains(value)))
-                    && self.has_data.get(name) != Some(&true)
-                    && let Some(selects_series) = self.selects_series(&query, value).await
-                {
-                    *self.has_data.entry(name.clone()).or_default() |=
-                        selects_series && matches!(outcome, Outcome::Match | Outcome::Different);
-                }
-            }
+            let has_data = matches!(outcome, Outcome::Match | Outcome::Different);
+            results.push(QueryResult { source, query, has_data });
         }
-        Ok(())
+        Ok(results)
     }
 
     /// Compares raw samples, which do not depend on the query dialect. Returns the selectors without
@@ -291,29 +290,8 @@ impl Comparison {
     /// result without any data.
     async fn reads_data(&self, query: &str) -> bool {
         let Ok(expr) = parse_expr(query, &Options::all()) else { return true };
-        self.servers[1].has_series(&expr.selectors(), self.range).await
-    }
-
-    /// Returns whether the selectors of `query` that require `value` have series on either server,
-    /// or `None` if the query only excludes the value. Any value outside of the selectors passes.
-    async fn selects_series(&self, query: &str, value: &str) -> Option<bool> {
-        let Ok(expr) = parse_expr(query, &Options::all()) else { return Some(true) };
-        let mut selectors = expr.selectors();
-        let has_value = |matcher: &Matcher| matcher.value().contains(value);
-        if !selectors.iter().flat_map(|one| &one.matchers).any(has_value) {
-            return Some(true);
-        }
-        let requires_value =
-            |m: &Matcher| has_value(m) && matches!(m.op(), MatchOp::Equal | MatchOp::Regex);
-        selectors.retain(|one| one.matchers.iter().any(requires_value));
-        if selectors.is_empty() {
-            return None;
-        }
-        let [old, new] = &self.servers;
-        Some(
-            old.has_series(&selectors, self.range).await
-                || new.has_series(&selectors, self.range).await,
-        )
+        let selectors = Vec::from_iter(expr.selectors().iter().map(|one| one.matchers.clone()));
+        self.servers[1].has_series(&selectors, self.range).await
     }
 
     fn record(

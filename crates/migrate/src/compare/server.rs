@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use reqwest::RequestBuilder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use varve_model::{METRIC_NAME, with_causes};
-use varve_promql::ast::VectorSelector;
+use varve_model::{METRIC_NAME, Matcher, with_causes};
 
 use crate::Endpoint;
 use crate::endpoint::{seconds, selector};
@@ -92,9 +91,9 @@ impl Server {
     }
 
     /// Returns whether any of `selectors` has series in `range`. A failed request finds none.
-    pub(super) async fn has_series(&self, selectors: &[&VectorSelector], range: Range) -> bool {
-        for one in selectors {
-            let names = self.label_values(METRIC_NAME, &selector(&one.matchers), range).await;
+    pub(super) async fn has_series(&self, selectors: &[Vec<Matcher>], range: Range) -> bool {
+        for matchers in selectors {
+            let names = self.label_values(METRIC_NAME, &selector(matchers), range).await;
             if names.is_ok_and(|names| !names.is_empty()) {
                 return true;
             }

@@ -148,6 +148,14 @@ impl Variables {
         }
     }
 
+    /// Returns whether a variable of `dashboard` whose definition uses `name` has no value to select.
+    pub(super) fn has_empty_dependent(&self, dashboard: &Dashboard, name: &str) -> bool {
+        let dependents = dashboard.variables.iter().filter(|one| refers_to(definition(one), name));
+        dependents
+            .filter_map(|one| self.0.get(one["name"].as_str()?)?.as_ref())
+            .any(|selection| selection.literal.as_deref() == Some(""))
+    }
+
     /// Returns the query of each copy of a panel that is repeated for the variables `repeats`.
     ///
     /// # Errors
