@@ -51,13 +51,17 @@ fn graph(varve: &Varve, tenant: &str, query: &str, step: i64) -> (Vec<f64>, Stri
 
 /// Writes a one-hour block for a server that has scraped the value 1 in each of the given minutes.
 fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) {
-    let hours = minutes.start / 60..minutes.end / 60;
-    let end = |hour: i64| (T0 + (hour + 1) * HOUR) * 1000 - 1;
-    let count = |hour: i64| ((hour + 1) * 60 - minutes.start.max(hour * 60)) as f64;
-    let column =
-        |value: &dyn Fn(i64) -> f64| Vec::from_iter(hours.clone().map(|h| (end(h), value(h))));
-    let (min_time, max_time) = ((T0 + minutes.start * 60) * 1000, end(hours.end - 1));
-    let (counts, ones) = (column(&count), column(&|_| 1.0));
+    write_downsampled_block(bucket, replica, HOUR, &Vec::from_iter(minutes.map(|m| m * 60)));
+}
+
+/// Writes a block with windows of `window` seconds for a server that has scraped the value 1 at the
+/// given seconds after `T0`. The block has one chunk, which holds at most 118 windows.
+fn write_downsampled_block(bucket: &Path, replica: &str, window: i64, scrapes: &[i64]) {
+    let end = |second: i64| (T0 + (second / window + 1) * window) * 1000 - 1;
+    let windows = || scrapes.chunk_by(|a, b| end(*a) == end(*b));
+    let counts = Vec::from_iter(windows().map(|times| (end(times[0]), times.len() as f64)));
+    let ones = Vec::from_iter(windows().map(|times| (end(times[0]), 1.0)));
+    let (min_time, max_time) = ((T0 + scrapes[0]) * 1000, end(scrapes[scrapes.len() - 1]));
     let counter = [&[(min_time, 1.0)], &ones[..], &[(max_time + 1, 1.0)]].concat();
     let mut data = Vec::new();
     for aggregate in [&counts, &counts, &ones, &ones, &counter] {
@@ -76,7 +80,7 @@ fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) {
     writer
         .push(&Labels::from_pairs([("__name__", "up")]).expect("labels"), &[chunk])
         .expect("write");
-    let thanos = json!({"labels": {"prometheus_replica": replica}, "downsample": {"resolution": HOUR * 1000}});
+    let thanos = json!({"labels": {"prometheus_replica": replica}, "downsample": {"resolution": window * 1000}});
     let thanos = serde_json::from_value(thanos).expect("valid metadata");
     let meta = BlockMeta { ulid, min_time, max_time: max_time + 1, thanos, ..BlockMeta::default() };
     writer.finish(meta).expect("finish the block");
@@ -176,6 +180,32 @@ fn separately_imported_replicas_fill_the_outages_of_each_other() {
     fixture.import(&source, &["--select", "{prometheus_replica='B'}"]);
     let (counts, _) = graph(&fixture.varve(), "anonymous", "count_over_time(up[1h])", HOUR);
     assert_eq!(counts, [60.0; 3]);
+}
+
+#[test]
+fn downsampled_replicas_count_once_if_their_scrapes_fall_into_different_windows() {
+    let fixture = Fixture::new();
+    let cases = [(300, 45), (300, 120), (300, 240), (300, 600), (300, HOUR), (HOUR, 1440)];
+    for (window, interval) in cases {
+        let tenant = format!("{window}-{interval}");
+        let source = fixture.dir.path().join(&tenant);
+        for (replica, offset) in [("A", 7), ("B", 7 + interval * 3 / 5)] {
+            let scrapes = Vec::from_iter((2 * HOUR + offset..11 * HOUR).step_by(interval as usize));
+            write_downsampled_block(&source, replica, window, &scrapes);
+            let stream = format!("{{prometheus_replica='{replica}'}}");
+            fixture.import(&source, &["--tenant", &format!("apart-{tenant}"), "--select", &stream]);
+        }
+        fixture.import(&source, &["--tenant", &format!("together-{tenant}")]);
+    }
+    let varve = fixture.varve();
+    for (window, interval) in cases {
+        for mode in ["together", "apart"] {
+            let tenant = format!("{mode}-{window}-{interval}");
+            let (counts, _) = graph(&varve, &tenant, "count_over_time(up[2h])", 2 * HOUR);
+            // The first step can also get a sample of the second server.
+            assert_eq!(counts[1..4], [(2 * HOUR / interval) as f64; 3], "{tenant}");
+        }
+    }
 }
 
 #[test]

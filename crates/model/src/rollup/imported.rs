@@ -1,8 +1,9 @@
 //! Adds imported rollups to a series wherever the series has no other data (decision 88).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::mem::take;
 
+use super::ha::{WindowCandidates, preferred_servers};
 use super::{Rollup, Windows};
 use crate::{Column, TimeRange, TimeRanges};
 
@@ -10,8 +11,9 @@ impl Rollup {
     /// Returns the parts of `imported` that overlap neither `self` nor each other. The samples of
     /// `self` must include the raw samples of the series.
     ///
-    /// Finer windows take precedence, and then the window with the most samples. A sample at the end
-    /// of a window does not hide that window, because Thanos counts the sample toward the next one.
+    /// Finer windows take precedence, and [`preferred_servers`] chooses among equal ones. A sample
+    /// at the end of a window does not hide that window, because Thanos counts the sample toward the
+    /// next one.
     pub fn missing_parts(&self, mut imported: Vec<Self>) -> Vec<Self> {
         let has_interior_sample = |window: &TimeRange| {
             [&self.floats.times, &self.histograms.times].into_iter().any(|times| {
@@ -23,20 +25,20 @@ impl Rollup {
         let mut covered: TimeRanges =
             self.windows.ranges.iter().copied().filter(has_interior_sample).collect();
         imported.sort_by_key(|p| (p.windows.resolution(), p.windows.ranges.first().copied()));
-        let most = most_samples(&imported);
-        let missing_part = |Self { floats, histograms, mut windows }| {
-            let is_gap =
-                |window: &TimeRange| !covered.overlaps(*window) && !has_interior_sample(window);
-            let gaps: TimeRanges = counts(&windows)
-                .filter(|(w, count)| is_gap(w) && most.get(w).is_none_or(|most| count == most))
-                .map(|(window, _)| window)
-                .collect();
+        let preferred = preferred_rollups(&imported);
+        let missing_part = |(index, Self { floats, histograms, mut windows })| {
+            let is_gap = |window: &TimeRange| {
+                preferred.get(window).is_none_or(|chosen| *chosen == Some(index))
+                    && !covered.overlaps(*window)
+                    && !has_interior_sample(window)
+            };
+            let gaps: TimeRanges = windows.ranges.iter().copied().filter(is_gap).collect();
             windows.keep(&gaps);
             windows.is_imported = true;
             covered = covered.union(&gaps);
             Self { floats: floats.within(&gaps), histograms: histograms.within(&gaps), windows }
         };
-        imported.into_iter().map(missing_part).collect()
+        imported.into_iter().enumerate().map(missing_part).collect()
     }
 
     /// Adds the [missing parts](Self::missing_parts) of `imported`.
@@ -55,26 +57,27 @@ impl Rollup {
     }
 }
 
-/// Returns the highest sample count of each window, or nothing if no rollups overlap. Separate imports
-/// of the servers of an HA pair repeat windows. `imported` must be sorted by resolution and time.
-fn most_samples(imported: &[Rollup]) -> HashMap<TimeRange, u32> {
+/// Returns the index of the rollup to use for each window, or nothing if no rollups overlap. Separate
+/// imports of the servers of an HA pair repeat windows. `imported` must be sorted by resolution and
+/// time.
+fn preferred_rollups(imported: &[Rollup]) -> HashMap<TimeRange, Option<usize>> {
     let overlap = |pair: &[Rollup]| {
         let ends = pair[0].windows.ranges.last().zip(pair[1].windows.ranges.first());
         ends.is_some_and(|(last, first)| first.start < last.end)
             && pair[0].windows.resolution() == pair[1].windows.resolution()
     };
-    let mut most = HashMap::new();
-    if imported.windows(2).any(overlap) {
-        for (window, count) in imported.iter().flat_map(|part| counts(&part.windows)) {
-            let highest = most.entry(window).or_insert(count);
-            *highest = count.max(*highest);
+    if !imported.windows(2).any(overlap) {
+        return HashMap::new();
+    }
+    let mut servers = BTreeMap::<_, Vec<_>>::new();
+    for (index, Rollup { windows, .. }) in imported.iter().enumerate() {
+        let counts = windows.floats.iter().zip(&windows.histograms);
+        for (window, (floats, histograms)) in windows.ranges.iter().zip(counts) {
+            let key = (windows.resolution(), *window);
+            servers.entry(key).or_default().push((index, floats.saturating_add(*histograms)));
         }
     }
-    most
-}
-
-/// Returns each window with its number of samples.
-fn counts(windows: &Windows) -> impl Iterator<Item = (TimeRange, u32)> {
-    let counts = windows.floats.iter().zip(&windows.histograms).map(|(f, h)| f.saturating_add(*h));
-    windows.ranges.iter().copied().zip(counts)
+    let candidates = |((_, window), servers)| WindowCandidates { window, servers };
+    let windows = Vec::from_iter(servers.into_iter().map(candidates));
+    windows.iter().map(|one| one.window).zip(preferred_servers(&windows)).collect()
 }

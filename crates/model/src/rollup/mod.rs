@@ -31,6 +31,7 @@
 //! Five-minute windows have no second moments (sums of squares and products), and sums of sums
 //! would round differently.
 
+pub mod ha;
 mod imported;
 mod join;
 mod resolution;

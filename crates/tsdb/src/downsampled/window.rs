@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 
 use varve_model::rollup::Resolution;
+use varve_model::rollup::ha::{WindowCandidates, preferred_servers};
 use varve_model::{Series, TimeRange, TimeRanges};
 
 use super::floats::FloatWindow;
 use super::histograms::HistogramWindow;
-
-/// Minimum share of the best server's samples with which an earlier server is still preferred.
-/// Without this margin, scrape jitter would switch between servers.
-const MIN_SAMPLE_SHARE: f64 = 0.9;
 
 /// One window of a downsampled chunk. Two consecutive chunks can each have a part of a window.
 pub(super) struct Window {
@@ -84,10 +81,10 @@ pub(super) fn select(servers: Vec<Vec<Window>>, raw: &Series) -> Vec<Window> {
         })
     };
     let server_count = servers.len();
-    let mut candidates: BTreeMap<(Resolution, i64), Vec<Vec<Window>>> = BTreeMap::new();
+    let mut candidates: BTreeMap<(Resolution, TimeRange), Vec<Vec<Window>>> = BTreeMap::new();
     for (server, windows) in servers.into_iter().enumerate() {
         for window in windows.into_iter().filter(|window| !has_raw(window.extent)) {
-            let by_server = candidates.entry((window.resolution, window.range().end)).or_default();
+            let by_server = candidates.entry((window.resolution, window.range())).or_default();
             by_server.resize_with(server_count, Vec::new);
             // Overlapping blocks repeat windows.
             if !by_server[server].iter().any(|other| other.extent.overlaps(&window.extent)) {
@@ -95,9 +92,14 @@ pub(super) fn select(servers: Vec<Vec<Window>>, raw: &Series) -> Vec<Window> {
             }
         }
     }
+    let counts =
+        candidates.iter().map(|((_, window), by_server)| count_samples(*window, by_server));
+    let counts = Vec::from_iter(counts);
     let (mut fine, coarse): (Vec<_>, Vec<_>) = candidates
         .into_values()
-        .flat_map(preferred_server)
+        .zip(preferred_servers(&counts))
+        .filter_map(|(mut by_server, server)| Some(by_server.swap_remove(server?)))
+        .flatten()
         .partition(|window| window.resolution == Resolution::FiveMinutes);
     let covered: TimeRanges = fine.iter().map(|window| window.extent).collect();
     fine.extend(coarse.into_iter().filter(|window| !covered.overlaps(window.extent)));
@@ -105,9 +107,10 @@ pub(super) fn select(servers: Vec<Vec<Window>>, raw: &Series) -> Vec<Window> {
     fine
 }
 
-/// Returns the parts of a window from the first server that has nearly all samples.
-fn preferred_server(servers: Vec<Vec<Window>>) -> Vec<Window> {
-    let samples = |parts: &Vec<Window>| parts.iter().map(|w| f64::from(w.times.count)).sum::<f64>();
-    let most = servers.iter().map(samples).fold(0.0, f64::max);
-    servers.into_iter().find(|parts| samples(parts) >= MIN_SAMPLE_SHARE * most).unwrap_or_default()
+/// Counts the samples of each server that has parts of a window.
+fn count_samples(window: TimeRange, by_server: &[Vec<Window>]) -> WindowCandidates {
+    let samples =
+        |parts: &Vec<Window>| parts.iter().map(|w| w.times.count).fold(0, u32::saturating_add);
+    let servers = by_server.iter().map(samples).enumerate().filter(|(_, samples)| *samples > 0);
+    WindowCandidates { window, servers: servers.collect() }
 }
