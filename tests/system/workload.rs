@@ -25,6 +25,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a failed check is repeated, to find out whether missing samples are lost
 /// permanently.
 const RECHECK_DELAY: Duration = Duration::from_secs(3);
+/// A meaningful check needs more samples than this.
+const MIN_SAMPLES: usize = 1000;
 /// Maximum steps per range query. The API allows 11,000 points, as in Prometheus.
 const MAX_STEPS: i64 = 10_000;
 
@@ -311,8 +313,13 @@ impl Workload {
         }
     }
 
-    /// Stops and joins all threads. Panics if a thread panicked.
+    /// Stops and joins all threads once there are enough samples for [`Self::compare`]. Panics if a
+    /// thread panicked.
     pub(crate) fn finish(&self, threads: Vec<JoinHandle<()>>) {
+        wait_for("enough samples are acknowledged for a check", WAIT_TIMEOUT, || {
+            self.assert_running(&threads);
+            (self.totals().acknowledged > MIN_SAMPLES).then_some(())
+        });
         self.stop.store(true, Ordering::SeqCst);
         for thread in threads {
             thread.join().expect("a workload thread panicked");
@@ -367,7 +374,7 @@ impl Workload {
             }
         }
         report(format!("{step}: {points} samples verified"));
-        assert!(points > 1000, "{step}: too few samples for a meaningful check");
+        assert!(points > MIN_SAMPLES, "{step}: too few samples for a meaningful check");
     }
 
     pub(crate) fn report(&self, kills: usize, ready: &mut [Duration]) {
