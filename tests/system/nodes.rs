@@ -145,6 +145,29 @@ fn process_waiting_for_bucket_exits_on_sigterm() {
 }
 
 #[test]
+fn abandoned_work_neither_delays_the_exit_nor_panics() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let bucket = format!("file://{}", dir.path().join("bucket").display());
+    let node = |name| Varve::new(BINARY, name, dir.path()).bucket(&bucket);
+    let store = node("store").started();
+    write(&store, 0);
+    let tenant = tenants().next().expect("a tenant");
+    for (name, action) in [("slow", "1*sleep(3000)"), ("blocked", "1*pause")] {
+        let mut querier = node(name).roles("querier").with_failpoint_file().started();
+        querier.set_failpoints(&format!("query.between-pin-and-heads={action}"));
+        // The client gives up, and the thread of its query remains.
+        let params = [("query", "nodes"), ("time", &*(T0 / 1000).to_string())];
+        let client = Client::new(&tenant, Duration::from_secs(1));
+        let response = client.get(&querier.url("/api/v1/query"), &params);
+        assert_eq!(response.status, 0, "{}", response.body);
+        drop(client);
+        assert!(querier.process().terminate(TIMEOUT).success());
+        let log = querier.process().output();
+        assert!(!log.contains("panicked"), "{log}");
+    }
+}
+
+#[test]
 fn block_reads_do_not_wait_for_paused_node() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "ingester: {shipped_retention: 0}\nrpc: {keepalive: 10m}\n";

@@ -33,6 +33,7 @@ mod warm_up;
 mod write_retention;
 mod zone;
 
+use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +72,9 @@ pub(crate) fn run(flags: &RunFlags) -> Result<(), Failure> {
     warnings.iter().for_each(|warning| log_warning(warning));
     check::check_startup(&config)?;
     crate::failpoints::configure()?;
-    let runtime = crate::allocator::runtime()?;
+    // Abandoned work ends with the process. Dropping the runtime would wait for its threads without
+    // a timeout, and would make them panic when they next use a timer.
+    let runtime = ManuallyDrop::new(crate::allocator::runtime()?);
     if let Some(node) = &flags.zone_from_node
         && config.cluster.zone.is_empty()
     {
