@@ -316,9 +316,11 @@ impl Workload {
     /// Stops and joins all threads once there are enough samples for [`Self::compare`]. Panics if a
     /// thread panicked.
     pub(crate) fn finish(&self, threads: Vec<JoinHandle<()>>) {
-        wait_for("enough samples are acknowledged for a check", WAIT_TIMEOUT, || {
+        let clients = clients();
+        wait_for("enough samples are stored for a check", WAIT_TIMEOUT, || {
             self.assert_running(&threads);
-            (self.totals().acknowledged > MIN_SAMPLES).then_some(())
+            let stored = |writer| self.query(&clients[writer as usize], writer, 0, i64::MAX / 4);
+            ((0..WRITERS).flat_map(stored).sum::<usize>() > MIN_SAMPLES).then_some(())
         });
         self.stop.store(true, Ordering::SeqCst);
         for thread in threads {
