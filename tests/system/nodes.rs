@@ -155,7 +155,7 @@ fn abandoned_work_neither_delays_the_exit_nor_panics() {
     for (name, action) in [("slow", "1*sleep(3000)"), ("blocked", "1*pause")] {
         let mut querier = node(name).roles("querier").with_failpoint_file().started();
         querier.set_failpoints(&format!("query.between-pin-and-heads={action}"));
-        // The client gives up, and the thread of its query remains.
+        // The client times out, and the thread of its query remains.
         let params = [("query", "nodes"), ("time", &*(T0 / 1000).to_string())];
         let client = Client::new(&tenant, Duration::from_secs(1));
         let response = client.get(&querier.url("/api/v1/query"), &params);
