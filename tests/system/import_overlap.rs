@@ -212,6 +212,23 @@ fn replicas_are_merged_across_midnight_and_across_imports() {
 }
 
 #[test]
+fn replicas_that_are_half_an_interval_apart_add_no_sample_at_midnight() {
+    // The days are imported in either order.
+    for first in ["--end", "--start"] {
+        let (fixture, start) = (Fixture::new(), MIDNIGHT - WINDOW_MS);
+        // The second replica has the last scrape before midnight, or the first one after it.
+        let offset = if first == "--end" { 1_000 } else { 1_000 + INTERVAL / 2 };
+        let [a, b] = [[("prometheus_replica", "a")], [("prometheus_replica", "b")]];
+        Scraper { start: start + offset, external_labels: &a }.write_block(&fixture.source, 0..240);
+        Scraper { start: start + offset + INTERVAL / 2, external_labels: &b }
+            .write_block(&fixture.source, 0..239);
+        fixture.import(&[first, &(MIDNIGHT / 1000).to_string()]);
+        fixture.import(&[]);
+        fixture.assert_scrapes(240, MIDNIGHT + DAY);
+    }
+}
+
+#[test]
 fn dry_run_reports_destination_and_label_mistakes_without_writing() {
     let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
     let start = now - 1000 * INTERVAL;

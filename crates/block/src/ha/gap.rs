@@ -10,6 +10,9 @@
 //! A sample also fills a gap if no stored sample covers the period since its start timestamp. This
 //! keeps every delta. The periods of a cumulative series overlap, except at a reset.
 //!
+//! An import decides one period at a time. It rejects a last sample that is only half an interval
+//! after the stored ones, because the first sample of the next period would be accepted as well.
+//!
 //! Stale markers are not scrapes, so they do not count as neighbors.
 
 use std::iter::once;
@@ -25,6 +28,9 @@ const MAX_INTERVAL_MS: i64 = 3_600_000;
 /// Minimum distance to a neighbor, in percent of the interval. It is slightly below one half, so
 /// that jitter cannot exclude both of the samples next to a missing scrape.
 const MIN_DISTANCE_PERCENT: u32 = 48;
+/// Minimum distance of the first or last candidate that extends the stored samples, in percent of the
+/// interval. The rest of the interval is below [`MIN_DISTANCE_PERCENT`], even with jitter.
+const MIN_EXTENSION_PERCENT: u32 = 55;
 /// Lower and upper bound of the clock skew that can explain a decreasing counter.
 const SKEW_BOUNDS: (u32, u32) = (5_000, 60_000);
 /// Maximum clock skew in scrape intervals, for a series that increases with every sample.
@@ -66,6 +72,7 @@ pub fn fill_gaps(stored: &[Point], candidates: &[Point]) -> Vec<bool> {
             // The candidates may be from the replica that wrote the neighbors.
             around.lack_period_of(*candidate)
                 || (around.admit(*candidate, interval)
+                    && !around.is_short_extension(*candidate, candidates, interval)
                     && (around.shares_schedule(*candidate, interval)
                         || !around.would_reset_counter(*candidate, interval)))
         };
@@ -200,6 +207,18 @@ impl Neighbors {
     /// Returns the median step between the samples, or `None` if there are fewer than two.
     pub(super) fn median_step(&self) -> Option<u32> {
         median_step(&self.scrapes)
+    }
+
+    /// Returns whether `sample` is the outermost of `candidates`, and extends the stored samples by
+    /// only about half an interval.
+    fn is_short_extension(&self, sample: Point, candidates: &[Point], interval: u32) -> bool {
+        let (outermost, step) = match (self.scrape_before(), self.scrape_after()) {
+            (Some(before), None) => (candidates.last(), distance(before.time, sample.time)),
+            (None, Some(after)) => (candidates.first(), distance(sample.time, after.time)),
+            _ => return false,
+        };
+        outermost.is_some_and(|outermost| outermost.time == sample.time && !sample.is_marker())
+            && !reaches(step, MIN_EXTENSION_PERCENT, interval)
     }
 
     fn scrape_before(&self) -> Option<Point> {
