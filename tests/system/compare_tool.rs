@@ -156,6 +156,8 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         {"name": "wanted", "type": "textbox", "query": "a"},
         {"name": "filter", "type": "constant", "query": "cluster='$wanted'"},
         {"name": "chained", "query": "label_values(up{cluster='$wanted'}, cluster)"},
+        {"name": "any", "query": "label_values(up{cluster='$limit'}, cluster)", "includeAll": true, "allValue": "a"},
+        {"name": "limit", "type": "textbox", "query": "a"},
     ]});
     for (expr, wrong, valid) in [
         ("count(up{cluster!='$cluster'})", "cluster=x", "cluster=a"),
@@ -164,6 +166,7 @@ fn compare_succeeds_only_if_it_has_compared_data() {
         ("up{cluster='a', job!='$letter'}", "cluster=z", "cluster=a"),
         ("up{$filter} or count(up)", "wanted=x", "wanted=a"),
         ("up{cluster='$chained'} or count(up)", "wanted=x", "wanted=a"),
+        ("up{cluster=~'$any'}", "limit=x", "limit=a"),
         // These values need no series of their own.
         ("up{cluster='a', job!='$excluded'}", "cluster=x", "excluded=x"),
         ("up:max5m or max_over_time(up{cluster='a'}[$window])", "window=x", "window=5m"),

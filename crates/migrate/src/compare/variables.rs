@@ -21,11 +21,17 @@ struct Selection {
     options: Vec<String>,
     /// The text that replaces the variable without escaping, instead of the options.
     literal: Option<String>,
+    /// Whether the query of the variable has returned no options.
+    is_empty: bool,
 }
 
 impl Selection {
     fn literal(text: impl Into<String>) -> Self {
-        Self { options: Vec::new(), literal: Some(text.into()) }
+        Self { options: Vec::new(), literal: Some(text.into()), is_empty: false }
+    }
+
+    fn options(options: Vec<String>) -> Self {
+        Self { options, literal: None, is_empty: false }
     }
 
     /// Returns the text for one of Grafana's variable formats, or `None` if the format is not
@@ -124,12 +130,12 @@ impl Variables {
         saved.retain(|one| {
             !one.is_empty() && options.as_ref().is_none_or(|all| all.iter().any(|o| o == one))
         });
-        let is_known = options.is_some();
+        let is_empty = options.as_ref().is_some_and(Vec::is_empty);
         let options = options.iter().flatten().map(String::as_str);
         let chosen: Vec<&str> = if is_all || (has_all && saved.is_empty()) {
             if let Some(custom) = variable["allValue"].as_str().filter(|all| !all.is_empty()) {
                 let options = options.map(str::to_owned).collect();
-                return Some(Selection { options, ..Selection::literal(custom) });
+                return Some(Selection { options, is_empty, ..Selection::literal(custom) });
             }
             options.collect()
         } else if saved.is_empty() {
@@ -139,12 +145,9 @@ impl Variables {
         };
         match chosen[..] {
             // Grafana selects an empty value if the variable has no options.
-            [] => is_known.then(|| Selection::literal("")),
+            [] => is_empty.then(|| Selection { is_empty, ..Selection::literal("") }),
             [one] if !has_all && variable["multi"] != true => Some(Selection::literal(one)),
-            _ => {
-                let options = chosen.into_iter().map(str::to_owned).collect();
-                Some(Selection { options, literal: None })
-            }
+            _ => Some(Selection::options(chosen.into_iter().map(str::to_owned).collect())),
         }
     }
 
@@ -153,7 +156,7 @@ impl Variables {
         let dependents = dashboard.variables.iter().filter(|one| refers_to(definition(one), name));
         dependents
             .filter_map(|one| self.0.get(one["name"].as_str()?)?.as_ref())
-            .any(|selection| selection.literal.as_deref() == Some(""))
+            .any(|selection| selection.is_empty)
     }
 
     /// Returns the query of each copy of a panel that is repeated for the variables `repeats`.
@@ -169,8 +172,7 @@ impl Variables {
         };
         let (mut copy, mut queries) = (self.clone(), Vec::new());
         for option in &selection.options {
-            let one = Selection { options: vec![option.clone()], literal: None };
-            copy.0.insert(name.clone(), Some(one));
+            copy.0.insert(name.clone(), Some(Selection::options(vec![option.clone()])));
             queries.extend(copy.expand(text, inner)?);
         }
         Ok(queries)
