@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use varve_tests::client::Client;
 use varve_tests::http::get;
 use varve_tests::process::{Process, wait_for};
 
@@ -22,6 +23,7 @@ fn start(dir: &Path, message: &str) -> Process {
     for name in ["DATA_DIR", "BUCKET_URL", "CONFIG_FILE", "OBJSTORE_CONFIG_FILE"] {
         command.env(format!("VARVE_{name}"), home.join(name));
     }
+    command.env("VARVE_FAILPOINTS", dir.join("failpoints"));
     let mut demo = Process::start("demo", dir, command.env("HTTP_PROXY", "http://127.0.0.1:1"));
     wait_for(message, TIMEOUT, || {
         demo.assert_running();
@@ -35,6 +37,7 @@ fn assert_stops_without_leaving_files(mut demo: Process, dir: &Path, signal: &st
     assert!(wait_for("the demo exits", TIMEOUT, || demo.status()).success(), "{}", demo.output());
     let files: Vec<_> = std::fs::read_dir(dir.join("home")).expect("list").collect();
     assert!(files.is_empty(), "{files:?}");
+    assert!(!demo.output().contains("panicked"), "{}", demo.output());
 }
 
 #[test]
@@ -97,6 +100,13 @@ fn demo_has_data_for_every_page() {
     if let Some(browser) = Browser::require() {
         browser.drive("fleet.mjs", &[url]).unwrap_or_else(|error| panic!("{error}"));
     }
+    // The client gives up, and the thread of its query outlives the server.
+    let failpoint = "query.between-pin-and-heads=sleep(8000)";
+    std::fs::write(dir.path().join("failpoints"), failpoint).expect("write the failpoints");
+    wait_for("a query times out", TIMEOUT, || {
+        let client = Client::new("anonymous", Duration::from_secs(1));
+        (client.get(&format!("{url}/api/v1/query"), &[("query", "up")]).status == 0).then_some(())
+    });
     assert_stops_without_leaving_files(demo, dir.path(), "HUP");
 }
 

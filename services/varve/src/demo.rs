@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use prometheus::Registry;
@@ -24,6 +25,8 @@ use crate::config::Config;
 use crate::run::{ReadyServer, serve, stop_signal};
 
 const DIR_PREFIX: &str = "varve-demo-";
+/// Maximum time to wait for abandoned work after the server has stopped.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Flags of `varve demo`.
 #[derive(Debug, Args)]
@@ -40,6 +43,7 @@ impl DemoFlags {
     /// Runs the demo until a signal stops it, and then removes its data.
     pub(crate) fn execute(self) -> Result<(), Failure> {
         init_tracing(&self.log, LogFormat::Text)?;
+        crate::failpoints::configure()?;
         // Report a port conflict before the history is generated.
         let address = &self.http_listen;
         let is_free = address.resolve().and_then(TcpListener::bind).map(drop);
@@ -50,8 +54,13 @@ impl DemoFlags {
             .or_else(|error| TempDir::with_prefix_in(DIR_PREFIX, ".").map_err(|_| error))
             .map_err(|e| format!("failed to create a temporary directory (TMPDIR): {e}"))?;
         let config = configure(dir.path(), address)?;
-        // The runtime is dropped first, so that no task writes to the removed directory.
-        crate::allocator::runtime()?.block_on(Box::pin(run(config)))?;
+        let runtime = crate::allocator::runtime()?;
+        let result = runtime.block_on(Box::pin(run(config)));
+        // Stop the runtime first, so that no task writes to the removed directory. Tokio ends an
+        // abandoned query with a panic when its thread next uses a timer, which is not a failure.
+        std::panic::set_hook(Box::new(|_| {}));
+        runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+        result?;
         dir.close().map_err(|e| format!("failed to remove the demo's data: {e}").into())
     }
 }
