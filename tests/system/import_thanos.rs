@@ -257,6 +257,23 @@ fn receive_tenants_stay_separate() {
 }
 
 #[test]
+fn second_tenant_for_one_destination_is_reported_until_the_undo() {
+    let fixture = Fixture::new();
+    let source = bucket(&fixture, &[json!({"tenant_id": "a"}), json!({"tenant_id": "b"})]);
+    let warns = |flags: &[&str]| {
+        let output = fixture.import(&source, &[flags, &["--dry-run"]].concat());
+        output.contains("already has the data of another source tenant")
+    };
+    let first = fixture.import(&source, &["--tenant=a", "--destination-tenant=b"]);
+    assert!(!warns(&["--tenant=a", "--destination-tenant=b"]));
+    assert!(warns(&["--tenant=b"]) && warns(&[]));
+    assert!(fixture.run("undo-import", Path::new(import_id(&first)), &[], "").ok);
+    assert!(!warns(&[]));
+    fixture.import(&source, &["--tenant=b"]);
+    assert!(warns(&["--tenant=a", "--destination-tenant=b"]));
+}
+
+#[test]
 fn tenants_under_another_label_or_with_the_default_name_are_not_merged() {
     let fixture = Fixture::new();
     let source = bucket(&fixture, &[json!({"tenant": "a"}), json!({"tenant": "b"})]);

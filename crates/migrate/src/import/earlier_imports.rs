@@ -1,5 +1,5 @@
-//! Finds earlier imports that have given the same series other labels. Sums would count the series
-//! of both imports.
+//! Finds earlier imports that conflict with a new one. They have given the same series other labels,
+//! so that sums would count both, or they have read another tenant.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -9,6 +9,7 @@ use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
 use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRanges};
 
+use super::job::Destination;
 use super::label_sample::LabelSample;
 use super::origins::OriginRecord;
 use super::stored::name_matcher;
@@ -20,6 +21,27 @@ use crate::error::Result;
 type Counterparts<'a> = BTreeMap<&'a Labels, (Labels, BTreeSet<Ulid>)>;
 
 impl Import {
+    /// Returns a warning if `destination` has blocks from another tenant of a source.
+    pub(super) async fn check_source_tenants(
+        &self,
+        Destination { tenant, source_tenant, origins, .. }: &Destination,
+    ) -> Result<Option<String>> {
+        let Some(source_tenant) = source_tenant else { return Ok(None) };
+        let mut imports = origins.of_other_tenants(source_tenant);
+        if !imports.is_empty() {
+            // The records of an import remain after its undo.
+            let blocks = self.catalog.refresh(tenant).await?.all_blocks().await?;
+            imports.retain(|id| blocks.iter().any(|block| block.provenance.imports().contains(id)));
+        }
+        Ok(imports.first().map(|import| {
+            format!(
+                "tenant {tenant} already has the data of another source tenant, from import \
+                 {import}. Tenant {source_tenant} is merged with that data. To keep them separate, \
+                 pass another --destination-tenant"
+            )
+        }))
+    }
+
     /// Returns a refusal for each label that `jobs` drop and that earlier imports have kept. `jobs`
     /// must have one tenant and must not be empty.
     pub(super) async fn check_earlier_imports(&self, jobs: &[Job]) -> Result<Vec<String>> {

@@ -29,6 +29,8 @@ const CUT_BITS: u32 = 53;
 pub struct Job {
     /// The tenant into which the blocks are imported.
     pub tenant: TenantId,
+    /// The tenant of the blocks in the source, if the source has tenants.
+    pub(super) source_tenant: Option<String>,
     /// The source blocks, in time order.
     pub blocks: Vec<SourceBlock>,
     /// The resolution of the blocks.
@@ -52,6 +54,7 @@ pub struct Job {
 /// The state of a destination tenant that affects the plan.
 pub(super) struct Destination {
     pub(super) tenant: TenantId,
+    pub(super) source_tenant: Option<String>,
     pub(super) relabeling: Arc<Relabeling>,
     pub(super) undone: Vec<UndoMarker>,
     /// The deletions whose samples the import restores.
@@ -89,6 +92,7 @@ pub(super) fn jobs(
         let labels = destination.relabeling.external_labels(&blocks[0].meta);
         jobs.extend(times.as_slice().iter().map(|&range| Job {
             tenant: destination.tenant.clone(),
+            source_tenant: destination.source_tenant.clone(),
             blocks: blocks.clone(),
             resolution,
             range,
@@ -219,6 +223,7 @@ mod tests {
         let meta = varve_tsdb::block::BlockMeta { thanos, ..Default::default() };
         Job {
             tenant: TenantId::anonymous(),
+            source_tenant: None,
             blocks: vec![SourceBlock { path: String::new(), meta, is_marked: false }],
             resolution: Resolution::Raw,
             range: TimeRange::new(day * DAY_MS, (day + 1) * DAY_MS),

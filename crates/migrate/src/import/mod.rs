@@ -63,6 +63,7 @@ use self::read::MAX_TIME;
 use self::relabel::Relabeling;
 pub use self::server::Server;
 pub use self::source::Source;
+use self::streams::Stream;
 use crate::error::Result;
 use crate::{Ingesters, MigrateError, Scratch};
 
@@ -157,9 +158,10 @@ impl Import {
             (self.source.blocks(self.options.tenant.as_ref()).await?, Plan::default());
         let streams = streams::select(dirs, &self.options, &mut plan);
         let mut destinations = HashMap::new();
-        for tenant in streams.iter().map(|stream| &stream.tenant) {
+        for stream @ Stream { tenant, .. } in &streams {
             if !destinations.contains_key(tenant) {
-                let destination = self.destination(tenant, replica_labels(tenant)).await?;
+                let destination = self.destination(stream, replica_labels(tenant)).await?;
+                plan.warnings.extend(self.check_source_tenants(&destination).await?);
                 destinations.insert(tenant.clone(), destination);
             }
         }
@@ -172,11 +174,12 @@ impl Import {
 
     async fn destination(
         &self,
-        tenant: &TenantId,
+        Stream { tenant, source_tenant, .. }: &Stream,
         replica_labels: Vec<String>,
     ) -> Result<Destination> {
         Ok(Destination {
             tenant: tenant.clone(),
+            source_tenant: source_tenant.clone(),
             relabeling: Arc::new(Relabeling::new(&self.options, replica_labels)),
             undone: undo::markers(&self.catalog, tenant).await?,
             restored: match self.options.restore_deleted {

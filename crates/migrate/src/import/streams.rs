@@ -18,6 +18,8 @@ const ORG_ID_LABEL: &str = "__org_id__";
 pub(super) struct Stream {
     /// The destination tenant.
     pub(super) tenant: TenantId,
+    /// The tenant in the source, if the source has tenants.
+    pub(super) source_tenant: Option<String>,
     /// The external labels without the tenant label, and without internal labels other than replica
     /// labels.
     pub(super) labels: BTreeMap<String, String>,
@@ -85,18 +87,19 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
         let labels: BTreeMap<_, _> = labels.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
         streams.entry((tenant, labels)).or_default().push(block);
     }
-    for (tenant, origins) in origins.into_iter().filter(|(_, origins)| origins.len() > 1) {
+    for (tenant, origins) in origins.iter().filter(|(_, origins)| origins.len() > 1) {
         plan.refuse(format!(
             "the tenants {} would be merged into tenant {tenant}; select one with --tenant or \
              --select, name their external label with --tenant-label, or add their directory to \
              the source",
-            Vec::from_iter(origins).join(", ")
+            Vec::from_iter(origins.iter().cloned()).join(", ")
         ));
     }
-    streams
-        .into_iter()
-        .map(|((tenant, labels), blocks)| Stream { tenant, labels, blocks })
-        .collect()
+    let stream = |((tenant, labels), blocks)| {
+        let source_tenant = origins.get(&tenant).and_then(BTreeSet::first).cloned();
+        Stream { tenant, source_tenant, labels, blocks }
+    };
+    streams.into_iter().map(stream).collect()
 }
 
 /// Refuses the options that refer to the tenant label, but would not separate the tenants.

@@ -57,7 +57,7 @@ impl Import {
                 .block_on((self.check_tenant)(job.tenant.clone()))
                 .map_err(MigrateError::Tenant)?;
             let origin = OriginRecord::new(self.id, &job.external_labels());
-            runtime.block_on(origin.store(&self.catalog, &job.tenant, &job.blocks))?;
+            runtime.block_on(origin.store(&self.catalog, job))?;
             let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {
