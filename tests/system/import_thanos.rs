@@ -12,6 +12,7 @@ use varve_model::{Labels, Series};
 use varve_testkit::blocks::sample_blocks;
 use varve_testkit::dependency;
 use varve_tests::http::{get, post};
+use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 use varve_tsdb::block::{BlockMeta, BlockWriter};
 use varve_tsdb::{Chunk, Encoding, StartTimestamps, chunks};
@@ -47,6 +48,13 @@ fn graph(varve: &Varve, tenant: &str, query: &str, step: i64) -> (Vec<f64>, Stri
     let points = response["data"]["result"][0]["values"].as_array().into_iter().flatten();
     let values = points.filter_map(|point| point[1].as_str()?.parse().ok());
     (values.collect(), response["infos"].to_string())
+}
+
+/// Returns `count_over_time(up[2h])` at the given second after `T0`.
+fn count_at(varve: &Varve, tenant: &str, second: i64) -> Option<i64> {
+    let params = [("query", "count_over_time(up[2h])"), ("time", &(T0 + second).to_string())];
+    let response = get(&varve.url(&format!("/tenant/{tenant}/api/v1/query")), &params).json();
+    response["data"]["result"][0]["value"][1].as_str()?.parse().ok()
 }
 
 /// Writes a one-hour block for a server that has scraped the value 1 in each of the given minutes.
@@ -204,6 +212,39 @@ fn downsampled_replicas_count_once_if_their_scrapes_fall_into_different_windows(
             let (counts, _) = graph(&varve, &tenant, "count_over_time(up[2h])", 2 * HOUR);
             // The first step can also get a sample of the second server.
             assert_eq!(counts[1..4], [(2 * HOUR / interval) as f64; 3], "{tenant}");
+            // An instant query has both ends of its range between the windows of the servers.
+            for second in [6 * HOUR, 7 * HOUR + window] {
+                assert_eq!(
+                    count_at(&varve, &tenant, second),
+                    Some(2 * HOUR / interval),
+                    "{tenant}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn raw_sample_on_a_window_boundary_counts_once() {
+    let fixture = Fixture::new();
+    let varve = fixture.varve();
+    for (window, interval) in [(300, HOUR), (300, 300), (HOUR, HOUR)] {
+        let tenant = format!("{window}-{interval}");
+        let scrapes = Vec::from_iter((2 * HOUR..11 * HOUR).step_by(interval as usize));
+        let samples = Vec::from_iter(scrapes.iter().map(|second| ((T0 + second) * 1000, 1.0)));
+        let request = body(vec![series(&[("__name__", "up")], &samples)]);
+        assert_eq!(send(&varve.write_url(), &tenant, request).status, 204);
+        varve.ship();
+        let source = fixture.dir.path().join(&tenant);
+        write_downsampled_block(&source, "A", window, &scrapes);
+        fixture.import(&source, &["--tenant", &tenant]);
+        // The compaction adds derived rollups, which replace the raw samples in aligned queries.
+        for _ in 0..2 {
+            for second in [6 * HOUR, 7 * HOUR, 7 * HOUR + 7] {
+                let count = count_at(&varve, &tenant, second);
+                assert_eq!(count, Some(2 * HOUR / interval), "{tenant} at {second}");
+            }
+            varve.compact(&[("force", "true")]);
         }
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use varve_model::rollup::{Resolution, Rollup, Windows};
 use varve_model::{
-    Column, FloatSamples, Histogram, HistogramSamples, Series, Sum, is_stale, nan_max, nan_min,
+    Column, FloatSamples, Histogram, HistogramSamples, Series, Sum, TimeRange, is_stale, nan_max,
+    nan_min,
 };
 
 /// The samples of one series in one window, without stale markers.
@@ -77,7 +78,8 @@ impl SeriesData {
                 histograms = histograms.merge(rollup.histograms.clone());
             }
             let windows = Windows::join(derived.iter().map(|rollup| rollup.windows.clone()));
-            imported = Rollup { floats, histograms, windows }.missing_parts(imported);
+            imported =
+                Rollup { floats, histograms, windows }.missing_parts(imported, TimeRange::ALL);
         }
         Self { raw, derived, imported }
     }

@@ -3,12 +3,13 @@
 //! The servers scrape at different times, so their sample counts per window alternate. Always
 //! choosing the higher count would yield more samples than either server has.
 
-use super::Resolution;
 use crate::TimeRange;
 
 /// Minimum share of the best server's samples with which an earlier server is still preferred.
 /// Without this margin, scrape jitter would switch between servers.
 const MIN_SAMPLE_SHARE: f64 = 0.9;
+/// The longest scrape interval at which the windows of two servers count once.
+const MAX_INTERVAL_MS: i64 = 3_600_000;
 
 /// The servers that have samples in one window.
 #[derive(Clone, Debug)]
@@ -17,6 +18,12 @@ pub struct WindowCandidates {
     pub window: TimeRange,
     /// The number and the sample count of each server, in ascending order of the numbers.
     pub servers: Vec<(usize, u32)>,
+}
+
+/// Returns the range of the windows that can affect the choice for the windows of `range`.
+pub fn context(range: TimeRange) -> TimeRange {
+    let TimeRange { start, end } = range;
+    TimeRange::new(start.saturating_sub(MAX_INTERVAL_MS), end.saturating_add(MAX_INTERVAL_MS))
 }
 
 /// Returns the server to use for each of `windows`, which must be sorted by resolution and time.
@@ -42,5 +49,5 @@ fn surrounding_server(windows: &[WindowCandidates], at: usize) -> Option<usize> 
     let mut common = before.servers.iter().map(|(server, _)| *server);
     common
         .find(|server| after.servers.iter().any(|(other, _)| other == server))
-        .filter(|_| (0..=Resolution::Hour.ms()).contains(&distance))
+        .filter(|_| (0..=MAX_INTERVAL_MS).contains(&distance))
 }

@@ -8,15 +8,18 @@ use super::{Rollup, Windows};
 use crate::{Column, TimeRange, TimeRanges};
 
 impl Rollup {
-    /// Returns the parts of `imported` that overlap neither `self` nor each other. The samples of
-    /// `self` must include the raw samples of the series.
+    /// Returns the parts of `imported` in `range` that overlap neither `self` nor each other. The
+    /// samples of `self` must include the raw samples of the series, and `imported` should cover the
+    /// [context](super::ha::context) of `range`. The order of `imported` does not affect the result.
     ///
     /// Finer windows take precedence, and [`preferred_servers`] chooses among equal ones. A sample
     /// at the end of a window does not hide that window, because Thanos counts the sample toward the
-    /// next one.
-    pub fn missing_parts(&self, mut imported: Vec<Self>) -> Vec<Self> {
+    /// next one. The sample hides the next window if that window has no other sample.
+    pub fn missing_parts(&self, mut imported: Vec<Self>, range: TimeRange) -> Vec<Self> {
+        let times = [&self.floats.times, &self.histograms.times];
+        let has_sample_at = |time| times.iter().any(|times| times.binary_search(&time).is_ok());
         let has_interior_sample = |window: &TimeRange| {
-            [&self.floats.times, &self.histograms.times].into_iter().any(|times| {
+            times.iter().any(|times| {
                 let next = times.partition_point(|time| *time <= window.start);
                 times.get(next).is_some_and(|time| *time < window.end)
             })
@@ -24,15 +27,20 @@ impl Rollup {
         // A window with only a sample at its end is equivalent to that kept sample.
         let mut covered: TimeRanges =
             self.windows.ranges.iter().copied().filter(has_interior_sample).collect();
-        imported.sort_by_key(|p| (p.windows.resolution(), p.windows.ranges.first().copied()));
+        let position = |p: &Self| (p.windows.resolution(), p.windows.ranges.first().copied());
+        imported.sort_by(|a, b| {
+            position(a).cmp(&position(b)).then_with(|| a.content().cmp(b.content()))
+        });
         let preferred = preferred_rollups(&imported);
         let missing_part = |(index, Self { floats, histograms, mut windows })| {
-            let is_gap = |window: &TimeRange| {
-                preferred.get(window).is_none_or(|chosen| *chosen == Some(index))
+            let is_gap = |(window, samples): &(TimeRange, u32)| {
+                window.overlaps(&range)
+                    && preferred.get(window).is_none_or(|chosen| *chosen == Some(index))
                     && !covered.overlaps(*window)
                     && !has_interior_sample(window)
+                    && (*samples > 1 || !has_sample_at(window.start))
             };
-            let gaps: TimeRanges = windows.ranges.iter().copied().filter(is_gap).collect();
+            let gaps: TimeRanges = sample_counts(&windows).filter(is_gap).map(|w| w.0).collect();
             windows.keep(&gaps);
             windows.is_imported = true;
             covered = covered.union(&gaps);
@@ -42,9 +50,9 @@ impl Rollup {
     }
 
     /// Adds the [missing parts](Self::missing_parts) of `imported`.
-    pub fn fill_gaps(&mut self, imported: Vec<Self>) {
+    pub fn fill_gaps(&mut self, imported: Vec<Self>, range: TimeRange) {
         let (mut added, mut kept) = (Vec::new(), Self::default());
-        for Self { floats, histograms, windows } in self.missing_parts(imported) {
+        for Self { floats, histograms, windows } in self.missing_parts(imported, range) {
             kept.floats = kept.floats.merge(floats);
             kept.histograms = kept.histograms.merge(histograms);
             added.push(windows);
@@ -55,6 +63,23 @@ impl Rollup {
         self.floats = take(&mut self.floats).merge(kept.floats);
         self.histograms = take(&mut self.histograms).merge(kept.histograms);
     }
+
+    /// Returns numbers that order the rollups of an HA pair. The columns come last, because they
+    /// differ between the queries of one series.
+    fn content(&self) -> impl Iterator<Item = u64> {
+        let counts = sample_counts(&self.windows).flat_map(|(w, n)| [w.end as u64, n.into()]);
+        let times = self.floats.times.iter().chain(&self.histograms.times);
+        let histograms = self.histograms.values.iter().flat_map(|h| [h.count(), h.sum]);
+        let columns = self.windows.numbers().into_iter().flatten().copied();
+        let values = self.floats.values.iter().copied().chain(histograms).chain(columns);
+        counts.chain(times.map(|time| *time as u64)).chain(values.map(f64::to_bits))
+    }
+}
+
+/// Returns each window with its number of samples.
+fn sample_counts(windows: &Windows) -> impl Iterator<Item = (TimeRange, u32)> {
+    let counts = windows.floats.iter().zip(&windows.histograms).map(|(f, h)| f.saturating_add(*h));
+    windows.ranges.iter().copied().zip(counts)
 }
 
 /// Returns the index of the rollup to use for each window, or nothing if no rollups overlap. Separate
@@ -71,13 +96,40 @@ fn preferred_rollups(imported: &[Rollup]) -> HashMap<TimeRange, Option<usize>> {
     }
     let mut servers = BTreeMap::<_, Vec<_>>::new();
     for (index, Rollup { windows, .. }) in imported.iter().enumerate() {
-        let counts = windows.floats.iter().zip(&windows.histograms);
-        for (window, (floats, histograms)) in windows.ranges.iter().zip(counts) {
-            let key = (windows.resolution(), *window);
-            servers.entry(key).or_default().push((index, floats.saturating_add(*histograms)));
+        let resolution = windows.resolution();
+        for (window, samples) in sample_counts(windows) {
+            servers.entry((resolution, window)).or_default().push((index, samples));
         }
     }
     let candidates = |((_, window), servers)| WindowCandidates { window, servers };
     let windows = Vec::from_iter(servers.into_iter().map(candidates));
     windows.iter().map(|one| one.window).zip(preferred_servers(&windows)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rollup::Resolution;
+    use crate::{FloatSamples, HistogramSamples};
+
+    /// Returns an hour of a server that scrapes `value` every 40 seconds.
+    fn replica(offset: i64, value: f64) -> Rollup {
+        let (mut floats, mut rollup) = (FloatSamples::default(), Rollup::default());
+        (0..90).for_each(|scrape| floats.push(offset + scrape * 40_000, value, 0));
+        rollup.extend(Resolution::FiveMinutes, &floats, &HistogramSamples::default());
+        rollup
+    }
+
+    #[test]
+    fn choice_between_replicas_does_not_depend_on_their_order() {
+        let filled = |imported: [&Rollup; 2]| {
+            let mut all = Rollup::default();
+            all.fill_gaps(imported.map(Rollup::clone).into(), TimeRange::ALL);
+            all
+        };
+        let first = replica(1_000, 1.0);
+        for second in [replica(21_000, 1.0), replica(2_000, 1.0), replica(1_000, 2.0)] {
+            assert_eq!(filled([&first, &second]), filled([&second, &first]));
+        }
+    }
 }

@@ -25,7 +25,7 @@
 mod coverage;
 
 use varve_block::BlockEntry;
-use varve_model::rollup::{Resolution, RollupNeeds};
+use varve_model::rollup::{Resolution, RollupNeeds, ha};
 use varve_model::{DAY_MS, Deletion, TimeRange, TimeRanges, WINDOW_MS, window_end};
 use varve_promql::source::Rollups;
 
@@ -81,11 +81,10 @@ impl ResolutionPlan {
         range: TimeRange,
         allowed: &Rollups,
     ) -> Self {
-        let imported = blocks.iter().filter(|b| b.is_imported_rollup());
-        let rows = |b: &BlockEntry| {
-            TimeRange::new(range.start.max(b.range.start), range.end.min(b.range.end))
-        };
-        let imported = imported.map(rows).filter(|time| !time.is_empty()).map(whole_rows).collect();
+        let imported = blocks.iter().filter(|b| b.is_imported_rollup() && b.range.overlaps(&range));
+        let TimeRange { start, end } = ha::context(range);
+        let times = |b: &BlockEntry| TimeRange::new(start.max(b.range.start), end.min(b.range.end));
+        let imported = imported.map(times).map(whole_rows).collect();
         let mut plan = Self { needs: allowed.needs, imported, ..Self::default() };
         // The kept samples show where other data takes precedence over imported windows.
         plan.needs.samples |= !plan.imported.is_empty();
@@ -202,11 +201,12 @@ impl ResolutionPlan {
     }
 
     /// Extends `range` to whole hours where imported rollups are read. A raw sample hides its
-    /// imported window even if the sample is outside `range`.
+    /// imported window even if the sample is outside `range`, or at the start of the window.
     pub(crate) fn raw_range(&self, range: TimeRange) -> TimeRange {
         let window = |time| self.imported.contains(time).then(|| Resolution::Hour.window(time));
         TimeRange::new(
-            window(range.start.saturating_add(1)).map_or(range.start, |first| first.start),
+            window(range.start.saturating_add(1))
+                .map_or(range.start, |first| first.start.saturating_sub(1)),
             window(range.end).map_or(range.end, |last| last.end),
         )
     }

@@ -2,7 +2,7 @@
 
 use varve_block::EncodedRollup;
 use varve_block::merge::Merger;
-use varve_model::rollup::{Resolution, Rollup, Windows};
+use varve_model::rollup::{Resolution, Rollup, Windows, ha};
 use varve_model::{
     Column, Error, FloatSamples, HistogramSamples, LabelMap, Labels, Lists, TimeRange, TimeRanges,
 };
@@ -113,9 +113,8 @@ impl RollupSeries {
                 if remaining.is_some() && is_outside(one, times) {
                     continue;
                 }
-                reserved.grow(decoded_bytes(one))?;
-                let Rollup { floats, histograms, mut windows } = one.decode_with(merger, hull)?;
-                reserved.grow(histograms.memory() + windows.histogram_sums.memory())?;
+                let Rollup { floats, histograms, mut windows } =
+                    decode(one, hull, merger, reserved)?;
                 windows.keep(times);
                 let (floats, histograms) = (floats.within(times), histograms.within(times));
                 parts.push(Rollup { floats, histograms, windows });
@@ -139,13 +138,17 @@ impl RollupSeries {
         let (range, extent) = self.selected;
         let mut parts = Vec::new();
         for one in self.of(rank).filter(|one| one.is_imported) {
-            reserved.grow(decoded_bytes(one))?;
-            let part = one.decode_with(merger, range)?;
-            reserved.grow(part.histograms.memory() + part.windows.histogram_sums.memory())?;
-            parts.push(part);
+            parts.push(decode(one, ha::context(range), merger, reserved)?);
         }
         if !parts.is_empty() {
-            all.fill_gaps(parts);
+            // Like raw samples, kept samples next to the range can hide an imported window.
+            let margins = TimeRanges::from(self.raw_range).without(&range.into());
+            for one in self.of(rank).filter(|one| !one.is_imported && !is_outside(one, &margins)) {
+                let part = decode(one, self.raw_range, merger, reserved)?;
+                all.floats = all.floats.merge(part.floats.within(&margins));
+                all.histograms = all.histograms.merge(part.histograms.within(&margins));
+            }
+            all.fill_gaps(parts, range);
             let whole = all.windows.ranges.iter().copied().filter(|_| extent == Extent::Windows);
             let returned: TimeRanges = whole.chain([range]).collect();
             all.floats = all.floats.within(&returned);
@@ -154,6 +157,19 @@ impl RollupSeries {
         *raw = (all.floats, all.histograms);
         Ok(all.windows)
     }
+}
+
+/// Decodes the windows of `rollup` that overlap `range`, and reserves their memory.
+fn decode(
+    rollup: &EncodedRollup,
+    range: TimeRange,
+    merger: &mut Merger,
+    reserved: &mut Reservation,
+) -> Result<Rollup, Error> {
+    reserved.grow(decoded_bytes(rollup))?;
+    let decoded = rollup.decode_with(merger, range)?;
+    reserved.grow(decoded.histograms.memory() + decoded.windows.histogram_sums.memory())?;
+    Ok(decoded)
 }
 
 /// Returns whether the kept samples show that a rollup has no window in `times`.
