@@ -1,5 +1,5 @@
-//! Finds earlier imports that conflict with a new one. They have given the same series other labels,
-//! so that sums would count both, or they have read another tenant.
+//! Finds earlier imports that have read another source tenant, or have given the same series other
+//! labels. With other labels, sums would count the series of both imports.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -36,8 +36,8 @@ impl Import {
         Ok(imports.first().map(|import| {
             format!(
                 "tenant {tenant} already has the data of another source tenant, from import \
-                 {import}. Tenant {source_tenant} is merged with that data. To keep them separate, \
-                 pass another --destination-tenant"
+                 {import}. This import would add source tenant {source_tenant} to that data. To keep \
+                 the tenants separate, pass another --destination-tenant"
             )
         }))
     }

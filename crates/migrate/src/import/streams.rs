@@ -96,7 +96,9 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
         ));
     }
     let stream = |((tenant, labels), blocks)| {
-        let source_tenant = origins.get(&tenant).and_then(BTreeSet::first).cloned();
+        // The directory in an origin depends on the URL of the source.
+        let origin = origins.get(&tenant).and_then(BTreeSet::first);
+        let source_tenant = origin.and_then(|name| name.rsplit('/').next()).map(str::to_owned);
         Stream { tenant, source_tenant, labels, blocks }
     };
     streams.into_iter().map(stream).collect()
