@@ -10,8 +10,9 @@
 //! A sample also fills a gap if no stored sample covers the period since its start timestamp. This
 //! keeps every delta. The periods of a cumulative series overlap, except at a reset.
 //!
-//! An import decides one period at a time. It rejects a last sample that is only half an interval
-//! after the stored ones, because the first sample of the next period would be accepted as well.
+//! An import processes one day at a time. If two replicas scrape half an interval apart, one replica
+//! could fill the end of a day, although the other replica continues in the next day. The outermost
+//! candidate therefore needs a greater distance to extend the stored samples.
 //!
 //! Stale markers are not scrapes, so they do not count as neighbors.
 
@@ -29,7 +30,7 @@ const MAX_INTERVAL_MS: i64 = 3_600_000;
 /// that jitter cannot exclude both of the samples next to a missing scrape.
 const MIN_DISTANCE_PERCENT: u32 = 48;
 /// Minimum distance of the first or last candidate that extends the stored samples, in percent of the
-/// interval. The rest of the interval is below [`MIN_DISTANCE_PERCENT`], even with jitter.
+/// interval. The next scrape of the stored replica is then closer than [`MIN_DISTANCE_PERCENT`].
 const MIN_EXTENSION_PERCENT: u32 = 55;
 /// Lower and upper bound of the clock skew that can explain a decreasing counter.
 const SKEW_BOUNDS: (u32, u32) = (5_000, 60_000);
