@@ -225,12 +225,32 @@ fn downsampled_replicas_count_once_if_their_scrapes_fall_into_different_windows(
 }
 
 #[test]
+fn first_imported_replica_is_used_for_every_range_and_across_blocks() {
+    let fixture = Fixture::new();
+    // Server B has two scrapes for every three of server A.
+    for (replica, offset, interval) in [("B", 607, 900), ("A", 307, 600)] {
+        for (block, start) in [(0, 18 * HOUR), (1, 24 * HOUR)] {
+            let scrapes = Vec::from_iter((start + offset..start + 6 * HOUR).step_by(interval));
+            let source = fixture.dir.path().join(replica);
+            write_downsampled_block(&source, &format!("{replica}{block}"), 300, &scrapes);
+        }
+    }
+    for replica in ["A", "B"] {
+        fixture.import(&fixture.dir.path().join(replica), &[]);
+    }
+    let varve = fixture.varve();
+    for second in (21 * HOUR..27 * HOUR).step_by(300) {
+        assert_eq!(count_at(&varve, "anonymous", second), Some(12), "at {second}");
+    }
+}
+
+#[test]
 fn raw_sample_on_a_window_boundary_counts_once() {
     let fixture = Fixture::new();
     let varve = fixture.varve();
     for (window, interval) in [(300, HOUR), (300, 300), (HOUR, HOUR)] {
         let tenant = format!("{window}-{interval}");
-        let scrapes = Vec::from_iter((2 * HOUR..11 * HOUR).step_by(interval as usize));
+        let scrapes = Vec::from_iter((20 * HOUR..29 * HOUR).step_by(interval as usize));
         let samples = Vec::from_iter(scrapes.iter().map(|second| ((T0 + second) * 1000, 1.0)));
         let request = body(vec![series(&[("__name__", "up")], &samples)]);
         assert_eq!(send(&varve.write_url(), &tenant, request).status, 204);
@@ -240,7 +260,7 @@ fn raw_sample_on_a_window_boundary_counts_once() {
         fixture.import(&source, &["--tenant", &tenant]);
         // The compaction adds derived rollups, which replace the raw samples in aligned queries.
         for _ in 0..2 {
-            for second in [6 * HOUR, 7 * HOUR, 7 * HOUR + 7] {
+            for second in [24 * HOUR, 26 * HOUR, 26 * HOUR + 7, 27 * HOUR] {
                 let count = count_at(&varve, &tenant, second);
                 assert_eq!(count, Some(2 * HOUR / interval), "{tenant} at {second}");
             }
@@ -307,6 +327,9 @@ fn second_tenant_for_one_destination_is_reported_until_the_undo() {
     };
     let first = fixture.import(&source, &["--tenant=a", "--destination-tenant=b"]);
     assert!(!warns(&["--tenant=a", "--destination-tenant=b"]));
+    let parent =
+        ["--tenant=source", "--select={tenant_id='a'}", "--destination-tenant=b", "--dry-run"];
+    assert!(!fixture.import(fixture.dir.path(), &parent).contains("another source tenant"));
     assert!(warns(&["--tenant=b"]) && warns(&[]));
     assert!(fixture.run("undo-import", Path::new(import_id(&first)), &[], "").ok);
     assert!(!warns(&[]));

@@ -12,7 +12,7 @@ use futures::future;
 use varve_block::{BlockEntry, SourceId};
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
-use varve_model::rollup::{Resolution, Resolutions};
+use varve_model::rollup::{Resolution, Resolutions, ha};
 use varve_model::{
     DAY_MS, Deletion, Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange, TimeRanges,
 };
@@ -173,6 +173,10 @@ impl Session {
         allowed: &Rollups,
     ) -> Result<BlockPlan, Error> {
         let mut blocks = snapshot.blocks(range).await.map_err(error::catalog)?;
+        if blocks.iter().any(BlockEntry::is_imported_rollup) {
+            // The data next to the range decides which imported windows are used at its ends.
+            blocks = snapshot.blocks(ha::context(range)).await.map_err(error::catalog)?;
+        }
         let quarantined = blocks.extract_if(.., |b| b.quarantine_reason.is_some());
         let mut quarantined: Vec<BlockEntry> = quarantined.collect();
         let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);

@@ -71,7 +71,7 @@ pub fn write_frame(part: SelectPart, as_batch: bool) -> v1::SelectFrame {
 }
 
 fn write_rollup(rollup: EncodedRollup, times: &mut TimesDictionary) -> v1::SeriesRollup {
-    let EncodedRollup { labels, resolution, needs, chunks, windows, deleted, is_imported } = rollup;
+    let EncodedRollup { labels, resolution, needs, chunks, windows, deleted, imported_at } = rollup;
     let chunks = chunks.into_iter().map(|c| write_chunk(c, times)).collect();
     let mut integers = |IntegerSlice { encoded, first, count }| {
         let vector = times.intern(encoded);
@@ -90,7 +90,7 @@ fn write_rollup(rollup: EncodedRollup, times: &mut TimesDictionary) -> v1::Serie
         windows: windows.collect(),
         chunks,
         deleted: (!deleted.is_empty()).then(|| convert::times(&deleted)),
-        is_imported,
+        imported_at,
     }
 }
 
@@ -193,7 +193,7 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
         let windows = s.windows.into_iter().map(read_windows).collect::<Result<_, Error>>()?;
         let needs = convert::read_needs(s.needs);
         let deleted = s.deleted.as_ref().map(convert::read_times).unwrap_or_default();
-        let is_imported = s.is_imported;
+        let imported_at = s.imported_at;
         Ok::<_, Error>(EncodedRollup {
             labels,
             resolution,
@@ -201,7 +201,7 @@ pub fn read_frame(frame: v1::SelectFrame) -> Result<SelectPart, Error> {
             chunks,
             windows,
             deleted,
-            is_imported,
+            imported_at,
         })
     };
     let batch = match frame.batch {
@@ -238,7 +238,7 @@ mod tests {
             chunks,
             windows: vec![windows],
             deleted: TimeRange::new(3, 5).into(),
-            is_imported: true,
+            imported_at: Some(0),
         }];
         let batch = || series.iter().cloned().collect();
         let part = || SelectPart { released_at: 7, batch: batch(), rollups: rollups.clone() };

@@ -37,7 +37,7 @@ pub(super) struct RollupReader {
     /// The cache of the integer sequences in `vectors.parquet`.
     vector_cache: Arc<Mutex<VectorCache>>,
     resolution: Resolution,
-    is_imported: bool,
+    imported_at: Option<u64>,
     /// The samples and aggregate columns that the block stores.
     pub(super) stored: RollupNeeds,
 }
@@ -104,8 +104,9 @@ impl RollupReader {
         )?;
         let vector_cache = Arc::clone(&inner.window_vectors);
         let stored = all_parts(resolution, inner.entry.lacks_moments);
-        let is_imported = inner.entry.is_imported_rollup();
-        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, is_imported, stored })
+        let import = inner.entry.provenance.imports().first().copied().unwrap_or_default();
+        let imported_at = inner.entry.is_imported_rollup().then(|| import.timestamp_ms());
+        Ok(Self { chunks, rollup, sums, vectors, vector_cache, resolution, imported_at, stored })
     }
 
     /// Reads the rollups of the `matched` series for the windows that overlap `range`. Only the
@@ -149,7 +150,7 @@ impl RollupReader {
             chunks: Vec::with_capacity(1),
             windows: Vec::with_capacity(1),
             deleted: TimeRanges::EMPTY,
-            is_imported: self.is_imported,
+            imported_at: self.imported_at,
         };
         let mut out: Vec<EncodedRollup> = matched.into_iter().map(new).collect();
         // For each series, record whether its kept float samples must be read to compute an omitted

@@ -29,8 +29,9 @@ pub struct EncodedRollup {
     pub windows: Vec<EncodedWindows>,
     /// The deleted time ranges. Decoding drops the windows that overlap them.
     pub deleted: TimeRanges,
-    /// Whether the block is an [imported rollup](crate::BlockEntry::is_imported_rollup).
-    pub is_imported: bool,
+    /// The start of the import in milliseconds since the epoch, if the block is an
+    /// [imported rollup](crate::BlockEntry::is_imported_rollup).
+    pub imported_at: Option<u64>,
 }
 
 impl EncodedRollup {

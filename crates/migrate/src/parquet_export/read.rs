@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use varve_block::merge::Merger;
 use varve_block::{BlockEntry, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
-use varve_model::rollup::{Resolution, RollupNeeds};
+use varve_model::rollup::{ImportedRollup, Resolution, RollupNeeds};
 use varve_model::{Series, TimeRange};
 use varve_wire::{convert, v1};
 
@@ -146,8 +146,12 @@ impl DaySeries {
         let (mut derived, mut imported) = (Vec::new(), Vec::new());
         for cursor in &mut self.rollups {
             if let Some(rollup) = cursor.seek(&labels).await? {
-                let list = if rollup.is_imported { &mut imported } else { &mut derived };
-                list.push(rollup.decode_with(&mut self.merger, cursor.range)?);
+                let imported_at = rollup.imported_at;
+                let rollup = rollup.decode_with(&mut self.merger, cursor.range)?;
+                match imported_at {
+                    Some(imported_at) => imported.push(ImportedRollup { imported_at, rollup }),
+                    None => derived.push(rollup),
+                }
             }
         }
         Ok(Some(SeriesData::new(Series { labels, floats, histograms }, derived, imported)))

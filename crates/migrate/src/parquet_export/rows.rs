@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_model::rollup::{Resolution, Rollup, Windows};
+use varve_model::rollup::{ImportedRollup, Resolution, Rollup, Windows};
 use varve_model::{
     Column, FloatSamples, Histogram, HistogramSamples, Series, Sum, TimeRange, is_stale, nan_max,
     nan_min,
@@ -70,17 +70,18 @@ pub(super) struct SeriesData {
 }
 
 impl SeriesData {
-    pub(super) fn new(raw: Series, derived: Vec<Rollup>, mut imported: Vec<Rollup>) -> Self {
-        if !imported.is_empty() {
-            let (mut floats, mut histograms) = (raw.floats.clone(), raw.histograms.clone());
-            for rollup in &derived {
-                floats = floats.merge(rollup.floats.clone());
-                histograms = histograms.merge(rollup.histograms.clone());
-            }
-            let windows = Windows::join(derived.iter().map(|rollup| rollup.windows.clone()));
-            imported =
-                Rollup { floats, histograms, windows }.missing_parts(imported, TimeRange::ALL);
+    pub(super) fn new(raw: Series, derived: Vec<Rollup>, imported: Vec<ImportedRollup>) -> Self {
+        if imported.is_empty() {
+            return Self { raw, derived, imported: Vec::new() };
         }
+        let (mut floats, mut histograms) = (raw.floats.clone(), raw.histograms.clone());
+        for rollup in &derived {
+            floats = floats.merge(rollup.floats.clone());
+            histograms = histograms.merge(rollup.histograms.clone());
+        }
+        let windows = Windows::join(derived.iter().map(|rollup| rollup.windows.clone()));
+        let imported =
+            Rollup { floats, histograms, windows }.missing_parts(imported, TimeRange::ALL);
         Self { raw, derived, imported }
     }
 

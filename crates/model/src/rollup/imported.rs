@@ -7,15 +7,26 @@ use super::ha::{WindowCandidates, preferred_servers};
 use super::{Rollup, Windows};
 use crate::{Column, TimeRange, TimeRanges};
 
+/// The rollup of one series in an imported block.
+#[derive(Clone, Debug)]
+pub struct ImportedRollup {
+    /// The start of the import, in milliseconds since the epoch. It distinguishes the servers of an HA
+    /// pair that were imported separately.
+    pub imported_at: u64,
+    /// The windows and their estimated samples.
+    pub rollup: Rollup,
+}
+
 impl Rollup {
     /// Returns the parts of `imported` in `range` that overlap neither `self` nor each other. The
     /// samples of `self` must include the raw samples of the series, and `imported` should cover the
-    /// [context](super::ha::context) of `range`. The order of `imported` does not affect the result.
+    /// [context](super::ha::context) of `range`.
     ///
-    /// Finer windows take precedence, and [`preferred_servers`] chooses among equal ones. A sample
-    /// at the end of a window does not hide that window, because Thanos counts the sample toward the
-    /// next one. The sample hides the next window if that window has no other sample.
-    pub fn missing_parts(&self, mut imported: Vec<Self>, range: TimeRange) -> Vec<Self> {
+    /// Finer windows take precedence. Among equal windows, [`preferred_servers`] chooses with the
+    /// earliest import as the first server. A sample at the end of a window does not hide that window,
+    /// because Thanos counts the sample toward the next window. The sample hides the next window if
+    /// that window has no other sample.
+    pub fn missing_parts(&self, mut imported: Vec<ImportedRollup>, range: TimeRange) -> Vec<Self> {
         let times = [&self.floats.times, &self.histograms.times];
         let has_sample_at = |time| times.iter().any(|times| times.binary_search(&time).is_ok());
         let has_interior_sample = |window: &TimeRange| {
@@ -27,15 +38,15 @@ impl Rollup {
         // A window with only a sample at its end is equivalent to that kept sample.
         let mut covered: TimeRanges =
             self.windows.ranges.iter().copied().filter(has_interior_sample).collect();
-        let position = |p: &Self| (p.windows.resolution(), p.windows.ranges.first().copied());
-        imported.sort_by(|a, b| {
-            position(a).cmp(&position(b)).then_with(|| a.content().cmp(b.content()))
+        imported.sort_by_cached_key(|ImportedRollup { rollup: Self { windows, .. }, .. }| {
+            (windows.resolution(), windows.ranges.first().copied())
         });
-        let preferred = preferred_rollups(&imported);
-        let missing_part = |(index, Self { floats, histograms, mut windows })| {
+        let preferred = preferred_imports(&imported);
+        let missing_part = |ImportedRollup { imported_at, rollup }| {
+            let Self { floats, histograms, mut windows } = rollup;
             let is_gap = |(window, samples): &(TimeRange, u32)| {
                 window.overlaps(&range)
-                    && preferred.get(window).is_none_or(|chosen| *chosen == Some(index))
+                    && preferred.get(window).is_none_or(|chosen| *chosen == Some(imported_at))
                     && !covered.overlaps(*window)
                     && !has_interior_sample(window)
                     && (*samples > 1 || !has_sample_at(window.start))
@@ -46,11 +57,11 @@ impl Rollup {
             covered = covered.union(&gaps);
             Self { floats: floats.within(&gaps), histograms: histograms.within(&gaps), windows }
         };
-        imported.into_iter().enumerate().map(missing_part).collect()
+        imported.into_iter().map(missing_part).collect()
     }
 
     /// Adds the [missing parts](Self::missing_parts) of `imported`.
-    pub fn fill_gaps(&mut self, imported: Vec<Self>, range: TimeRange) {
+    pub fn fill_gaps(&mut self, imported: Vec<ImportedRollup>, range: TimeRange) {
         let (mut added, mut kept) = (Vec::new(), Self::default());
         for Self { floats, histograms, windows } in self.missing_parts(imported, range) {
             kept.floats = kept.floats.merge(floats);
@@ -63,17 +74,6 @@ impl Rollup {
         self.floats = take(&mut self.floats).merge(kept.floats);
         self.histograms = take(&mut self.histograms).merge(kept.histograms);
     }
-
-    /// Returns numbers that order the rollups of an HA pair. The columns come last, because they
-    /// differ between the queries of one series.
-    fn content(&self) -> impl Iterator<Item = u64> {
-        let counts = sample_counts(&self.windows).flat_map(|(w, n)| [w.end as u64, n.into()]);
-        let times = self.floats.times.iter().chain(&self.histograms.times);
-        let histograms = self.histograms.values.iter().flat_map(|h| [h.count(), h.sum]);
-        let columns = self.windows.numbers().into_iter().flatten().copied();
-        let values = self.floats.values.iter().copied().chain(histograms).chain(columns);
-        counts.chain(times.map(|time| *time as u64)).chain(values.map(f64::to_bits))
-    }
 }
 
 /// Returns each window with its number of samples.
@@ -82,54 +82,31 @@ fn sample_counts(windows: &Windows) -> impl Iterator<Item = (TimeRange, u32)> {
     windows.ranges.iter().copied().zip(counts)
 }
 
-/// Returns the index of the rollup to use for each window, or nothing if no rollups overlap. Separate
-/// imports of the servers of an HA pair repeat windows. `imported` must be sorted by resolution and
-/// time.
-fn preferred_rollups(imported: &[Rollup]) -> HashMap<TimeRange, Option<usize>> {
-    let overlap = |pair: &[Rollup]| {
-        let ends = pair[0].windows.ranges.last().zip(pair[1].windows.ranges.first());
-        ends.is_some_and(|(last, first)| first.start < last.end)
-            && pair[0].windows.resolution() == pair[1].windows.resolution()
+/// Returns the import to use for each window, or nothing if no rollups overlap. Separate imports of
+/// the servers of an HA pair repeat windows. `imported` must be sorted by resolution and time.
+fn preferred_imports(imported: &[ImportedRollup]) -> HashMap<TimeRange, Option<u64>> {
+    let overlap = |pair: &[ImportedRollup]| {
+        let (a, b) = (&pair[0].rollup.windows, &pair[1].rollup.windows);
+        a.ranges.last().zip(b.ranges.first()).is_some_and(|(last, first)| first.start < last.end)
+            && a.resolution() == b.resolution()
     };
     if !imported.windows(2).any(overlap) {
         return HashMap::new();
     }
+    let mut by_import = Vec::from_iter(imported);
+    by_import.sort_by_key(|one| one.imported_at);
+    let imports = Vec::from_iter(by_import.chunk_by(|a, b| a.imported_at == b.imported_at));
     let mut servers = BTreeMap::<_, Vec<_>>::new();
-    for (index, Rollup { windows, .. }) in imported.iter().enumerate() {
-        let resolution = windows.resolution();
-        for (window, samples) in sample_counts(windows) {
-            servers.entry((resolution, window)).or_default().push((index, samples));
+    for (server, rollups) in imports.iter().enumerate() {
+        for windows in rollups.iter().map(|one| &one.rollup.windows) {
+            let resolution = windows.resolution();
+            for (window, samples) in sample_counts(windows) {
+                servers.entry((resolution, window)).or_default().push((server, samples));
+            }
         }
     }
     let candidates = |((_, window), servers)| WindowCandidates { window, servers };
     let windows = Vec::from_iter(servers.into_iter().map(candidates));
-    windows.iter().map(|one| one.window).zip(preferred_servers(&windows)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::rollup::Resolution;
-    use crate::{FloatSamples, HistogramSamples};
-
-    /// Returns an hour of a server that scrapes `value` every 40 seconds.
-    fn replica(offset: i64, value: f64) -> Rollup {
-        let (mut floats, mut rollup) = (FloatSamples::default(), Rollup::default());
-        (0..90).for_each(|scrape| floats.push(offset + scrape * 40_000, value, 0));
-        rollup.extend(Resolution::FiveMinutes, &floats, &HistogramSamples::default());
-        rollup
-    }
-
-    #[test]
-    fn choice_between_replicas_does_not_depend_on_their_order() {
-        let filled = |imported: [&Rollup; 2]| {
-            let mut all = Rollup::default();
-            all.fill_gaps(imported.map(Rollup::clone).into(), TimeRange::ALL);
-            all
-        };
-        let first = replica(1_000, 1.0);
-        for second in [replica(21_000, 1.0), replica(2_000, 1.0), replica(1_000, 2.0)] {
-            assert_eq!(filled([&first, &second]), filled([&second, &first]));
-        }
-    }
+    let chosen = preferred_servers(&windows).map(|server| Some(imports[server?][0].imported_at));
+    windows.iter().map(|one| one.window).zip(chosen).collect()
 }

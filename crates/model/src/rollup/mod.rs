@@ -38,6 +38,7 @@ mod resolution;
 mod summarize;
 mod totals;
 
+pub use imported::ImportedRollup;
 pub use resolution::{Resolution, Resolutions};
 
 use crate::{FloatSamples, HistogramSamples, TimeRange};

@@ -81,10 +81,10 @@ impl ResolutionPlan {
         range: TimeRange,
         allowed: &Rollups,
     ) -> Self {
-        let imported = blocks.iter().filter(|b| b.is_imported_rollup() && b.range.overlaps(&range));
+        let imported = blocks.iter().filter(|b| b.is_imported_rollup());
         let TimeRange { start, end } = ha::context(range);
         let times = |b: &BlockEntry| TimeRange::new(start.max(b.range.start), end.min(b.range.end));
-        let imported = imported.map(times).map(whole_rows).collect();
+        let imported = imported.map(times).filter(|t| !t.is_empty()).map(whole_rows).collect();
         let mut plan = Self { needs: allowed.needs, imported, ..Self::default() };
         // The kept samples show where other data takes precedence over imported windows.
         plan.needs.samples |= !plan.imported.is_empty();

@@ -2,7 +2,7 @@
 
 use varve_block::EncodedRollup;
 use varve_block::merge::Merger;
-use varve_model::rollup::{Resolution, Rollup, Windows, ha};
+use varve_model::rollup::{ImportedRollup, Resolution, Rollup, Windows, ha};
 use varve_model::{
     Column, Error, FloatSamples, HistogramSamples, LabelMap, Labels, Lists, TimeRange, TimeRanges,
 };
@@ -78,11 +78,15 @@ impl RollupSeries {
     /// Returns the range of the raw samples that [`Self::join`] needs for a series with imported
     /// rollups.
     pub(super) fn raw_range(&self, rank: usize) -> Option<TimeRange> {
-        self.of(rank).any(|one| one.is_imported).then_some(self.raw_range)
+        self.of(rank).any(|one| one.imported_at.is_some()).then_some(self.raw_range)
     }
 
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
         self.locations.get(rank).iter().map(|(part, at)| &self.parts[*part as usize][*at as usize])
+    }
+
+    fn derived(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
+        self.of(rank).filter(|one| one.imported_at.is_none())
     }
 
     /// Decodes the rollups of a series and returns their windows.
@@ -108,8 +112,7 @@ impl RollupSeries {
                 continue;
             };
             let hull = TimeRange::new(first.start, last.end);
-            for one in self.of(rank).filter(|one| !one.is_imported && one.resolution == *resolution)
-            {
+            for one in self.derived(rank).filter(|one| one.resolution == *resolution) {
                 if remaining.is_some() && is_outside(one, times) {
                     continue;
                 }
@@ -137,13 +140,14 @@ impl RollupSeries {
         };
         let (range, extent) = self.selected;
         let mut parts = Vec::new();
-        for one in self.of(rank).filter(|one| one.is_imported) {
-            parts.push(decode(one, ha::context(range), merger, reserved)?);
+        for (one, imported_at) in self.of(rank).filter_map(|one| Some((one, one.imported_at?))) {
+            let rollup = decode(one, ha::context(range), merger, reserved)?;
+            parts.push(ImportedRollup { imported_at, rollup });
         }
         if !parts.is_empty() {
             // Like raw samples, kept samples next to the range can hide an imported window.
             let margins = TimeRanges::from(self.raw_range).without(&range.into());
-            for one in self.of(rank).filter(|one| !one.is_imported && !is_outside(one, &margins)) {
+            for one in self.derived(rank).filter(|one| !is_outside(one, &margins)) {
                 let part = decode(one, self.raw_range, merger, reserved)?;
                 all.floats = all.floats.merge(part.floats.within(&margins));
                 all.histograms = all.histograms.merge(part.histograms.within(&margins));
