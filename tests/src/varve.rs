@@ -8,6 +8,7 @@ use std::time::Duration;
 use varve_testkit::Container;
 use varve_wire::v1::ClusterStatus;
 
+use crate::files::copy_dir;
 use crate::http::{self, Response};
 use crate::network::Machine;
 use crate::process::{Process, free_port, wait_for};
@@ -298,6 +299,14 @@ impl Varve {
         let metrics = http::get(&self.url("/metrics"), &[]).body;
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.map_or(0.0, |value| value.parse().expect("parse the metric"))
+    }
+
+    /// Copies a directory that the running process writes to. The process is paused meanwhile, so
+    /// that no temporary file disappears during the copy.
+    pub fn snapshot_dir(&mut self, from: &Path, to: &Path) {
+        self.process().signal("STOP");
+        copy_dir(from, to);
+        self.process().signal("CONT");
     }
 
     /// Returns the running process.

@@ -100,7 +100,7 @@ fn demo_has_data_for_every_page() {
     if let Some(browser) = Browser::require() {
         browser.drive("fleet.mjs", &[url]).unwrap_or_else(|error| panic!("{error}"));
     }
-    // The client gives up, and the thread of its query outlives the server.
+    // The client times out, and the thread of its query outlives the server.
     let failpoint = "query.between-pin-and-heads=sleep(8000)";
     std::fs::write(dir.path().join("failpoints"), failpoint).expect("write the failpoints");
     wait_for("a query times out", TIMEOUT, || {

@@ -278,7 +278,8 @@ fn copied_data_dir_is_refused() {
     let mut cluster = Cluster::new(dir.path(), "{}").with("a", "all").with("copy", "all");
     cluster.all[0].start();
     write(&cluster.all[0], 0);
-    copy_dir(&cluster.all[0].data_dir(), &cluster.all[1].data_dir());
+    let (original, copy) = (cluster.all[0].data_dir(), cluster.all[1].data_dir());
+    cluster.all[0].snapshot_dir(&original, &copy);
     assert_start_fails(&mut cluster.all[1], "this data directory or a copy of it");
     write(&cluster.all[0], 1);
     assert_sample_count(&cluster.all[0], 2);
@@ -292,17 +293,14 @@ fn restoring_data_dir_from_backup_loses_no_samples() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut cluster = Cluster::of_three(dir.path(), "cluster: {partitions: 4}").started();
     write(&cluster.all[0], 0);
-    let backup = dir.path().join("backup");
-    cluster.all[1].process().signal("STOP");
-    copy_dir(&cluster.all[1].data_dir(), &backup);
-    cluster.all[1].process().signal("CONT");
+    let (restored, backup) = (cluster.all[1].data_dir(), dir.path().join("backup"));
+    cluster.all[1].snapshot_dir(&restored, &backup);
     // Wait for a checkpoint. Each node writes one every five seconds, and the other nodes fetch and
     // store it.
     std::thread::sleep(Duration::from_secs(20));
     cluster.all[2].kill();
     write(&cluster.all[0], 1);
     cluster.all[..2].iter_mut().for_each(Varve::kill);
-    let restored = cluster.all[1].data_dir();
     std::fs::remove_dir_all(&restored).expect("delete the data directory");
     copy_dir(&backup, &restored);
 

@@ -41,7 +41,7 @@ fn restored_bucket_gets_unreleased_blocks_again_and_the_rest_is_reported() {
         varve = varve.config(&format!("{RELEASE_SOON}{bucket}")).started();
         write(&varve, "backed_up", days_ago(9));
         ship_and_release(&varve);
-        copy_dir(&path, &backup);
+        varve.snapshot_dir(&path, &backup);
         for day in [8, 7, 6] {
             write(&varve, "released", days_ago(day));
             ship_and_release(&varve);
@@ -83,7 +83,7 @@ fn loss_is_reported_once_even_if_the_catalog_regains_its_version() {
         let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
         write(&varve, "backed_up", days_ago(2));
         ship_and_release(&varve);
-        copy_dir(&path.join("t"), &backup);
+        varve.snapshot_dir(&path.join("t"), &backup);
         // The lost samples are older than all samples in the backup.
         write(&varve, "backfilled", days_ago(9));
         ship_and_release(&varve);
@@ -125,7 +125,7 @@ fn block_whose_commit_was_lost_is_shipped_again_instead_of_released() {
     let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
     write(&varve, "m", days_ago(3));
     ship_and_release(&varve);
-    copy_dir(&path.join("t/catalog"), &backup);
+    varve.snapshot_dir(&path.join("t/catalog"), &backup);
     write(&varve, "m", days_ago(2));
     varve.ship();
     // Undo the commit behind the back of the running process.
