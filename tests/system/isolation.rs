@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use varve_tests::client::Client;
+use varve_tests::files::{files, read_without_holes};
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
@@ -94,12 +95,11 @@ fn cluster_routes_are_not_served_under_a_prefix() {
 
 /// Returns the files under `dir` that contain `text`.
 fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let search = |path: PathBuf| match fs::read(&path) {
-        Ok(bytes) => Vec::from_iter(String::from_utf8_lossy(&bytes).contains(text).then_some(path)),
-        Err(_) => files_with(&path, text),
+    let has_text = |path: &PathBuf| {
+        let content = read_without_holes(path).expect("read a file");
+        String::from_utf8_lossy(&content).contains(text)
     };
-    paths.flat_map(search).collect()
+    files(dir).into_iter().filter(has_text).collect()
 }
 
 #[test]

@@ -1,12 +1,11 @@
 //! Tests that only valid writes create tenants, and only up to `tenants.max_tenants`.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use serde_json::json;
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::Fault;
+use varve_tests::files::read_without_holes;
 use varve_tests::http::{self, Response};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
@@ -39,13 +38,11 @@ fn create_on_all_routes(varve: &Varve, tenant: &str) -> [Response; 4] {
     ]
 }
 
-/// Returns the paths of all files and directories under `dir`, and the first MiB of each file.
+/// Returns the paths of all files and directories under `dir`, and the content of each file.
 fn dump(dir: &Path) -> String {
     let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let dump_one = |path: std::path::PathBuf| {
-        // The cache and the WAL consist of large files that are almost empty.
-        let mut content = Vec::new();
-        let _ = File::open(&path).and_then(|file| file.take(1 << 20).read_to_end(&mut content));
+        let content = read_without_holes(&path).unwrap_or_default();
         format!("{}\n{}{}", path.display(), String::from_utf8_lossy(&content), dump(&path))
     };
     paths.map(dump_one).collect()
