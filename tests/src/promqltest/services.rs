@@ -2,7 +2,7 @@
 //! querier's read path. It clears the storage by switching to a new tenant.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prometheus::Registry;
 use tempfile::TempDir;
@@ -28,6 +28,7 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::store_server::StoreServer;
 
 use super::{Backend, QueryResult};
+use crate::process::wait_for;
 
 /// An interval long enough to disable a periodic task, so that it runs only on request.
 const NEVER: HumanDuration = HumanDuration::from_secs(365 * 24 * 3600);
@@ -249,15 +250,10 @@ impl Backend for Services {
         let result =
             result.map(|output| QueryResult::of(output, &query.text)).map_err(|e| e.to_string());
         // Reads that a failed query started may finish slightly later.
-        let deadline = Instant::now() + MEMORY_RELEASE_TIMEOUT;
-        while self.reader.memory_used() > 0 {
-            assert!(
-                Instant::now() < deadline,
-                "memory is still reserved after query {}",
-                query.text
-            );
-            self.runtime.block_on(tokio::time::sleep(Duration::from_millis(1)));
-        }
+        let condition = format!("query {} has released its memory", query.text);
+        wait_for(&condition, MEMORY_RELEASE_TIMEOUT, || {
+            (self.reader.memory_used() == 0).then_some(())
+        });
         result
     }
 }
