@@ -11,7 +11,9 @@ fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let config = "querier: {max_concurrent: 1, reads: {max_memory_per_query: 2MiB}}\n\
         ingester: {cut_delay: 100000h}\n";
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    // The built-in alerts of a ruler would add their own calls to the ingester.
+    let roles = "distributor,ingester,querier,store-gateway";
+    let varve = Varve::new(BINARY, "varve", dir.path()).roles(roles).config(config).started();
     write_load(&varve, 10_000);
     let calls = || varve.metric("varve_query_calls_total{outcome=\"ok\",source=\"ingester\"}");
     for storage in ["head", "block"] {
