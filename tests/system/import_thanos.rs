@@ -270,6 +270,30 @@ fn raw_sample_on_a_window_boundary_counts_once() {
 }
 
 #[test]
+fn imported_windows_fill_an_outage_that_starts_and_ends_within_an_hour() {
+    let fixture = Fixture::new();
+    let varve = fixture.varve();
+    let scrapes = Vec::from_iter((20 * HOUR + 7..29 * HOUR).step_by(30));
+    let outage = 24 * HOUR + 600..26 * HOUR + 1500;
+    let received = scrapes.iter().filter(|second| !outage.contains(second));
+    let samples = Vec::from_iter(received.map(|second| ((T0 + second) * 1000, 1.0)));
+    let request = body(vec![series(&[("__name__", "up")], &samples)]);
+    assert_eq!(send(&varve.write_url(), "anonymous", request).status, 204);
+    varve.ship();
+    let source = fixture.dir.path().join("source");
+    write_downsampled_block(&source, "B", 300, &scrapes);
+    fixture.import(&source, &[]);
+    // The compaction adds one-hour rollups, which have only the raw samples.
+    for _ in 0..2 {
+        for hour in 24..=28 {
+            assert_eq!(count_at(&varve, "anonymous", hour * HOUR), Some(240), "at hour {hour}");
+        }
+        varve.compact(&[("force", "true")]);
+    }
+    assert!(fixture.listed("anonymous").iter().any(|block| block.resolution == HOUR * 1000));
+}
+
+#[test]
 fn deletion_removes_only_the_selected_windows_of_an_imported_rollup() {
     let fixture = Fixture::new();
     fixture.import(&source("thanos-1h"), &[]);

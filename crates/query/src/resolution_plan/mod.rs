@@ -20,7 +20,9 @@
 //! Compaction can merge the late samples into a block that contains all series. All series are then
 //! read from raw blocks until the rollup is rebuilt.
 //!
-//! Imported rollups have no raw samples, so they are always read and do not affect the choice.
+//! Imported rollups have no raw samples, so they are always read. They fill only the windows in which
+//! a series has no other data. A partly filled one-hour window would hide the imported five-minute
+//! windows in its gaps, so their periods use one-hour rollups only if no finer data remains.
 
 mod coverage;
 
@@ -106,7 +108,12 @@ impl ResolutionPlan {
             _ => &five_minutes,
         };
         let mut left = TimeRanges::from(whole_rows(range));
-        let available = |resolution| coverage(resolution).providing(allowed.needs);
+        let available = |resolution: Resolution| {
+            let is_finer =
+                |b: &&BlockEntry| b.is_imported_rollup() && b.resolution < resolution.ms();
+            let finer = blocks.iter().filter(is_finer).map(|b| whole_rows(b.range)).collect();
+            coverage(resolution).providing(allowed.needs).without(&finer)
+        };
         for resolution in ROLLUPS {
             let times = left.intersection(&available(resolution));
             // Without raw samples, a dense tail must be estimated, so prefer the finest rollup.

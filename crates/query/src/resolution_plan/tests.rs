@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use ulid::Ulid;
-use varve_block::FileEntry;
+use varve_block::{FileEntry, Provenance};
 use varve_promql::source::Ranges;
 
 use super::*;
@@ -178,6 +178,27 @@ fn raw_samples_are_read_where_a_rollup_lacks_the_needed_moments() {
         assert_eq!(hours(&plan(needs, 48).hour), [(0, 48)]);
         assert!(plan(needs, 48).needs.samples);
     }
+}
+
+#[test]
+fn rollups_are_not_coarser_than_the_imported_rollups_of_their_period() {
+    use Resolution::{FiveMinutes, Hour};
+    let provenance = Provenance::imported_rollup(Ulid::nil(), 1);
+    let imported = |resolution, hours| BlockEntry {
+        provenance: provenance.clone(),
+        ..rollup(resolution, hours, 5).entry()
+    };
+    let own = [raw((0, 48), 5), rollup(Hour, (0, 48), 5), rollup(FiveMinutes, (0, 24), 5)];
+    let imports = [imported(FiveMinutes, (12, 36)), imported(Hour, (0, 48))];
+    let blocks = [&own.map(TestBlock::entry)[..], &imports].concat();
+    let plan = |raw_horizon: i64| {
+        let (range, allowed) = ranges(48 * 60, 0, 1, 46 * 60);
+        let plan = ResolutionPlan::new(&blocks, &[], raw_horizon * HOUR, range, &allowed);
+        (hours(&plan.hour), hours(&plan.five_minutes))
+    };
+    assert_eq!(plan(0), (vec![(0, 12), (36, 48)], vec![(12, 24)]));
+    // Without raw samples, only the one-hour rollup remains for the second day.
+    assert_eq!(plan(48), (vec![(0, 12), (24, 48)], vec![(12, 24)]));
 }
 
 fn shapes() -> impl Strategy<Value = Vec<TestBlock>> {
