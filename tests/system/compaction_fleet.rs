@@ -9,7 +9,7 @@ use varve_tests::remote_write::{body, send, series};
 use varve_tests::tmpfs::Tmpfs;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve, status};
 
-use crate::BINARY;
+use crate::{BINARY, SERVING_ROLES};
 
 /// The start of the data: midnight UTC, in milliseconds.
 const T0: i64 = 1_699_920_000_000;
@@ -20,8 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts a process without the compactor role.
 fn start_writer(dir: &Path) -> Varve {
     let config = "ingester: {shipped_retention: 0}\ncatalog: {max_staleness: 0}\n";
-    let roles = "distributor,ingester,querier,store-gateway";
-    Varve::new(BINARY, "writer", dir).roles(roles).config(config).started()
+    Varve::new(BINARY, "writer", dir).roles(SERVING_ROLES).config(config).started()
 }
 
 fn compactor(dir: &Path, name: &str, writer: &Varve, config: &str) -> Varve {

@@ -12,9 +12,9 @@ use super::{
     FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago, local_bucket,
     query, ship_and_release, temp_dir, tool, wait_for_problem, write,
 };
-use crate::BINARY;
 use crate::replicas::delete_dir;
 use crate::unhealthy_nodes::flip_bit;
+use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn one_bad_response_per_file_fails_no_query_and_quarantines_no_block() {
@@ -166,8 +166,8 @@ fn catalog_without_its_leaves_is_reported_until_it_is_rebuilt() {
 fn catalog_damage_that_a_query_finds_is_reported_without_a_compactor() {
     let dir = temp_dir();
     let (bucket, path) = local_bucket(dir.path());
-    let roles = "distributor,ingester,querier,store-gateway";
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(&bucket).roles(roles).started();
+    let mut varve =
+        Varve::new(BINARY, "varve", dir.path()).config(&bucket).roles(SERVING_ROLES).started();
     write(&varve, "m", days_ago(3));
     varve.ship();
     varve.terminate();

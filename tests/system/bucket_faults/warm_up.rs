@@ -11,16 +11,16 @@ use super::{
     FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago,
     ship_and_release, temp_dir, write,
 };
-use crate::BINARY;
 use crate::replicas::delete_dir;
+use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn small_blocks_need_no_request_after_the_warm_up_and_survive_a_crash_during_an_outage() {
     let (dir, bucket) = (temp_dir(), FaultyBucket::start());
-    // The compactor would read blocks too.
-    let roles = "distributor,ingester,querier,store-gateway";
     let config = format!("{RELEASE_SOON}{}", bucket.config(""));
-    let mut varve = Varve::new(BINARY, "varve", dir.path()).roles(roles).config(&config).started();
+    // The compactor would read blocks too.
+    let mut varve =
+        Varve::new(BINARY, "varve", dir.path()).roles(SERVING_ROLES).config(&config).started();
     (1..=12).rev().for_each(|day| write(&varve, "m", days_ago(day)));
     ship_and_release(&varve);
     varve.terminate();

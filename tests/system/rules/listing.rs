@@ -7,7 +7,7 @@ use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
 use super::setup::{TIMEOUT, alerts, config, groups, write, write_rules};
-use crate::BINARY;
+use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn alerts_stay_listed_while_rulers_restart() {
@@ -22,7 +22,7 @@ fn alerts_stay_listed_while_rulers_restart() {
     let bucket = dir.join("bucket").display().to_string();
     let node = |name, roles| Varve::new(BINARY, name, dir).roles(roles).bucket(&bucket);
     // The querier has no rule files, so it depends on the rulers for the list.
-    let querier = node("querier", "distributor,ingester,querier,store-gateway").started();
+    let querier = node("querier", SERVING_ROLES).started();
     let mut rulers = ["a", "b"].map(|name| node(name, "ruler").config(&config).started());
     write(&querier, &[("__name__", "up"), ("cluster", "eu")], &[(SystemClock.now_ms(), 1.0)]);
     let expected = wait_for("all rules and SenderDown fire", TIMEOUT, || {
@@ -58,7 +58,7 @@ fn rules_api_fails_while_no_ruler_is_running() {
     write_rules(dir, "rules", &[("g", &["{alert: A, expr: vector(1)}"])]);
     let bucket = dir.join("bucket").display().to_string();
     let node = |name, roles| Varve::new(BINARY, name, dir).roles(roles).bucket(&bucket);
-    let querier = node("querier", "distributor,ingester,querier,store-gateway").started();
+    let querier = node("querier", SERVING_ROLES).started();
     assert!(groups(&querier).is_empty(), "a cluster that has never had a ruler has no rules");
 
     let mut ruler = node("ruler", "ruler").config(&config(dir, &receiver, "", "")).started();

@@ -4,7 +4,7 @@ use varve_tests::http;
 use varve_tests::varve::Varve;
 
 use super::{TIME, query, value_and_shards, write_load};
-use crate::BINARY;
+use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
@@ -12,8 +12,8 @@ fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
     let config = "querier: {max_concurrent: 1, reads: {max_memory_per_query: 2MiB}}\n\
         ingester: {cut_delay: 100000h}\n";
     // The built-in alerts of a ruler would add their own calls to the ingester.
-    let roles = "distributor,ingester,querier,store-gateway";
-    let varve = Varve::new(BINARY, "varve", dir.path()).roles(roles).config(config).started();
+    let varve =
+        Varve::new(BINARY, "varve", dir.path()).roles(SERVING_ROLES).config(config).started();
     write_load(&varve, 10_000);
     let calls = || varve.metric("varve_query_calls_total{outcome=\"ok\",source=\"ingester\"}");
     for storage in ["head", "block"] {
