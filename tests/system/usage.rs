@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use varve_tests::files::files;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
@@ -103,16 +104,8 @@ fn check_usage(stage: &str, varve: &Varve) {
 
 /// Returns the total size in bytes of the block files in `dir`, excluding `block.json`.
 fn size(dir: &Path) -> u64 {
-    let entries = std::fs::read_dir(dir)
-        .expect("read the directory")
-        .map(|entry| entry.expect("read a directory entry"));
-    let entry_size =
-        |entry: std::fs::DirEntry| match entry.metadata().expect("read the file metadata") {
-            metadata if metadata.is_dir() => size(&entry.path()),
-            _ if entry.file_name() == "block.json" => 0,
-            file => file.len(),
-        };
-    entries.map(entry_size).sum()
+    let data_files = files(dir).into_iter().filter(|path| !path.ends_with("block.json"));
+    data_files.map(|path| path.metadata().expect("read the file metadata").len()).sum()
 }
 
 #[test]

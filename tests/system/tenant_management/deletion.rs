@@ -11,7 +11,7 @@ use varve_tests::remote_write::{compress, send, series};
 use varve_tests::varve::{Varve, status};
 use varve_wire::prompb::v1::{MetricMetadata, WriteRequest};
 
-use super::{TIMEOUT, call, cli, files, recent_time, write};
+use super::{TIMEOUT, call, cli, read_files, recent_time, write};
 use crate::BINARY;
 use crate::bucket_faults::FaultyBucket;
 use crate::cluster::Cluster;
@@ -71,9 +71,9 @@ fn count(varve: &Varve, tenant: &str) -> Result<u64, u16> {
 /// Returns whether the bucket has the tenant's blocks, rules, alert state, pushed groups,
 /// queried selectors and saved `PrometheusRule` objects.
 fn stored(bucket: &Path, tenant: &str) -> [bool; 6] {
-    let has_files = |dir: String| !files(&bucket.join(dir)).is_empty();
+    let has_files = |dir: String| !read_files(&bucket.join(dir)).is_empty();
     let group = format!("\"group\":\"{tenant}\\n");
-    let states = files(&bucket.join("__varve/rules-state"));
+    let states = read_files(&bucket.join("__varve/rules-state"));
     [
         has_files(format!("{tenant}/blocks")),
         has_files(format!("__varve/rules/{tenant}")),
@@ -252,7 +252,8 @@ fn purge_wipes_the_caches_in_memory_and_on_disk() {
     varve.ship();
     assert_eq!(count(&varve, "team"), Ok(1));
     let cached = || {
-        let [blocks, catalog] = ["cache", "catalog"].map(|dir| files(&varve.data_dir().join(dir)));
+        let [blocks, catalog] =
+            ["cache", "catalog"].map(|dir| read_files(&varve.data_dir().join(dir)));
         [
             blocks.iter().any(|(_, content)| content.windows(12).any(|key| key == b"team/blocks/")),
             catalog.iter().any(|(name, _)| name == "team.json.zst"),

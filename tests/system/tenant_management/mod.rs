@@ -4,11 +4,12 @@ mod creation;
 mod deletion;
 mod usage;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
+use varve_tests::files::files;
 use varve_tests::http::{self, Response};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send};
@@ -46,12 +47,11 @@ fn cli(varve: &Varve, args: &[&str]) -> Result<String, String> {
     if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
 }
 
-/// Returns the name and content of each file under `dir`.
-fn files(dir: &Path) -> Vec<(String, Vec<u8>)> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let read = |entry: std::fs::DirEntry| match std::fs::read(entry.path()) {
-        Ok(content) => vec![(entry.file_name().to_string_lossy().into_owned(), content)],
-        Err(_) => files(&entry.path()),
+/// Returns the name and content of each file under `dir`. Skips files that a running server deletes
+/// in the meantime.
+fn read_files(dir: &Path) -> Vec<(String, Vec<u8>)> {
+    let read = |path: &PathBuf| {
+        Some((path.file_name()?.to_string_lossy().into_owned(), std::fs::read(path).ok()?))
     };
-    entries.flat_map(read).collect()
+    files(dir).iter().filter_map(read).collect()
 }

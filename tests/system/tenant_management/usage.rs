@@ -13,7 +13,7 @@ use varve_tests::remote_write::series;
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v1::TimeSeries;
 
-use super::{TIMEOUT, call, cli, files, recent_time, write};
+use super::{TIMEOUT, call, cli, read_files, recent_time, write};
 use crate::BINARY;
 use crate::cluster::Cluster;
 
@@ -86,7 +86,7 @@ fn summed_metrics(all: &[Varve]) -> BTreeMap<String, f64> {
 fn stored_bytes(blocks: &Path) -> u64 {
     let mut by_cut = BTreeMap::new();
     for block in std::fs::read_dir(blocks).expect("list the blocks") {
-        let mut files = BTreeMap::from_iter(files(&block.expect("list the blocks").path()));
+        let mut files = BTreeMap::from_iter(read_files(&block.expect("list the blocks").path()));
         let Some(meta) = files.remove("block.json") else { continue };
         let meta: Value = serde_json::from_slice(&meta).expect("valid metadata");
         let is_shipped = meta["cut"] != 0;
