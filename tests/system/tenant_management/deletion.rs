@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::json;
 use varve_testkit::Fault;
 use varve_testkit::blocks::sample_blocks;
+use varve_tests::files::files;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{compress, send, series};
@@ -71,7 +72,7 @@ fn count(varve: &Varve, tenant: &str) -> Result<u64, u16> {
 /// Returns whether the bucket has the tenant's blocks, rules, alert state, pushed groups,
 /// queried selectors and saved `PrometheusRule` objects.
 fn stored(bucket: &Path, tenant: &str) -> [bool; 6] {
-    let has_files = |dir: String| !read_files(&bucket.join(dir)).is_empty();
+    let has_files = |dir: String| !files(&bucket.join(dir)).is_empty();
     let group = format!("\"group\":\"{tenant}\\n");
     let states = read_files(&bucket.join("__varve/rules-state"));
     [
