@@ -1,5 +1,5 @@
 # Development tasks. `make help` lists them; CI runs the same targets.
-.PHONY: run help check fix test test-long test-slice test-deps oracle reference book ui chart \
+.PHONY: run help check fix test test-system test-slice test-long test-deps oracle reference book ui chart \
 	kubernetes thanos-acceptance upgrade chaos explore bench clean-data
 
 # With this value, Go downloads the toolchain that the go.mod files under tests/ require.
@@ -20,16 +20,17 @@ fix: ## Format the code and apply Clippy's fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty
 
-test: ## Run the quick test tier and list skipped tests (TESTS=filter selects tests)
+test: ## Run the quick test tier, which needs no external program (TESTS=filter selects tests)
 	@bash tests/run.sh quick $(TESTS)
+
+test-system: ## Run the other system tests, including those with external programs
+	@bash tests/run.sh system $(TESTS)
+
+test-slice: ## Run the part of the long tier that CI runs (needs root)
+	@bash tests/run.sh slice $(TESTS)
 
 test-long: ## Run all tests, with full-size simulations and chaos tests
 	@bash tests/run.sh long $(TESTS)
-
-test-slice: ## Run about 20 minutes of the long tier (needs root)
-	VARVE_CASES=200 VARVE_CHAOS_SECONDS=0 bash tests/run.sh long cluster_simulation chaos:: \
-		alerts_notify_once fleet_agrees_with_prometheus cardinality_spikes:: promqltest:: \
-		with_one_shard with_two_shards with_sixteen_shards
 
 test-deps: ## Install the external programs that the tests use into ~/.cache/varve-tools
 	bash tests/install-deps.sh
@@ -38,7 +39,7 @@ oracle: ## Build the test oracle: Prometheus' engine, storage and API
 	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/debug/deps/oracle .
 
 reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages, and the chart's schema
-	VARVE_BLESS=1 bash tests/run.sh quick reference::
+	VARVE_BLESS=1 bash tests/run.sh quick,system ::reference::
 
 book: ## Build the documentation into target/book and check its links
 	bash tests/book.sh
@@ -46,8 +47,12 @@ book: ## Build the documentation into target/book and check its links
 ui: ## Build the web UI into ui/dist, which is committed
 	cd ui && npm ci && npm run build
 
+.PHONY: ui-check
+ui-check: ## Check the web UI's sources, and that ui/dist is up to date
+	@.ci/if-changed ui ui sh ui/check.sh
+
 chart: ## Render the Helm chart and validate it against the Kubernetes API types
-	CGO_ENABLED=0 go -C tests/chart test -p 2 -count=1 -vet=off .
+	@CGO_ENABLED=0 .ci/if-changed chart "charts tests/chart" go -C tests/chart test -p 2 -count=1 -vet=off .
 
 kubernetes: test-deps ## Install, upgrade, scale and disrupt the chart in a real Kubernetes (needs root)
 	bash tests/helm/install.sh

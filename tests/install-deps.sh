@@ -4,11 +4,12 @@
 #
 # Usage: install-deps.sh [GROUP...]
 #
-#   go        Prometheus 3, Thanos, Alertmanager and the OpenTelemetry Collector
+#   go        Prometheus 3, Thanos and the OpenTelemetry Collector, which have no suitable package
 #   python    moto, pyarrow, DuckDB, the OpenTelemetry SDK and the Prometheus client
 #   node      Azurite, the OpenTelemetry SDK, the Prometheus plugin of Perses, and Playwright
 #   conda     SeaweedFS, Kubernetes, etcd and Helm
-#   debian    Prometheus 2 and node_exporter, unpacked without root
+#   debian    Prometheus 2, node_exporter and Alertmanager, unpacked without root. Only the two
+#             templates of Alertmanager are installed on the system.
 #   chromium  Chromium, the only program that is installed on the system
 #   peers     VictoriaMetrics and Cortex, which only the long tier uses
 #
@@ -28,8 +29,18 @@ have() { command -v "$1" >/dev/null; }
 
 # Ends the current group without an error.
 skip() { # REASON
-  echo "$group: not installed, so its tests will be skipped: $1" >>"$scratch/skipped"
+  echo "$group: not fully installed, so some tests will be skipped: $1" >>"$scratch/skipped"
   exit 0
+}
+
+# Runs a command as root, or skips the rest of the group if that needs a password.
+as_root() { # REASON COMMAND...
+  if ((EUID == 0)); then
+    "${@:2}"
+  else
+    sudo --non-interactive true 2>/dev/null || skip "$1"
+    sudo "${@:2}"
+  fi
 }
 
 # Runs a command, unless the same command has already installed PATH in the tools directory.
@@ -72,9 +83,6 @@ install_go() {
   # Thanos' releases use the same build tags.
   pinned bin/thanos build_go_module github.com/thanos-io/thanos 0.42.5 \
     -tags netgo,slicelabels ./cmd/thanos
-  # Debian's Alertmanager cannot be unpacked, because it reads its templates from /usr/share.
-  pinned bin/alertmanager build_go_module github.com/prometheus/alertmanager 0.28.1 \
-    ./cmd/alertmanager
   # Go builds pprof on first use. Do that now, so that no test waits for it.
   GOTOOLCHAIN=local go tool -n pprof >/dev/null
 }
@@ -148,19 +156,22 @@ install_debian() {
   have apt-get || skip "the packages require Debian or Ubuntu"
   # The release of the distribution determines the versions.
   pinned debian unpack_debian_packages "$(grep '^PRETTY_NAME=' /etc/os-release)" \
-    prometheus prometheus-node-exporter
+    prometheus prometheus-node-exporter prometheus-alertmanager
   link debian/usr/bin prometheus prometheus-node-exporter
+  # Alertmanager reads its templates from a fixed path. Installing its package would start a service.
+  local templates=/usr/share/prometheus/alertmanager
+  [[ -e $templates/default.tmpl ]] ||
+    as_root "Alertmanager needs the templates of $tools/debian$templates in $templates" \
+      install -D -m 644 -t "$templates" "$tools/debian$templates"/*.tmpl
+  link debian/usr/bin prometheus-alertmanager
 }
 
 # Chromium needs dozens of shared libraries and data files at fixed paths.
 install_chromium() {
   have chromium && return
   have apt-get || skip "install Chromium as \`chromium\` on the PATH"
-  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
-  if ((EUID != 0)); then
-    sudo --non-interactive true 2>/dev/null || skip "run \`sudo apt-get install chromium\`"
-    apt=(sudo "${apt[@]}")
-  fi
+  local apt=(as_root "run \`sudo apt-get install chromium\`"
+    env DEBIAN_FRONTEND=noninteractive apt-get -qq)
   "${apt[@]}" update
   "${apt[@]}" install --yes --no-install-recommends chromium >/dev/null
 }

@@ -1,46 +1,21 @@
 #!/usr/bin/env bash
-# Runs one test tier, then prints the list of skipped tests and the totals.
+# Builds the tests, and runs tiers of tests/tiers.toml with the runner in tests/runner.
 #
-# Usage: tests/run.sh quick|long [TEST NAME FILTER...]
-set -uo pipefail
-cd "$(dirname "$0")/.." || exit
+# Usage: tests/run.sh TIER[,TIER...] [TEST NAME FILTER...]
+set -euo pipefail
+cd "$(dirname "$0")/.."
 
-export VARVE_TEST_TIER=${1:?usage: tests/run.sh quick|long [FILTER...]}
-arguments=("${@:2}")
-if [[ $VARVE_TEST_TIER == long ]]; then
-  arguments+=(--include-ignored)
-fi
+# The quick tier has no tests of the benchmarks and the fuzz targets, so it does not build them.
+packages=--workspace
+[[ ${1:?usage: tests/run.sh TIER[,TIER...] [FILTER...]} != quick ]] || packages=
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
-# Tests in a `subprocess` module are entry points that other tests start.
-cargo test --no-fail-fast -- --skip subprocess:: ${arguments[@]+"${arguments[@]}"} 2>&1 | tee "$log"
-status=${PIPESTATUS[0]}
+artifacts=$(mktemp)
+trap 'rm -f "$artifacts"' EXIT
+cargo test $packages --no-run --message-format=json-render-diagnostics >"$artifacts"
+runner=$(sed -n 's|.*"executable":"\([^"]*/varve_test_runner\)".*|\1|p' "$artifacts")
 
-printf '\n== Slowest test programs\n'
-awk '/^ *Running / { program = $NF; gsub(/^.*\/|-[0-9a-f]+\)$/, "", program) }
-     /^test result:/ { printf "%8.1f s  %s\n", $NF, program }' "$log" | sort -rn | sed -n 1,8p
-
-# One line per skip: remedy, test and reason. varve_testkit::dependency writes the SKIPPED lines.
-printf '\n== Skipped tests\n'
-awk -F ' [|] ' '
-  /^SKIPPED / { print $3 "\t" substr($1, 9) "\t" $2 }
-  /^test .* ignored, long tier$/ { split($0, word, " "); print "run `make test-long`\t" word[2] "\tlong tier" }
-' "$log" | sort -u | awk -F '\t' '
-  $1 != remedy { remedy = $1; print "To enable these tests, " remedy ":" }
-  { print "  " $2 " (" $3 ")" }
-  END { if (NR == 0) print "None." }'
-
-# Cargo counts a test as passed if it returns early because a dependency is missing. A test
-# program that crashes reports no result, and counts as one failure.
-printf '\n== Totals\n'
-awk '/^ *Running / { program = $NF }
-     /^SKIPPED / && !seen[program, $2]++ { returned++ }
-     /exit successfully: .*signal: / { failed++ }
-     /^test result:/ { passed += $4; failed += $6; ignored += $8; seconds += $NF }
-     END {
-       printf "The tests ran for %d s.\n", seconds
-       printf "%d passed, %d failed, %d skipped\n", passed - returned, failed, ignored + returned
-       if (passed + failed == returned) { print "No test ran."; exit 1 }
-     }' "$log" || ((status)) || status=1
-exit "$status"
+# Cargo applies these settings of .cargo/config.toml only to the tests that it runs itself.
+[[ $OSTYPE != darwin* ]] || ulimit -S -n 10240
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+"$runner" --config tests/tiers.toml --artifacts "$artifacts" \
+  --times-dir "${runner%/*/*}/test-times" "$@"

@@ -30,19 +30,6 @@ jobs:
       - name: Lint, build and test
         run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" bash .ci/run
 
-  long-tier-slice:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    env:
-      VARVE_REQUIRE_DEPENDENCIES: "1"
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/test-environment
-      - name: Run a slice of the long tier
-        run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" make test-deps oracle test-slice
-
   macos:
     runs-on: macos-15
     timeout-minutes: 90

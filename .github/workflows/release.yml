@@ -17,6 +17,17 @@ defaults:
     shell: bash
 
 jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/test-environment
+      - name: Run CI without skipping a check
+        run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" VARVE_CI_ALL=1 bash .ci/run
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
@@ -48,7 +59,7 @@ jobs:
   # Only this job has write access, and it runs no build script of a dependency.
   publish:
     if: github.event_name == 'push'
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:

@@ -1,4 +1,4 @@
-//! Measures the CPU time of threads and processes. Other load on the machine affects CPU time less
+//! Measures the CPU time of threads. Other load on the machine affects CPU time less
 //! than it affects wall time.
 
 use std::time::Duration;
@@ -45,18 +45,4 @@ pub fn baseline() -> Duration {
         pods.sort_unstable();
         std::hint::black_box(pods);
     })
-}
-
-/// Returns the user and system CPU time of a process, including threads that have exited.
-///
-/// Returns `None` if the process does not exist.
-pub fn process(pid: u32) -> Option<Duration> {
-    // The CPU clock counts nanoseconds, whereas `/proc` has a resolution of 10 ms.
-    #[cfg(target_os = "linux")]
-    {
-        let pid = nix::unistd::Pid::from_raw(pid.try_into().ok()?);
-        nix::time::clock_getcpuclockid(pid).ok()?.now().ok().map(Duration::from)
-    }
-    #[cfg(not(target_os = "linux"))]
-    varve_testkit::ProcessStats::of(pid).map(|stats| stats.cpu_time)
 }

@@ -6,6 +6,9 @@
 //! 2. Write a function that returns a few valid inputs.
 //! 3. Add both functions to [`TARGETS`].
 
+// The targets need the simulated disk, which a regular dependency must not enable.
+#![cfg(any(test, feature = "libfuzzer"))]
+
 mod block;
 mod catalog;
 mod chunk;

@@ -3,9 +3,7 @@
 //! Printing a parsed query, on one line or on several, and parsing it again must produce the same
 //! syntax tree.
 
-use varve_promql::parse::{
-    Options, parse_expr, parse_metric, parse_metric_selector, parse_series_desc,
-};
+use varve_promql::parse::{Options, parse_expr, parse_metric_selector};
 use varve_promql::print::{equivalent, pretty};
 
 use crate::seed::{Seeds, each};
@@ -15,7 +13,7 @@ pub(crate) const KEYWORDS: &str = "
     step() sum topk count_values quantile rate label_replace histogram_quantile =~ !~ Inf NaN 1h5m
 ";
 
-/// Parses the input as a query, a selector, a metric and a series description.
+/// Parses the input as a query and as a selector.
 pub(crate) fn text(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let options = Options::all();
@@ -27,8 +25,6 @@ pub(crate) fn text(bytes: &[u8]) {
     }
     let _ = parse_expr(text, &Options::default());
     let _ = parse_metric_selector(text, &options);
-    let _ = parse_metric(text);
-    let _ = parse_series_desc(text);
 }
 
 /// Checks regex matchers. The first line of the input is the pattern, and the rest is the value to
@@ -60,7 +56,7 @@ pub(crate) fn text_seeds() -> Seeds {
     each([
         r#"sum by (a) (rate(m{b=~"c.*", "d.e"!=""}[5m] offset -1h)) > bool 0x1f"#,
         "max_over_time((a / on (b) group_left (c) -d @ end())[1h:1m]) ^ 2",
-        r#"m{a="b"} 1+2x3 _ stale {{schema:1 sum:2 count:3 buckets:[1 2]}}"#,
+        r#"m{a="b"}"#,
     ])
 }
 

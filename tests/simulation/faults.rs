@@ -17,7 +17,7 @@ use varve_disk::{Crash, Disk, SimDisk};
 use varve_ingester::IngesterError;
 use varve_model::ErrorKind;
 use varve_runtime::SimScheduler;
-use varve_testkit::FaultyStore;
+use varve_testkit::{FaultyStore, PanicWatch};
 
 use crate::clients::{Clients, Command, tenant};
 use crate::clock;
@@ -56,6 +56,7 @@ pub(crate) struct SimCluster {
     /// The nodes whose disks were lost. Unless they are replaced automatically, the administrator
     /// forgets them at the next repair.
     lost_nodes: Vec<u64>,
+    panics: PanicWatch,
 }
 
 impl SimCluster {
@@ -103,8 +104,9 @@ impl SimCluster {
             sim.host(machine.name.clone(), move || boot(index, machine.clone(), clients.clone()));
         }
         let loses_disks = random.random_bool(0.4);
+        let (lost_nodes, panics) = (Vec::new(), PanicWatch::start());
         let mut cluster =
-            Self { sim, bucket, machines, clients, random, loses_disks, lost_nodes: Vec::new() };
+            Self { sim, bucket, machines, clients, random, loses_disks, lost_nodes, panics };
         cluster.recover()?;
         Ok(cluster)
     }
@@ -225,7 +227,9 @@ impl SimCluster {
 
     fn step(&mut self) -> Result {
         clock::set_system_time(self.sim.elapsed());
-        self.sim.step().map(drop)
+        let step = self.sim.step();
+        self.panics.check()?;
+        step.map(drop)
     }
 
     fn machine_of(&self, member: &GroupMember) -> Rc<Machine> {

@@ -10,7 +10,6 @@ use prometheus::Registry;
 use tempfile::TempDir;
 use tokio::io::{copy_bidirectional, duplex};
 use tokio::sync::watch;
-use tonic::service::Routes;
 use tonic::transport::Server;
 use turmoil::net::{TcpListener, TcpStream};
 use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig};
@@ -195,7 +194,7 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         registry: Registry::new(),
         shutdown: shutdown.register(1, "ingester"),
     };
-    let varve_ingester::StartedIngester { ingest, consensus, store, ingester, task } =
+    let varve_ingester::StartedIngester { routes: services, store, ingester, task } =
         varve_ingester::start(config, deps).await?;
     cluster.claim_ingester_dir().await;
     machine.has_started.set(true);
@@ -211,6 +210,6 @@ pub(crate) async fn ingest(process: Process) -> turmoil::Result {
         needs_operator.store(is_stuck, Ordering::Relaxed);
         report
     });
-    routes.complete(Routes::new(ingest).add_service(consensus).add_service(store));
+    routes.complete(services.add_service(store));
     Ok(task.await??)
 }

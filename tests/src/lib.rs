@@ -21,6 +21,8 @@ pub mod differ;
 pub mod files;
 pub mod guide;
 pub mod http;
+#[cfg(test)]
+mod invariants;
 pub mod kubernetes;
 pub mod ledger;
 pub mod monitor;
@@ -29,6 +31,7 @@ pub mod network;
 pub mod oracle;
 pub mod process;
 pub mod prometheus;
+#[cfg(feature = "test-series")]
 pub mod promqltest;
 pub mod remote_read;
 pub mod remote_write;

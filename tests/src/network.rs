@@ -3,12 +3,9 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use varve_testkit::dependency::{self, Program};
 
-/// The number of networks that this process has created.
-static NETWORKS: AtomicU8 = AtomicU8::new(0);
 /// An unused MAC address. Packets sent to it are lost.
 const BLACKHOLE_MAC: &str = "02:00:00:00:00:00";
 
@@ -43,12 +40,11 @@ impl Network {
     /// not permitted.
     pub fn new(count: usize) -> Option<Self> {
         let (ip, nsenter) = (dependency::IP.require()?, dependency::NSENTER.require()?);
-        let number = NETWORKS.fetch_add(1, Ordering::SeqCst);
-        let pid = std::process::id();
-        let (bridge, subnet) = (format!("vb{pid}-{number}"), 100 * (pid as u8 % 2) + number);
-        let net = format!("10.{}.{subnet}", 20 + pid / 2 % 200);
+        // No concurrent test gets the same port, so its number identifies the network.
+        let id = varve_testkit::free_port();
+        let (bridge, net) = (format!("vb{id}"), format!("10.{}.{}", id / 256, id % 256));
         let machine = |i| Machine {
-            namespace: format!("vn{pid}-{number}-{i}"),
+            namespace: format!("vn{id}-{i}"),
             nsenter,
             address: format!("{net}.{}", i + 2),
         };
@@ -60,7 +56,7 @@ impl Network {
             && ip(&format!("address add {}/24 dev {bridge}", network.host_address))
             && ip(&format!("link set {bridge} up"));
         for (i, Machine { namespace, address, .. }) in network.machines.iter().enumerate() {
-            let port = format!("ve{pid}-{number}-{i}");
+            let port = format!("ve{id}-{i}");
             created = created
                 && ip(&format!("netns add {namespace}"))
                 && ip(&format!("link add {port} type veth peer name eth0 netns {namespace}"))

@@ -15,7 +15,7 @@ use varve_model::format::Data;
 /// The maximum number of lines in a source file, including tests.
 const MAX_LINES: usize = 1000;
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the crate is inside the workspace")
@@ -23,7 +23,7 @@ fn root() -> PathBuf {
 }
 
 /// Returns the files with the extension `ext`, excluding files that Git ignores.
-fn files(ext: &str) -> Vec<PathBuf> {
+pub(crate) fn files(ext: &str) -> Vec<PathBuf> {
     let mut walk = ignore::WalkBuilder::new(root());
     walk.hidden(false).parents(false).require_git(false);
     let entries = walk.filter_entry(|entry| entry.file_name() != ".git").build();
@@ -31,11 +31,11 @@ fn files(ext: &str) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|found| found == ext)).collect()
 }
 
-fn read(path: &Path) -> String {
+pub(crate) fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-fn assert_no_violations(violations: Vec<String>) {
+pub(crate) fn assert_no_violations(violations: Vec<String>) {
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
@@ -71,7 +71,8 @@ fn packages() -> Vec<Value> {
 /// including the packages of the tests and benchmarks.
 #[test]
 fn only_development_dependencies_enable_test_features() {
-    const TEST_FEATURES: [&str; 3] = ["failpoints", "schema", "test-util"];
+    const TEST_FEATURES: [&str; 5] =
+        ["failpoints", "schema", "simulation", "test-series", "test-util"];
     let mut violations = Vec::new();
     for package in packages() {
         let dependencies = package["dependencies"].as_array().expect("the package has a list");
@@ -89,8 +90,7 @@ fn only_development_dependencies_enable_test_features() {
 
 /// CONTRIBUTING.md must list every test binary and explain why it is needed.
 ///
-/// Test binaries are expensive: each one is linked with all dependencies of its package, and Cargo
-/// runs them one at a time.
+/// Test binaries are expensive: each one is linked with all dependencies of its package.
 #[test]
 fn test_binaries_are_justified_in_contributing_guide() {
     let text = read(&root().join("CONTRIBUTING.md"));
@@ -136,7 +136,7 @@ fn imports_follow_the_layer_table() {
     let mut seen = BTreeSet::new();
     for package in &packages() {
         let name = package["name"].as_str().expect("the package has a name");
-        if ["varve-tests", "varve-benches", "varve-fuzz"].contains(&name) {
+        if ["varve-tests", "varve-test-runner", "varve-benches", "varve-fuzz"].contains(&name) {
             continue;
         }
         seen.insert(name.to_owned());
@@ -241,7 +241,12 @@ fn unchecked_programs(source: &str) -> Vec<usize> {
 /// A test that starts a program directly fails on machines without a suitable version of it.
 #[test]
 fn tests_start_external_programs_only_through_the_dependency_check() {
-    let exempt = ["benches", "crates/testkit/src/dependency/program.rs", "tests/src/tidy.rs"];
+    let exempt = [
+        "benches",
+        "crates/testkit/src/dependency/program.rs",
+        "tests/runner",
+        "tests/src/tidy.rs",
+    ];
     let mut violations = Vec::new();
     for path in files("rs") {
         let relative = path.strip_prefix(root()).unwrap_or(&path);

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
+use varve_testkit::SERVING_ROLES;
 use varve_tests::http::get;
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::tmpfs::Tmpfs;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve, status};
 
-use crate::{BINARY, SERVING_ROLES};
+use crate::BINARY;
 
 /// The start of the data: midnight UTC, in milliseconds.
 const T0: i64 = 1_699_920_000_000;

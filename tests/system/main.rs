@@ -117,9 +117,6 @@ mod workload;
 /// Path of the Varve binary that Cargo built for this test program.
 const BINARY: &str = env!("CARGO_BIN_EXE_varve");
 
-/// The roles that serve writes and queries: all roles except the compactor and the ruler.
-const SERVING_ROLES: &str = "distributor,ingester,querier,store-gateway";
-
 /// Returns the command `varve tools`. It runs in `dir`, where it creates its default data directory.
 fn tools(dir: &std::path::Path) -> std::process::Command {
     let mut command = std::process::Command::new(BINARY);

@@ -7,10 +7,10 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
-use varve_benches::cost::dashboards::{PANELS, Panel};
-use varve_benches::load::cluster::{LoadPlan, feeds};
-use varve_benches::load::kube::ClusterSpec;
-use varve_benches::load::send::{SendOptions, send};
+use varve_testkit::dashboards::{PANELS, Panel};
+use varve_testkit::load::cluster::{LoadPlan, feeds};
+use varve_testkit::load::kube::ClusterSpec;
+use varve_testkit::load::send::{SendOptions, send};
 use varve_tests::compare::{compare_data, count_samples};
 use varve_tests::http::{get, post};
 use varve_tests::remote_write;

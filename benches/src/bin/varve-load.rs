@@ -14,7 +14,7 @@ use varve_benches::load::feed::Feed;
 use varve_benches::load::kube::{ClusterSpec, POD_SERIES};
 use varve_benches::load::send::{SendOptions, send};
 use varve_benches::load::{protobuf, recorded};
-use varve_benches::{cpu, scrape};
+use varve_benches::scrape;
 
 /// Send synthetic Kubernetes metrics or recorded scrapes with remote write 1.0.
 #[derive(Debug, Parser)]
@@ -107,7 +107,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         first_scrape: flags.skip,
         retry_timeout: Duration::from_secs(flags.retry_timeout),
     };
-    let cpu_time = || cpu::process(std::process::id()).unwrap_or_default();
+    let cpu_time = || varve_testkit::process::cpu_time(std::process::id()).unwrap_or_default();
     let (started, setup) = (Instant::now(), cpu_time());
     let mut outcome = send(feeds, &options)?;
     let (wall, cpu_used) = (started.elapsed().as_secs_f64(), cpu_time().saturating_sub(setup));

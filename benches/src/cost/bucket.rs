@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use varve_model::WINDOW_MS;
+use varve_testkit::SERVING_ROLES;
 
 use super::bench::{Bench, median, quantile};
 use super::block_copies::{Block, rebuild_catalogs};
@@ -17,7 +18,7 @@ use super::figures::{self, Figures};
 use super::nodes::Nodes;
 use super::query_result::QueryResult;
 use super::server::Server;
-use super::setup::{SERVING_ROLES, Setup};
+use super::setup::Setup;
 use crate::clock::{DAY_MS, start_of_yesterday_ms};
 use crate::load::series_set::SeriesSet;
 

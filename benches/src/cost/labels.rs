@@ -4,13 +4,13 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
 use varve_model::WINDOW_MS;
+use varve_testkit::SERVING_ROLES;
 
 use super::bench::Bench;
 use super::block_copies::{Block, rebuild_catalogs};
 use super::figures::{self, Figures};
 use super::process::empty_dir;
 use super::server::Server;
-use super::setup::SERVING_ROLES;
 use crate::clock::{DAY_MS, now_ms};
 use crate::cpu;
 use crate::load::series_set::SeriesSet;

@@ -5,13 +5,14 @@ use std::process::Command;
 use std::time::Instant;
 
 use varve_model::WINDOW_MS;
+use varve_testkit::SERVING_ROLES;
 
 use super::bench::Bench;
 use super::block_copies::{Block, rebuild_catalogs};
 use super::figures::{self, Figures};
 use super::process::{empty_dir, output};
 use super::server::Server;
-use super::setup::{SERVING_ROLES, Setup};
+use super::setup::Setup;
 use crate::clock::now_ms;
 use crate::load::series_set::SeriesSet;
 

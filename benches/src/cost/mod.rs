@@ -21,7 +21,6 @@ pub mod client;
 pub mod clusters;
 pub mod consensus;
 pub mod containers;
-pub mod dashboards;
 pub mod figures;
 pub mod fleet;
 pub mod freshness;
@@ -52,3 +51,5 @@ pub mod tenants;
 pub mod timing;
 pub mod wide;
 pub mod write;
+
+pub use varve_testkit::dashboards;

@@ -1,130 +1,36 @@
-//! Runs server processes and measures their CPU time, memory and disk usage.
+//! Waits for server processes, and measures their memory and disk usage.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::cpu;
+pub use varve_testkit::process::{Process, memory};
+
 use crate::load::http::Connection;
 
 /// Maximum time for a server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A child process that is killed on drop.
-#[derive(Debug)]
-pub struct Process {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Process {
-    /// Spawns a command and appends its standard output and error to the file `log`.
-    ///
-    /// # Errors
-    /// Fails if the log file cannot be opened or the process cannot be started.
-    pub fn start(command: &mut Command, log: &Path) -> io::Result<Self> {
-        let open = || File::options().create(true).append(true).open(log);
-        let program = command.get_program().to_string_lossy().into_owned();
-        let child = command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).spawn();
-        let child =
-            child.map_err(|e| io::Error::other(format!("failed to start {program}: {e}")))?;
-        Ok(Self { child, log: log.to_owned() })
-    }
-
-    /// Returns the process ID.
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Returns the CPU time of all threads so far.
-    pub fn cpu(&self) -> Duration {
-        cpu::process(self.pid()).unwrap_or_default()
-    }
-
-    /// Returns the peak resident memory so far, in megabytes.
-    pub fn peak_megabytes(&self) -> f64 {
-        memory(self.pid(), "VmHWM").unwrap_or(0) as f64 / 1e6
-    }
-
-    /// Resets the peak resident memory to the current value.
-    ///
-    /// # Errors
-    /// Fails if the process does not exist.
-    pub fn reset_peak(&self) -> io::Result<()> {
-        std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5")
-    }
-
-    /// Checks that the process is still running.
-    ///
-    /// # Errors
-    /// Fails if the process has exited. The error includes the last lines of its log.
-    pub fn check_running(&mut self) -> io::Result<()> {
-        self.child.try_wait()?.map_or(Ok(()), |status| Err(self.exit_error(status)))
-    }
-
-    /// Waits until a GET request for `path` on the loopback port returns 200.
-    ///
-    /// # Errors
-    /// Fails if the process exits or is not ready within two minutes.
-    pub fn wait_for(&mut self, port: u16, path: &str) -> io::Result<()> {
-        let get = || {
-            Connection::new(&format!("127.0.0.1:{port}"), START_TIMEOUT).send("GET", path, "", b"")
-        };
-        let started = Instant::now();
-        while !get().is_ok_and(|response| response.status == 200) {
-            self.check_running()?;
-            if started.elapsed() > START_TIMEOUT {
-                return Err(io::Error::other(format!(
-                    "timed out waiting for {path} to return 200"
-                )));
-            }
-            std::thread::sleep(Duration::from_millis(100));
+/// Waits until a GET request for `path` on the loopback port of `process` returns 200.
+///
+/// # Errors
+/// Fails if the process exits or is not ready within two minutes.
+pub fn wait_until_ready(process: &mut Process, port: u16, path: &str) -> io::Result<()> {
+    let get =
+        || Connection::new(&format!("127.0.0.1:{port}"), START_TIMEOUT).send("GET", path, "", b"");
+    let started = Instant::now();
+    while !get().is_ok_and(|response| response.status == 200) {
+        process.check_running()?;
+        if started.elapsed() > START_TIMEOUT {
+            return Err(io::Error::other(format!("timed out waiting for {path} to return 200")));
         }
-        Ok(())
+        std::thread::sleep(Duration::from_millis(100));
     }
-
-    /// Waits for the process to exit.
-    ///
-    /// # Errors
-    /// Fails if the exit status is not success. The error includes the last lines of the log.
-    pub fn wait(&mut self) -> io::Result<()> {
-        match self.child.wait()? {
-            status if status.success() => Ok(()),
-            status => Err(self.exit_error(status)),
-        }
-    }
-
-    fn exit_error(&self, status: ExitStatus) -> io::Error {
-        let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let tail: Vec<&str> = text.lines().rev().take(12).collect();
-        let tail = tail.into_iter().rev().collect::<Vec<_>>().join("\n");
-        io::Error::other(format!("process exited ({status}):\n{tail}"))
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-/// Returns a memory field of `/proc/<pid>/status` in bytes, such as `VmRSS`, or `VmHWM` for the
-/// peak.
-pub fn memory(pid: u32, field: &str) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|l| l.strip_prefix(field)?.strip_prefix(':'))?;
-    line.trim().trim_end_matches("kB").trim().parse::<u64>().ok().map(|kb| kb << 10)
+    Ok(())
 }
 
 /// A background thread that samples a process' resident memory every 200 ms until dropped.

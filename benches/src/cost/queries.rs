@@ -77,7 +77,7 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
         process::evict(&setup.dir)?;
         let server = Server::open(setup)?;
         server.wait_idle(Duration::from_secs(120));
-        server.process.reset_peak()?;
+        server.process.reset_peak_memory();
         let rss = process::memory(server.process.pid(), "VmRSS").unwrap_or(0);
         let timings = vec![Timing::default(); PANELS.len()];
         all.push(MeasuredServer {

@@ -4,6 +4,7 @@
 use std::io;
 use std::process::Command;
 
+use varve_testkit::SERVING_ROLES;
 use varve_testkit::dependency::tools_dir;
 
 use super::bench::{Bench, maximum, median};
@@ -12,7 +13,6 @@ use super::dashboards::{PANELS, range_path};
 use super::figures::{self, Figures};
 use super::process::output;
 use super::server::Server;
-use super::setup::SERVING_ROLES;
 use crate::clock::{DAY_MS, now_ms};
 
 /// Interval between refreshes, in milliseconds.

@@ -13,7 +13,7 @@ use varve_testkit::free_port;
 use super::bench::Bench;
 use super::figures::{self, Figures};
 use super::nodes::Nodes;
-use super::process::{Process, empty_dir, memory};
+use super::process::{Process, empty_dir, memory, wait_until_ready};
 use super::setup::{Kind, Setup};
 
 /// Time for ready nodes to discover each other before the load starts.
@@ -97,8 +97,8 @@ fn start_peer(
         let dir = root.join(node_ports.http.to_string());
         std::fs::create_dir(&dir)?;
         let mut command = command(program, node_ports, &all)?;
-        let mut process = Process::start(command.current_dir(&dir), &dir.join("log"))?;
-        process.wait_for(node_ports.http, ready_path)?;
+        let mut process = Process::try_start("node", &dir, command.current_dir(&dir))?;
+        wait_until_ready(&mut process, node_ports.http, ready_path)?;
         processes.push(process);
     }
     sleep(DISCOVERY_DELAY);

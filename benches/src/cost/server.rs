@@ -87,7 +87,7 @@ impl Server {
             }
         }
         command.args(&setup.flags);
-        let process = Process::start(&mut command, &dir.join("server.log"))?;
+        let process = Process::try_start("server", dir, &mut command)?;
         Ok(Self { setup, process, address })
     }
 

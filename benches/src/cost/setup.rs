@@ -114,9 +114,6 @@ fn merge(target: &mut Value, patch: Value) {
     *target = Value::Object(fields);
 }
 
-/// All roles that serve writes and queries. A compactor or a ruler would add background work.
-pub const SERVING_ROLES: &str = "distributor,ingester,querier,store-gateway";
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::LocalBoxFuture;
 use serde::Deserialize;
 use varve_model::TenantId;
 use varve_model::date::CivilTime;
@@ -66,33 +67,35 @@ struct Alert {
 ///
 /// # Errors
 /// Fails if the request fails, a rule fails, samples are refused or the rules have no results.
-pub async fn backfill(
+pub fn backfill(
     client: &AdminClient,
     options: BackfillOptions,
-    print: impl Fn(&str) -> Result<(), ClientError>,
-) -> Result<(), ClientError> {
-    let BackfillOptions { tenant, start, end, groups, rules, for_each, replace } = options;
-    let [start, end] = [start, end].map(|ms| format!("{:.3}", ms as f64 / 1_000.0));
-    let mut query = vec![("start", start), ("end", end), ("replace", replace.to_string())];
-    query.extend(groups.into_iter().map(|name| ("rule_group[]", name)));
-    query.extend(for_each.map(|label| ("for_each", label)));
-    let mut response = client.backfill(tenant.as_ref(), &query, rules).await?;
-    let mut received = Vec::new();
-    let interrupted = "the connection ended before the backfill; run the command again";
-    while let Some(chunk) = response.chunk().await.map_err(|_| interrupted)? {
-        received.extend_from_slice(&chunk);
-        while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
-            match serde_json::from_slice(received.drain(..=end).as_slice())? {
-                Line::Running { data } => print(&data.counts())?,
-                Line::Success { data } => {
-                    print(&data.details().join("\n"))?;
-                    return data.outcome();
+    print: fn(&str) -> Result<(), ClientError>,
+) -> LocalBoxFuture<'_, Result<(), ClientError>> {
+    Box::pin(async move {
+        let BackfillOptions { tenant, start, end, groups, rules, for_each, replace } = options;
+        let [start, end] = [start, end].map(|ms| format!("{:.3}", ms as f64 / 1_000.0));
+        let mut query = vec![("start", start), ("end", end), ("replace", replace.to_string())];
+        query.extend(groups.into_iter().map(|name| ("rule_group[]", name)));
+        query.extend(for_each.map(|label| ("for_each", label)));
+        let mut response = client.backfill(tenant.as_ref(), &query, rules).await?;
+        let mut received = Vec::new();
+        let interrupted = "the connection ended before the backfill; run the command again";
+        while let Some(chunk) = response.chunk().await.map_err(|_| interrupted)? {
+            received.extend_from_slice(&chunk);
+            while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
+                match serde_json::from_slice(received.drain(..=end).as_slice())? {
+                    Line::Running { data } => print(&data.counts())?,
+                    Line::Success { data } => {
+                        print(&data.details().join("\n"))?;
+                        return data.outcome();
+                    }
+                    Line::Error { error } => return Err(error.into()),
                 }
-                Line::Error { error } => return Err(error.into()),
             }
         }
-    }
-    Err(interrupted.into())
+        Err(interrupted.into())
+    })
 }
 
 impl Report {

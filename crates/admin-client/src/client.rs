@@ -138,15 +138,7 @@ impl AdminClient {
     ) -> Result<Response, ClientError> {
         let url = self.tenant_url(tenant, "/api/v1/admin/rules/backfill?progress=true");
         let request = self.http.post(url).query(query).header(CONTENT_TYPE, "application/yaml");
-        let response = self.send(request.body(rules.unwrap_or_default())).await?;
-        // Release 0.1.0 ignores `progress` and the rules in the body.
-        match response.headers().get(CONTENT_TYPE).is_some_and(|t| t == "application/x-ndjson") {
-            true => Ok(response),
-            false => {
-                Err(format!("{} is too old for this command; upgrade it", hide_password(&self.url))
-                    .into())
-            }
-        }
+        self.send(request.body(rules.unwrap_or_default())).await
     }
 
     fn tenant_url(&self, tenant: Option<&TenantId>, path: &str) -> String {

@@ -68,7 +68,7 @@ impl JwksCache {
         }
         let (running, fetch) = watch::channel(());
         state.last_fetch = Some((Instant::now(), fetch.clone()));
-        tokio::spawn(refresh(Arc::clone(&self.0), issuer.to_owned(), running));
+        varve_runtime::spawn(refresh(Arc::clone(&self.0), issuer.to_owned(), running));
         Some(fetch)
     }
 }

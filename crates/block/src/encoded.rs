@@ -4,6 +4,8 @@
 //! caller decodes and merges them. A chunk holds either the float or the histogram samples of one
 //! series in one two-hour window. Only the floats of a week block may cover a day.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use varve_model::{FloatSamples, HistogramSamples, Labels, TimeRange};
 
@@ -66,18 +68,29 @@ pub struct EncodedSeries {
 }
 
 impl EncodedChunk {
-    /// Encodes a column of floats. Returns `None` if it is empty.
+    /// Encodes a column of at most [`chunk::MAX_CHUNK_SAMPLES`] floats. Returns `None` if it is
+    /// empty.
     pub fn from_floats(samples: &FloatSamples) -> Option<Self> {
-        let mut values = Vec::new();
-        chunk::encode_floats(&samples.values, &mut values);
-        Self::from_parts(ChunkKind::Float, &samples.times, values, &samples.starts)
+        Self::from_float_range(samples, 0..samples.len())
     }
 
-    /// Encodes a column of histograms. Returns `None` if it is empty.
+    /// Like [`Self::from_floats`], for histograms.
     pub fn from_histograms(samples: &HistogramSamples) -> Option<Self> {
+        Self::from_histogram_range(samples, 0..samples.len())
+    }
+
+    fn from_float_range(samples: &FloatSamples, range: Range<usize>) -> Option<Self> {
         let mut values = Vec::new();
-        chunk::encode_histograms(&samples.values, &mut values);
-        Self::from_parts(ChunkKind::Histogram, &samples.times, values, &samples.starts)
+        chunk::encode_floats(&samples.values[range.clone()], &mut values);
+        let starts = samples.starts.get(range.clone()).unwrap_or_default();
+        Self::from_parts(ChunkKind::Float, &samples.times[range], values, starts)
+    }
+
+    fn from_histogram_range(samples: &HistogramSamples, range: Range<usize>) -> Option<Self> {
+        let mut values = Vec::new();
+        chunk::encode_histograms(&samples.values[range.clone()], &mut values);
+        let starts = samples.starts.get(range.clone()).unwrap_or_default();
+        Self::from_parts(ChunkKind::Histogram, &samples.times[range], values, starts)
     }
 
     fn from_parts(kind: ChunkKind, times: &[i64], values: Vec<u8>, starts: &[i64]) -> Option<Self> {
@@ -120,13 +133,16 @@ impl EncodedChunk {
 }
 
 impl EncodedSeries {
-    /// Encodes a float column and a histogram column as up to two chunks.
+    /// Encodes a float column and a histogram column as the fewest possible chunks.
     pub fn encode(labels: Labels, floats: &FloatSamples, histograms: &HistogramSamples) -> Self {
-        let chunks = EncodedChunk::from_floats(floats)
-            .into_iter()
-            .chain(EncodedChunk::from_histograms(histograms))
-            .collect();
-        Self { labels, chunks }
+        let ranges = |len: usize| {
+            let starts = (0..len).step_by(chunk::MAX_CHUNK_SAMPLES);
+            starts.map(move |start| start..len.min(start + chunk::MAX_CHUNK_SAMPLES))
+        };
+        let floats = ranges(floats.len()).map(|at| EncodedChunk::from_float_range(floats, at));
+        let histograms =
+            ranges(histograms.len()).map(|at| EncodedChunk::from_histogram_range(histograms, at));
+        Self { labels, chunks: floats.chain(histograms).flatten().collect() }
     }
 
     /// Decodes and merges the samples in `range`. See [`crate::merge::merge_chunks`].
@@ -138,5 +154,19 @@ impl EncodedSeries {
     pub fn memory(&self) -> usize {
         let chunks: usize = self.chunks.iter().map(EncodedChunk::memory).sum();
         size_of::<Self>() + self.labels.memory() + chunks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_longer_than_a_chunk_round_trips() {
+        let mut floats = FloatSamples::default();
+        (1..=chunk::MAX_CHUNK_SAMPLES as i64 + 1).for_each(|time| floats.push(time, 1.0, 0));
+        let series = EncodedSeries::encode(Labels::empty(), &floats, &HistogramSamples::default());
+        assert_eq!(series.chunks.len(), 2);
+        assert!(series.decode(TimeRange::ALL).unwrap().0 == floats);
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use object_store::{Attributes, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use object_store::{Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 use prometheus::Registry;
@@ -174,47 +175,57 @@ impl Bucket {
     }
 
     /// Reads a whole object. Fails with `TooLarge` if it is larger than `limit` bytes.
-    pub async fn get(&self, path: &ObjectPath, limit: u64) -> Result<Bytes> {
-        let result = self.read("get", path, (GetOptions::new(), limit), |got| async move {
-            let size = got.meta.size;
-            if size > limit { Ok(Err(size)) } else { got.bytes().await.map(Ok) }
-        });
-        let path = path.to_string();
-        match result.await? {
-            Err(size) => Err(BucketError::TooLarge { path, size, limit }),
-            Ok(bytes) => {
-                self.record_bytes("get", bytes.len() as u64);
-                Ok(bytes)
+    pub fn get<'a>(&'a self, path: &'a ObjectPath, limit: u64) -> BoxFuture<'a, Result<Bytes>> {
+        Box::pin(async move {
+            let result = self.read("get", path, (GetOptions::new(), limit), |got| async move {
+                let size = got.meta.size;
+                if size > limit { Ok(Err(size)) } else { got.bytes().await.map(Ok) }
+            });
+            let path = path.to_string();
+            match result.await? {
+                Err(size) => Err(BucketError::TooLarge { path, size, limit }),
+                Ok(bytes) => {
+                    self.record_bytes("get", bytes.len() as u64);
+                    Ok(bytes)
+                }
             }
-        }
+        })
     }
 
     /// Reads exactly the bytes in `range`. Fails if the range extends beyond the end of the object.
     /// An empty range makes no request.
-    pub async fn get_range(&self, path: &ObjectPath, range: Range<u64>) -> Result<Bytes> {
-        let want = range.end.saturating_sub(range.start);
-        if want == 0 {
-            return Ok(Bytes::new());
-        }
-        let options = GetOptions::new().with_range(Some(GetRange::Bounded(range.clone())));
-        let bytes = self.read("get_range", path, (options, want), GetResult::bytes);
-        let bytes = match bytes.await {
-            // Stores have no distinct error for a range that starts beyond the end of the object.
-            Err(BucketError::Store { .. }) if self.ends_at_or_before(path, range.start).await => {
-                Bytes::new()
+    pub fn get_range<'a>(
+        &'a self,
+        path: &'a ObjectPath,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<Bytes>> {
+        Box::pin(async move {
+            let want = range.end.saturating_sub(range.start);
+            if want == 0 {
+                return Ok(Bytes::new());
             }
-            bytes => bytes?,
-        };
-        self.record_bytes("get_range", bytes.len() as u64);
-        if bytes.len() as u64 != want {
-            return Err(BucketError::Length {
-                path: path.to_string(),
-                start: range.start,
-                end: range.end,
-                got: bytes.len() as u64,
-            });
-        }
-        Ok(bytes)
+            let options = GetOptions::new().with_range(Some(GetRange::Bounded(range.clone())));
+            let bytes = self.read("get_range", path, (options, want), GetResult::bytes);
+            let bytes = match bytes.await {
+                // Stores have no distinct error for a range that starts beyond the end of the object.
+                Err(BucketError::Store { .. })
+                    if self.ends_at_or_before(path, range.start).await =>
+                {
+                    Bytes::new()
+                }
+                bytes => bytes?,
+            };
+            self.record_bytes("get_range", bytes.len() as u64);
+            if bytes.len() as u64 != want {
+                return Err(BucketError::Length {
+                    path: path.to_string(),
+                    start: range.start,
+                    end: range.end,
+                    got: bytes.len() as u64,
+                });
+            }
+            Ok(bytes)
+        })
     }
 
     /// Returns whether the object is known to end at or before `offset`. Does not retry.
@@ -224,10 +235,12 @@ impl Bucket {
     }
 
     /// Returns the size and modification time of an object.
-    pub async fn head(&self, path: &ObjectPath) -> Result<ObjectInfo> {
-        let options = GetOptions::new().with_head(true);
-        let meta = self.read("head", path, (options, 0), |got| async { Ok(got.meta) }).await?;
-        Ok(ObjectInfo { path: path.clone(), ..info(meta) })
+    pub fn head<'a>(&'a self, path: &'a ObjectPath) -> BoxFuture<'a, Result<ObjectInfo>> {
+        Box::pin(async move {
+            let options = GetOptions::new().with_head(true);
+            let meta = self.read("head", path, (options, 0), |got| async { Ok(got.meta) }).await?;
+            Ok(ObjectInfo { path: path.clone(), ..info(meta) })
+        })
     }
 
     /// Runs a read of at most `bytes` bytes, whose response `receive` consumes. Reads from a server
@@ -276,21 +289,23 @@ impl Bucket {
         self.put_with(path, bytes, storage_class::attributes(&self.0.config)).await
     }
 
-    async fn put_with(
-        &self,
-        path: &ObjectPath,
+    fn put_with<'a>(
+        &'a self,
+        path: &'a ObjectPath,
         bytes: Bytes,
         attributes: Attributes,
-    ) -> Result<()> {
-        let store = &self.0.plain;
-        let size = bytes.len() as u64;
-        self.run("put", path, self.0.config.timeout(size), |_| {
-            let options = PutOptions::from(attributes.clone());
-            store.put_opts(path.inner(), PutPayload::from_bytes(bytes.clone()), options)
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let store = &self.0.plain;
+            let size = bytes.len() as u64;
+            self.run("put", path, self.0.config.timeout(size), |_| {
+                let options = PutOptions::from(attributes.clone());
+                store.put_opts(path.inner(), PutPayload::from_bytes(bytes.clone()), options)
+            })
+            .await?;
+            self.record_bytes("put", size);
+            Ok(())
         })
-        .await?;
-        self.record_bytes("put", size);
-        Ok(())
     }
 
     /// Creates an object unless it already exists. After an error, the object may or may not have
@@ -301,17 +316,23 @@ impl Bucket {
     /// compares the object with `bytes` to determine whether its own earlier attempt created it.
     ///
     /// The first call checks the store. Fails with `Unsuitable` while the store has a defect.
-    pub async fn put_if_absent(&self, path: &ObjectPath, bytes: Bytes) -> Result<PutOutcome> {
-        self.check_once().await?;
-        self.require_recent_probe(CREATE_PROBE_AGE).await?;
-        if let Some(remote) = self.0.remote.as_ref().filter(|_| self.0.config.single_writer) {
-            return self.create_as_single_writer(path, bytes, &remote.intents).await;
-        }
-        let outcome = self.create(path, bytes.clone()).await?;
-        if outcome == PutOutcome::Created {
-            self.read_back(path, &bytes);
-        }
-        Ok(outcome)
+    pub fn put_if_absent<'a>(
+        &'a self,
+        path: &'a ObjectPath,
+        bytes: Bytes,
+    ) -> BoxFuture<'a, Result<PutOutcome>> {
+        Box::pin(async move {
+            self.check_once().await?;
+            self.require_recent_probe(CREATE_PROBE_AGE).await?;
+            if let Some(remote) = self.0.remote.as_ref().filter(|_| self.0.config.single_writer) {
+                return self.create_as_single_writer(path, bytes, &remote.intents).await;
+            }
+            let outcome = self.create(path, bytes.clone()).await?;
+            if outcome == PutOutcome::Created {
+                self.read_back(path, &bytes);
+            }
+            Ok(outcome)
+        })
     }
 
     /// Sends a conditional create, without regard to whether the store honors the condition.
@@ -349,9 +370,11 @@ impl Bucket {
     ///
     /// Fails with `Unsuitable` while the store has a defect. A commit may then have been overwritten,
     /// so an object that seems unreferenced may still be needed.
-    pub async fn delete(&self, path: &ObjectPath) -> Result<()> {
-        self.require_recent_probe(DELETE_PROBE_AGE).await?;
-        self.delete_unchecked(path).await
+    pub fn delete<'a>(&'a self, path: &'a ObjectPath) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.require_recent_probe(DELETE_PROBE_AGE).await?;
+            self.delete_unchecked(path).await
+        })
     }
 
     /// Deletes an object like [`Bucket::delete`], even if the store is unsuitable.
@@ -377,16 +400,18 @@ impl Bucket {
 
     /// Lists all objects under a directory recursively, sorted by path. The timeout applies to each
     /// page of the listing.
-    pub async fn list(&self, dir: &ObjectPath) -> Result<Vec<ObjectInfo>> {
-        let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
-        let attempt = |_| async {
-            let (mut listing, mut objects) = (self.0.retrying.list(prefix), Vec::new());
-            while let Some(meta) = within(self.0.config.timeout(0), listing.try_next()).await? {
-                objects.push(info(meta));
-            }
-            Ok(objects)
-        };
-        self.run("list", dir, Duration::MAX, attempt).await.map(sorted)
+    pub fn list<'a>(&'a self, dir: &'a ObjectPath) -> BoxFuture<'a, Result<Vec<ObjectInfo>>> {
+        Box::pin(async move {
+            let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
+            let attempt = |_| async {
+                let (mut listing, mut objects) = (self.0.retrying.list(prefix), Vec::new());
+                while let Some(meta) = within(self.0.config.timeout(0), listing.try_next()).await? {
+                    objects.push(info(meta));
+                }
+                Ok(objects)
+            };
+            self.run("list", dir, Duration::MAX, attempt).await.map(sorted)
+        })
     }
 
     /// Lists the objects and subdirectories directly in a directory, fetching all pages.
@@ -395,18 +420,21 @@ impl Bucket {
     }
 
     /// Lists a directory like [`Bucket::list_dir`], with `timeout` for each attempt.
-    pub(crate) async fn list_dir_within(
-        &self,
-        dir: &ObjectPath,
+    pub(crate) fn list_dir_within<'a>(
+        &'a self,
+        dir: &'a ObjectPath,
         timeout: Duration,
-    ) -> Result<DirListing> {
-        let store = &self.0.retrying;
-        let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
-        let result = self.run("list", dir, timeout, |_| store.list_with_delimiter(prefix)).await?;
-        let name = |p: object_store::path::Path| ObjectPath::listed(p).file_name().to_owned();
-        let dirs: BTreeSet<String> = result.common_prefixes.into_iter().map(name).collect();
-        let objects = sorted(result.objects.into_iter().map(info).collect());
-        Ok(DirListing { objects, dirs: dirs.into_iter().collect() })
+    ) -> BoxFuture<'a, Result<DirListing>> {
+        Box::pin(async move {
+            let store = &self.0.retrying;
+            let prefix = (!dir.as_str().is_empty()).then(|| dir.inner());
+            let result =
+                self.run("list", dir, timeout, |_| store.list_with_delimiter(prefix)).await?;
+            let name = |p: object_store::path::Path| ObjectPath::listed(p).file_name().to_owned();
+            let dirs: BTreeSet<String> = result.common_prefixes.into_iter().map(name).collect();
+            let objects = sorted(result.objects.into_iter().map(info).collect());
+            Ok(DirListing { objects, dirs: dirs.into_iter().collect() })
+        })
     }
 
     pub(crate) fn record_bytes(&self, operation: &'static str, bytes: u64) {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use varve_model::ErrorKind;
@@ -139,27 +140,31 @@ impl Bucket {
     /// failed probe.
     ///
     /// The probes also test writes if `writes` is set. Never returns.
-    pub async fn watch(self, writes: bool) {
-        // Retries and the usual timeout would delay the detection of a problem.
-        let mut config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
-        let timeout = config.first_byte_timeout.0.saturating_mul(PROBE_TIMEOUT_FACTOR);
-        config.timeout.0 = config.timeout.0.min(timeout);
-        let retrying = Arc::clone(&self.0.plain);
-        let once = Self(Arc::new(Inner { retrying, config, ..(*self.0).clone() }));
-        let watchdog = Watchdog::start("bucket_probe", PROBE_INTERVAL, Duration::ZERO);
-        let (mut probe, mut warned) = (Probe::default(), false);
-        loop {
-            probe.run(&once, writes).await;
-            match self.problem() {
-                Some(BucketProblem { summary, error, .. }) => tracing::warn!(error, "{summary}"),
-                None if warned => {
-                    tracing::info!(bucket = self.url(), "the bucket is available again");
+    pub fn watch(self, writes: bool) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // Retries and the usual timeout would delay the detection of a problem.
+            let mut config = BucketConfig { max_retries: 0, ..self.0.config.clone() };
+            let timeout = config.first_byte_timeout.0.saturating_mul(PROBE_TIMEOUT_FACTOR);
+            config.timeout.0 = config.timeout.0.min(timeout);
+            let retrying = Arc::clone(&self.0.plain);
+            let once = Self(Arc::new(Inner { retrying, config, ..(*self.0).clone() }));
+            let watchdog = Watchdog::start("bucket_probe", PROBE_INTERVAL, Duration::ZERO);
+            let (mut probe, mut warned) = (Probe::default(), false);
+            loop {
+                probe.run(&once, writes).await;
+                match self.problem() {
+                    Some(BucketProblem { summary, error, .. }) => {
+                        tracing::warn!(error, "{summary}");
+                    }
+                    None if warned => {
+                        tracing::info!(bucket = self.url(), "the bucket is available again");
+                    }
+                    None => {}
                 }
-                None => {}
+                warned = self.problem().is_some();
+                watchdog.completed();
+                tokio::time::sleep(PROBE_INTERVAL).await;
             }
-            warned = self.problem().is_some();
-            watchdog.completed();
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
+        })
     }
 }

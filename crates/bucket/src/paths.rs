@@ -194,12 +194,6 @@ pub fn push_group_of(object: &ObjectPath) -> Option<(TenantId, ObjectPath)> {
     Some((tenant, dir))
 }
 
-/// Returns the directory in which builds before 0.1.0 stored pushed metrics. Its objects are
-/// reported as unsupported.
-pub fn retired_push_groups() -> ObjectPath {
-    ObjectPath::from_parts(["__varve", "pushed"])
-}
-
 /// Returns the directories under `__varve` that hold the rules, pushed metrics and queried selectors
 /// of a tenant.
 pub fn tenant_directories(tenant: &TenantId) -> [ObjectPath; 4] {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use object_store::MultipartUpload;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
@@ -24,37 +25,43 @@ impl Bucket {
     /// fails, times out or is canceled is aborted in the background.
     ///
     /// The object gets the storage class `bucket.client.storage_class`.
-    pub async fn put_file(&self, path: &ObjectPath, file: &Path) -> Result<u64> {
-        let local = |source| BucketError::Local { path: file.display().to_string(), source };
-        let (name, config) = (file.to_owned(), &self.0.config);
-        let small = config.part_size.0.max(MIN_PART);
-        let begin = varve_runtime::spawn_blocking(move || -> std::io::Result<_> {
-            let size = std::fs::metadata(&name)?.len();
-            let bytes = if size <= small { Some(std::fs::read(&name)?) } else { None };
-            Ok((size, bytes))
-        });
-        let (size, bytes) = begin.await.map_err(Into::into).flatten().map_err(local)?;
-        if let Some(bytes) = bytes {
-            let size = bytes.len() as u64;
-            self.put_in_class(path, Bytes::from(bytes)).await?;
-            return Ok(size);
-        }
-        // S3 accepts at most 10,000 parts.
-        let part = small.max(size.div_ceil(9_000));
-        let upload = |_| async move {
-            let timeout = config.timeout(0);
-            let options = storage_class::attributes(config).into();
-            let start = self.0.retrying.put_multipart_opts(path.inner(), options);
-            let started = within(timeout, start).await?;
-            let mut upload = AbortOnDrop { upload: Some(started), path: path.clone(), timeout };
-            let sent =
-                upload.send(file, part, config.timeout(part * PARTS_IN_FLIGHT as u64)).await?;
-            upload.upload = None;
+    pub fn put_file<'a>(
+        &'a self,
+        path: &'a ObjectPath,
+        file: &'a Path,
+    ) -> BoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            let local = |source| BucketError::Local { path: file.display().to_string(), source };
+            let (name, config) = (file.to_owned(), &self.0.config);
+            let small = config.part_size.0.max(MIN_PART);
+            let begin = varve_runtime::spawn_blocking(move || -> std::io::Result<_> {
+                let size = std::fs::metadata(&name)?.len();
+                let bytes = if size <= small { Some(std::fs::read(&name)?) } else { None };
+                Ok((size, bytes))
+            });
+            let (size, bytes) = begin.await.map_err(Into::into).flatten().map_err(local)?;
+            if let Some(bytes) = bytes {
+                let size = bytes.len() as u64;
+                self.put_in_class(path, Bytes::from(bytes)).await?;
+                return Ok(size);
+            }
+            // S3 accepts at most 10,000 parts.
+            let part = small.max(size.div_ceil(9_000));
+            let upload = |_| async move {
+                let timeout = config.timeout(0);
+                let options = storage_class::attributes(config).into();
+                let start = self.0.retrying.put_multipart_opts(path.inner(), options);
+                let started = within(timeout, start).await?;
+                let mut upload = AbortOnDrop { upload: Some(started), path: path.clone(), timeout };
+                let sent =
+                    upload.send(file, part, config.timeout(part * PARTS_IN_FLIGHT as u64)).await?;
+                upload.upload = None;
+                Ok(sent)
+            };
+            let sent = self.run("upload", path, config.timeout(size), upload).await?;
+            self.record_bytes("upload", sent);
             Ok(sent)
-        };
-        let sent = self.run("upload", path, config.timeout(size), upload).await?;
-        self.record_bytes("upload", sent);
-        Ok(sent)
+        })
     }
 }
 

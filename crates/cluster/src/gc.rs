@@ -45,6 +45,12 @@ impl Member {
             let is_unused = data_dir_of(&name).is_some_and(|id| !data_dirs.contains(id));
             let is_old = version(&name).is_some_and(|version| version <= last_old);
             if is_old || (is_unused && was_unused.contains(&name)) {
+                debug_assert!(
+                    version(&name).zip(self.table()).is_none_or(|(deleted, own)| {
+                        deleted <= own.version.saturating_sub(RETAINED_VERSIONS)
+                    }),
+                    "T-13: the recent version {name} is deleted"
+                );
                 self.store.remove(&name).await?;
             } else if is_unused {
                 unused.insert(name);

@@ -82,7 +82,7 @@ impl Member {
             )
         };
         let table = table.ok_or_else(other)?;
-        self.check_format(&table, &report)?;
+        self.check_build(&table, &report, can_serve).await?;
         self.record_serving(&table, &report, can_serve);
         if self.is_isolated() {
             return Err(status(ErrorKind::Unavailable, "the node is isolated"));
@@ -177,18 +177,6 @@ impl Member {
         Ok(response)
     }
 
-    /// Refuses a caller whose build is too old, and lists it as stopped in the cluster status.
-    fn check_format(&self, table: &Table, report: &Report) -> Result<(), Status> {
-        if report.info.format >= format::OLDEST {
-            return Ok(());
-        }
-        let cause = incompatible_build(report.info.format);
-        if let Some(node) = table.node_of(&report.info.data_dir_id) {
-            self.state.lock().failures.insert(node.number, cause.clone());
-        }
-        Err(status(ErrorKind::Execution, format!("this process is refused: {cause}")))
-    }
-
     /// Detects a copied data directory. Returns the address of another running process that has
     /// already reported the same data directory ID as the caller.
     async fn find_original(&self, report: &Report) -> Option<String> {
@@ -244,13 +232,4 @@ impl Member {
             Either::Right((false, direct)) => direct.await.map_err(refused),
         }
     }
-}
-
-/// Returns why a node that supports only `format` cannot be in one cluster with this build.
-pub(crate) fn incompatible_build(format: u32) -> String {
-    format!(
-        "its build of varve supports cluster format {format}, but the cluster requires format \
-         {}; stop all nodes and start them with the new build",
-        format::OLDEST
-    )
 }

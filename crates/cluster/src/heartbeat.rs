@@ -11,11 +11,11 @@ use varve_model::format;
 use varve_wire::v1;
 
 use crate::checkpoint::merge_checkpoints;
-use crate::grpc::incompatible_build;
 use crate::member::Member;
 use crate::peers::with_timeout;
 use crate::reconcile::controllers;
 use crate::reports::Reports;
+use crate::upgrade::BUILD_TOO_OLD;
 use crate::{ClusterError, Table, TableError};
 
 /// Maximum number of nodes tried in one round.
@@ -140,9 +140,8 @@ impl Member {
                 return Ok(false);
             }
         };
-        if response.format < format::OLDEST {
-            let cause = incompatible_build(response.format.max(1));
-            let reason = format!("{label} at {address} is incompatible: {cause}");
+        if response.format < format::PREVIOUS_RELEASE {
+            let reason = format!("{label} at {address} is incompatible: {BUILD_TOO_OLD}");
             if self.state.lock().incompatible_peer.replace(reason.clone()).is_none() {
                 tracing::error!("{reason}");
             }

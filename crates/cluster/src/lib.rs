@@ -30,6 +30,7 @@ mod gc;
 mod growth;
 mod grpc;
 mod heartbeat;
+mod invariants;
 mod isolation;
 mod leader_balance;
 mod lease;
@@ -83,8 +84,6 @@ pub use reports::ReplicaReport;
 pub use routes::LateRoutes;
 pub use serve::{MAX_MESSAGE, serve_external, serve_local, serve_tcp};
 pub use store::TableStore;
-pub use table::{
-    FIRST_REPLICA, FormerGroup, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError,
-};
+pub use table::{FormerGroup, Loss, Node, NodeInfo, Partition, Replica, Spread, Table, TableError};
 pub use topology::{Group, GroupMember, ReplicaState, Topology};
 pub use upgrade::activate_stored_format;

@@ -42,7 +42,9 @@ pub(crate) async fn monitor_links(member: &Arc<Member>) {
             let Ok(link) = member.pool.link(&target) else { continue };
             let monitor = former.remove(&target).unwrap_or_else(|| {
                 let (member, target) = (Arc::clone(member), target.clone());
-                AbortOnDropHandle::new(tokio::spawn(LinkMonitor { member, target, link }.run()))
+                AbortOnDropHandle::new(varve_runtime::spawn(
+                    LinkMonitor { member, target, link }.run(),
+                ))
             });
             monitors.insert(target, monitor);
         }

@@ -16,6 +16,7 @@ use varve_wire::v1::ClusterProblem;
 use crate::checkpoint::Checkpoints;
 use crate::data_dir::DataDir;
 use crate::delta::Deltas;
+use crate::invariants::assert_successor;
 use crate::lease::LeaseWatch;
 use crate::majority::Confirmation;
 use crate::peers::Peers;
@@ -415,6 +416,11 @@ impl Member {
 
     /// Makes `table` the current table, activates its format and publishes its topology.
     pub(crate) fn follow(&self, table: Table) {
+        debug_assert!(
+            self.table().is_none_or(|current| current.version < table.version),
+            "T-2: the process goes back to version {}",
+            table.version
+        );
         format::activate(table.format);
         self.pool.credentials().set_secret(&table.secret);
         let own = self.number(&table).map(|number| (number, &self.info.address));
@@ -485,10 +491,14 @@ impl Member {
             let mut table = newest.ok_or_else(missing)?;
             check_max_format(&table, self.info.format)
                 .map_err(|e| Error::new(UNSUPPORTED_FORMAT, e))?;
+            let previous = cfg!(debug_assertions).then(|| Box::new(table.clone()));
             if !change(&mut table)? {
                 return Ok(());
             }
             table.version += 1;
+            if let Some(previous) = previous {
+                assert_successor(&previous, &table);
+            }
             if self.store.publish(&table).await? {
                 self.state.lock().behind = true;
                 return Ok(());

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -174,9 +175,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if a setting is invalid or the data directory cannot be read or written.
-    pub async fn open(config: NodeConfig, deps: Deps) -> Result<Self, ClusterError> {
-        let peers = Arc::clone(&deps.pool) as Arc<dyn Peers>;
-        Self::open_with(config, deps, peers).await
+    pub fn open(config: NodeConfig, deps: Deps) -> BoxFuture<'static, Result<Self, ClusterError>> {
+        Box::pin(async move {
+            let peers = Arc::clone(&deps.pool) as Arc<dyn Peers>;
+            Self::open_with(config, deps, peers).await
+        })
     }
 
     /// Like [`Cluster::open`], but with a custom transport to other nodes.
@@ -279,17 +282,21 @@ impl Cluster {
     /// # Errors
     /// Fails if the process cannot join the cluster or is no longer a member. The process must then
     /// stop.
-    pub async fn run(&self, token: ShutdownToken) -> Result<(), ClusterError> {
-        let ended = token.token().run_until_cancelled(self.0.run_membership()).await;
-        let ended = ended.unwrap_or(ClusterError::Stopped);
-        self.0.phase.send_replace(Phase::Ended(ended.clone()));
-        if ended == ClusterError::Stopped { Ok(()) } else { Err(ended) }
+    pub fn run(&self, token: ShutdownToken) -> BoxFuture<'_, Result<(), ClusterError>> {
+        Box::pin(async move {
+            let ended = token.token().run_until_cancelled(self.0.run_membership()).await;
+            let ended = ended.unwrap_or(ClusterError::Stopped);
+            self.0.phase.send_replace(Phase::Ended(ended.clone()));
+            if ended == ClusterError::Stopped { Ok(()) } else { Err(ended) }
+        })
     }
 
     /// Probes the links to the other nodes, routes calls around broken links, and detects
     /// whether this node is isolated. Never returns.
-    pub async fn monitor_network(self) {
-        tokio::join!(monitor_links(&self.0), self.0.watch_isolation());
+    pub fn monitor_network(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::join!(monitor_links(&self.0), self.0.watch_isolation());
+        })
     }
 
     /// Waits until the process has joined, and returns a receiver of topology updates.
@@ -386,8 +393,8 @@ impl Cluster {
 
     /// Returns the controller's view of the cluster, or this process's own view if the controller
     /// is unreachable.
-    pub async fn status(&self) -> ClusterStatus {
-        self.0.status().await
+    pub fn status(&self) -> BoxFuture<'_, ClusterStatus> {
+        Box::pin(self.0.status())
     }
 
     /// Returns the health figures that this process knows without contacting other nodes.
@@ -425,8 +432,8 @@ impl Cluster {
     /// # Errors
     /// `NotFound` if there is no such node, `Execution` if the node is not an ingester, and
     /// `Unavailable` if the bucket is unavailable.
-    pub async fn drain(&self, node: u64, cancel: bool) -> Result<(), Error> {
-        self.0.drain(node, cancel).await
+    pub fn drain(&self, node: u64, cancel: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.0.drain(node, cancel))
     }
 
     /// Removes a node whose disk is lost, abandoning its unshipped samples. Other nodes take over
@@ -435,8 +442,8 @@ impl Cluster {
     /// # Errors
     /// `NotFound` if there is no such node, `Execution` if the node is still running, and
     /// `Unavailable` if the bucket is unavailable.
-    pub async fn forget(&self, node: u64) -> Result<(), Error> {
-        self.0.forget(node).await
+    pub fn forget(&self, node: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.0.forget(node))
     }
 
     /// Records in the cluster table that the bucket has lost samples that were shipped since
@@ -452,8 +459,8 @@ impl Cluster {
     ///
     /// # Errors
     /// `NotFound` if there are none, and `Unavailable` if the bucket is unavailable.
-    pub async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
-        self.0.acknowledge_loss(node).await
+    pub fn acknowledge_loss(&self, node: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.0.acknowledge_loss(node))
     }
 
     /// Sets the number of replicas per partition. Returns once the table has changed. The
@@ -461,36 +468,40 @@ impl Cluster {
     ///
     /// # Errors
     /// `Invalid` unless `factor` is 1 to 7, and `Unavailable` if the bucket is unavailable.
-    pub async fn set_replication_factor(&self, factor: u64) -> Result<(), Error> {
-        self.0.set_replication_factor(factor).await
+    pub fn set_replication_factor(&self, factor: u64) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.0.set_replication_factor(factor))
     }
 
     /// Notifies other nodes that this node is stopping because of `cause`. They show the cause in
     /// the cluster status.
-    pub async fn fail(&self, cause: &str) {
-        self.0.report_failure(cause).await;
+    pub fn fail<'a>(&'a self, cause: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.0.report_failure(cause))
     }
 
     /// Notifies other nodes that this process has stopped cleanly, so that they do not report it as
     /// down. Does nothing for an ingester, whose replicas are missing while it is stopped. Call this
     /// after [`Cluster::run`] has returned.
-    pub async fn report_clean_stop(&self) {
-        if !self.0.is_ingester() {
-            self.0.send_last_report(true).await;
-        }
+    pub fn report_clean_stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.0.is_ingester() {
+                self.0.send_last_report(true).await;
+            }
+        })
     }
 
     /// Records in the bucket that this process has stopped with no unshipped data, so that
     /// forgetting the node records no loss. In a single-node cluster, a process with a different
     /// data directory can then take over immediately. Call this last during shutdown.
-    pub async fn stopped_empty(&self) {
-        if let Err(error) = self.0.record_clean_shutdown().await {
-            tracing::warn!(%error, "failed to record the clean shutdown in the bucket");
-        }
-        // No other node relies on the votes of a single node, so its directory is now dispensable.
-        if self.0.table().is_some_and(|table| table.nodes.len() == 1) {
-            self.0.set_has_replicas(false).await;
-        }
+    pub fn stopped_empty(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.0.record_clean_shutdown().await {
+                tracing::warn!(%error, "failed to record the clean shutdown in the bucket");
+            }
+            // No other node relies on the votes of a single node, so its directory is now dispensable.
+            if self.0.table().is_some_and(|table| table.nodes.len() == 1) {
+                self.0.set_has_replicas(false).await;
+            }
+        })
     }
 
     /// Returns whether the ingester's directory has been deleted or replaced by an empty one, although
@@ -502,7 +513,7 @@ impl Cluster {
     /// Records durably that the ingester's directory belongs to this node. Call this after the
     /// ingester has started, and before it serves requests. A failure is only logged, because a
     /// node must be able to start on a full disk.
-    pub async fn claim_ingester_dir(&self) {
-        self.0.set_has_replicas(true).await;
+    pub fn claim_ingester_dir(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.set_has_replicas(true))
     }
 }

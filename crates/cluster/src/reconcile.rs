@@ -13,6 +13,7 @@ use crate::balance::{Hosts, moves};
 use crate::damage::remove_damaged_replicas;
 use crate::digests::diverged_replicas;
 use crate::growth::spread_tenants;
+use crate::invariants::{assert_controller_decisions, assert_successor};
 use crate::leader_balance::balance_leaders;
 use crate::reports::Reports;
 use crate::series_balance::balance_series;
@@ -108,6 +109,11 @@ pub(crate) fn next_table(
         return None;
     }
     next.version += 1;
+    if cfg!(debug_assertions) {
+        assert_successor(table, &next);
+        let hosts = hosts_of(table, reports, (now, now_ms));
+        assert_controller_decisions(table, &next, &hosts, reports, now);
+    }
     Some(next)
 }
 

@@ -110,7 +110,15 @@ pub fn serve_local(
     routes: impl Into<LateRoutes>,
     token: ShutdownToken,
 ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-    let routes = routes.into().without_credentials();
+    listen_locally(network, routes.into().without_credentials(), token)
+}
+
+/// Implements [`serve_local`] without being generic, so that the server is compiled only once.
+fn listen_locally(
+    network: Arc<LocalNetwork>,
+    routes: LateRoutes,
+    token: ShutdownToken,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
     Box::pin(async move {
         let Some(accept) = network.listen() else { return Ok(()) };
         let incoming = ReceiverStream::new(accept).map(Ok::<_, std::io::Error>);

@@ -24,9 +24,8 @@ pub(crate) const STORE_GATEWAY: &str = "store-gateway";
 
 /// Maximum number of partitions in a cluster.
 pub(crate) const MAX_PARTITIONS: u32 = 1 << 16;
-/// The lowest replica ID. A replica's ID is also the ID of its log. Builds before 0.1.0 used
-/// partition numbers as log IDs, so an ingester rejects a log with a lower ID.
-pub const FIRST_REPLICA: u64 = MAX_PARTITIONS as u64;
+/// The lowest replica ID. A replica's ID is also the ID of its log.
+pub(crate) const FIRST_REPLICA: u64 = MAX_PARTITIONS as u64;
 
 /// One version of the cluster table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,17 +3,27 @@
 //! A raise and a rollback of one node both create a table version, so only one of them can win
 //! (rules T-10 and T-11 in `docs/formats/cluster.md`).
 
-use tokio::time::{Instant, sleep};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
 use varve_model::{Error, ErrorKind, format};
+use varve_wire::status::status;
 
 use crate::control::RoundError;
 use crate::member::{Member, REPORT_INTERVAL};
-use crate::peers::with_timeout;
-use crate::reports::Reports;
-use crate::{Cluster, ClusterError, Table, TableError, TableStore};
+use crate::reports::{Report, Reports};
+use crate::{ClusterError, Table, TableError, TableStore};
 
 /// The kind of error for a table whose format this process must not use. A retry cannot succeed.
 pub(crate) const UNSUPPORTED_FORMAT: ErrorKind = ErrorKind::Execution;
+/// The reason why a process that is older than the previous minor release is refused.
+pub(crate) const BUILD_TOO_OLD: &str = "its release of varve is too old to run in one cluster with \
+    this release; upgrade by one minor release at a time, or stop all nodes and start them with the \
+    new build";
+/// Timeout for identifying the build of a reporting process. It must leave time for the response to
+/// the report, because the link to the process may be broken.
+const BUILD_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns the format of the version after `table`. The format rises only if every node is up and
 /// has `table`, so that each data directory records the node's consent.
@@ -85,25 +95,33 @@ impl Member {
             sleep(REPORT_INTERVAL).await;
         }
     }
-}
 
-impl Cluster {
-    /// Returns whether every other node responds and tolerates the deletion of old floor objects
-    /// from catalogs. Release 0.1.0 does not.
-    pub async fn tolerates_floor_gaps(&self) -> bool {
-        let Some(table) = self.0.table() else { return false };
-        for node in &table.nodes {
-            if node.info.data_dir_id == self.0.info.data_dir_id {
-                continue;
-            }
-            let hello = with_timeout(self.0.peers.hello(&node.info.address)).await;
-            let is_tolerant = hello.is_ok_and(|hello| {
-                hello.data_dir_id == node.info.data_dir_id && hello.tolerates_floor_gaps
-            });
-            if !is_tolerant {
-                return false;
-            }
+    /// Refuses a reporting process that is older than the previous minor release, and lists it as
+    /// stopped in the cluster status.
+    pub(crate) async fn check_build(
+        &self,
+        table: &Table,
+        report: &Report,
+        can_serve: bool,
+    ) -> Result<(), Status> {
+        let supported = report.info.format;
+        // `cluster.max_format` may have lowered the format. Release 0.1.0 never sets `can_serve`.
+        let may_be_first_release = supported < format::PREVIOUS_RELEASE && !can_serve;
+        let is_too_old = supported < format::OLDEST
+            || (may_be_first_release && self.is_first_release(report).await);
+        if !is_too_old {
+            return Ok(());
         }
-        true
+        if let Some(node) = table.node_of(&report.info.data_dir_id) {
+            self.state.lock().failures.insert(node.number, BUILD_TOO_OLD.to_owned());
+        }
+        Err(status(UNSUPPORTED_FORMAT, format!("this process is refused: {BUILD_TOO_OLD}")))
+    }
+
+    /// Returns whether the process that has sent `report` responds like release 0.1.0.
+    async fn is_first_release(&self, report: &Report) -> bool {
+        let hello = timeout(BUILD_CHECK_TIMEOUT, self.peers.hello(&report.info.address)).await;
+        let Ok(Ok(hello)) = hello else { return false };
+        hello.process == report.process && !hello.tolerates_floor_gaps
     }
 }

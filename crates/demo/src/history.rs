@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use futures::future::LocalBoxFuture;
 use ulid::Ulid;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock, block_order};
 use varve_bucket::catalog::Cause;
@@ -24,26 +25,28 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if a block cannot be written or committed.
-    pub async fn write_history(
-        &self,
-        catalog: &Catalog,
-        scratch_dir: &Path,
-    ) -> Result<(), DemoError> {
-        for clusters in self.clusters.chunk_by(|a, b| a.tenant == b.tenant) {
-            let (tenant, mut entries) = (TenantId::new(clusters[0].tenant)?, Vec::new());
-            let mut start = self.history_start;
-            while start < self.history_end {
-                let spec = self.block_spec(&tenant, start + 1);
-                start = spec.range.end;
-                std::fs::create_dir(scratch_dir)?;
-                if let Some(block) = self.write_block(clusters, spec, scratch_dir)? {
-                    entries.push(catalog.upload_block(&tenant, block).await?);
+    pub fn write_history<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        scratch_dir: &'a Path,
+    ) -> LocalBoxFuture<'a, Result<(), DemoError>> {
+        Box::pin(async move {
+            for clusters in self.clusters.chunk_by(|a, b| a.tenant == b.tenant) {
+                let (tenant, mut entries) = (TenantId::new(clusters[0].tenant)?, Vec::new());
+                let mut start = self.history_start;
+                while start < self.history_end {
+                    let spec = self.block_spec(&tenant, start + 1);
+                    start = spec.range.end;
+                    std::fs::create_dir(scratch_dir)?;
+                    if let Some(block) = self.write_block(clusters, spec, scratch_dir)? {
+                        entries.push(catalog.upload_block(&tenant, block).await?);
+                    }
+                    std::fs::remove_dir_all(scratch_dir)?;
                 }
-                std::fs::remove_dir_all(scratch_dir)?;
+                catalog.commit(&tenant, Change::replace(Cause::Import, entries, [])).await?;
             }
-            catalog.commit(&tenant, Change::replace(Cause::Import, entries, [])).await?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Describes the block that contains `time`: a compacted day, or two hours of the current day.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -35,42 +36,46 @@ impl Simulation {
     ///
     /// # Errors
     /// Fails with the last error if that takes more than two minutes.
-    pub async fn start(fleet: Fleet, url: &str) -> Result<Self, DemoError> {
-        let client = varve_tls::http_client().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
-        let simulation = Self { fleet, client, api_url: format!("{url}/api/v1") };
-        let deadline = Instant::now() + STARTUP_TIMEOUT;
-        let mut last_write = None;
-        while let Err(error) = simulation.populate(&mut last_write).await {
-            if Instant::now() >= deadline {
-                return Err(format!("failed to start the simulation: {error}").into());
+    pub fn start(fleet: Fleet, url: &str) -> LocalBoxFuture<'_, Result<Self, DemoError>> {
+        Box::pin(async move {
+            let client = varve_tls::http_client().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
+            let simulation = Self { fleet, client, api_url: format!("{url}/api/v1") };
+            let deadline = Instant::now() + STARTUP_TIMEOUT;
+            let mut last_write = None;
+            while let Err(error) = simulation.populate(&mut last_write).await {
+                if Instant::now() >= deadline {
+                    return Err(format!("failed to start the simulation: {error}").into());
+                }
+                sleep(STARTUP_POLL_INTERVAL).await;
             }
-            sleep(STARTUP_POLL_INTERVAL).await;
-        }
-        Ok(simulation)
+            Ok(simulation)
+        })
     }
 
     /// Compacts the history once, and writes and queries until the future is dropped. Failed
     /// requests are logged.
-    pub async fn run(&self) {
-        let compact = async {
-            let request = self.post("admin/compact").timeout(COMPACTION_TIMEOUT);
-            log_failure("compact the history", send(request).await.map(drop));
-        };
-        let write = async {
-            let mut ticks = interval(WRITE_INTERVAL);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-            loop {
-                ticks.tick().await;
-                log_failure("write simulated samples", self.write().await);
-            }
-        };
-        let query = async {
-            loop {
-                sleep(DASHBOARD_INTERVAL).await;
-                log_failure("refresh the simulated dashboard", self.refresh_dashboard().await);
-            }
-        };
-        let ((), (), ()) = tokio::join!(compact, write, query);
+    pub fn run(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async move {
+            let compact = async {
+                let request = self.post("admin/compact").timeout(COMPACTION_TIMEOUT);
+                log_failure("compact the history", send(request).await.map(drop));
+            };
+            let write = async {
+                let mut ticks = interval(WRITE_INTERVAL);
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+                loop {
+                    ticks.tick().await;
+                    log_failure("write simulated samples", self.write().await);
+                }
+            };
+            let query = async {
+                loop {
+                    sleep(DASHBOARD_INTERVAL).await;
+                    log_failure("refresh the simulated dashboard", self.refresh_dashboard().await);
+                }
+            };
+            let ((), (), ()) = tokio::join!(compact, write, query);
+        })
     }
 
     /// Sends one round of requests. Fails if a page of the web UI would still be empty.

@@ -1,10 +1,11 @@
 //! File system abstraction used by the WAL, seals and the local bucket.
 //!
-//! [`RealDisk`] calls the operating system. [`SimDisk`] is a seeded simulation that can lose
-//! unsynced data on a crash. All calls are blocking.
+//! [`RealDisk`] calls the operating system. The `simulation` feature adds `SimDisk`, a seeded
+//! simulation that can lose unsynced data on a crash. All calls are blocking.
 
 mod atomic_file;
 mod real;
+#[cfg(any(test, feature = "simulation"))]
 mod sim;
 
 use std::io::{self, IoSlice};
@@ -18,6 +19,7 @@ pub use atomic_file::{
     PreparedFile, prepare_file, read_file, write_file_atomic, write_private_file_atomic,
 };
 pub use real::RealDisk;
+#[cfg(any(test, feature = "simulation"))]
 pub use sim::{Crash, SimDisk, SyncCall};
 
 /// Capacity and free space of a file system, in bytes.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolutions;
 use varve_model::{Error, ErrorKind};
-use varve_promql::engine::{Query, is_query_error};
+use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SourceLabel};
 use varve_promql::value::QueryOutput;
 
@@ -82,9 +82,20 @@ fn are_valid(labels: &[SourceLabel]) -> bool {
     labels.len() <= MAX_LABELS && labels.iter().all(is_valid)
 }
 
+/// The outcome of a part. Other errors fail the whole request.
+#[derive(Serialize, Deserialize)]
+enum PartStatus<'a> {
+    /// The part succeeded, and its output follows.
+    Success,
+    /// The message of an [`ErrorKind::Execution`] error.
+    Execution(&'a str),
+    /// The message of an [`ErrorKind::RejectedLabel`] error.
+    RejectedLabel(&'a str),
+}
+
 /// The response body while the parts are evaluated.
 pub struct ExecuteResponse {
-    /// For each part, the message of its PromQL error if any, or else its output.
+    /// For each part, its status and its output, if any.
     outputs: Vec<u8>,
     reserved: Reservation,
 }
@@ -101,15 +112,18 @@ impl ExecuteResponse {
     /// Adds the result of the next part.
     ///
     /// # Errors
-    /// Returns the error of the part unless it is a PromQL error. Also fails if the budget is
-    /// exceeded.
+    /// Returns the error of the part unless the query and its series caused it. Also fails if the
+    /// budget is exceeded.
     pub fn push(&mut self, part: &Query, result: Result<QueryOutput, Error>) -> Result<(), Error> {
-        let message = match &result {
-            Err(error) if !is_query_error(error) => return Err(error.clone()),
-            Err(error) => Some(&error.message),
-            Ok(_) => None,
+        let status = match &result {
+            Ok(_) => PartStatus::Success,
+            Err(error) => match error.kind {
+                ErrorKind::Execution => PartStatus::Execution(&error.message),
+                ErrorKind::RejectedLabel => PartStatus::RejectedLabel(&error.message),
+                _ => return Err(error.clone()),
+            },
         };
-        self.outputs = postcard::to_extend(&message, std::mem::take(&mut self.outputs))
+        self.outputs = postcard::to_extend(&status, std::mem::take(&mut self.outputs))
             .map_err(encoding_error)?;
         result.map_or(Ok(()), |output| output.encode(part, &mut self.outputs, &mut self.reserved))
     }
@@ -156,12 +170,13 @@ impl EncodedOutputs {
     /// Decodes the result of the next part. The caller must charge its memory.
     pub(crate) fn next(&mut self, part: &Query) -> Result<QueryOutput, Error> {
         let malformed = |_| Error::new(ErrorKind::Internal, "failed to decode query results");
-        let (message, mut rest): (Option<String>, _) =
+        let (status, mut rest) =
             postcard::take_from_bytes(&self.bytes[self.position..]).map_err(malformed)?;
         let mut reserved = Reservation::new(self.reserved.budget(), 0)?;
-        let result = match message {
-            Some(message) => Err(Error::execution(message)),
-            None => QueryOutput::decode(part, &mut rest, &mut reserved),
+        let result = match status {
+            PartStatus::Execution(text) => Err(Error::execution(text)),
+            PartStatus::RejectedLabel(text) => Err(Error::new(ErrorKind::RejectedLabel, text)),
+            PartStatus::Success => QueryOutput::decode(part, &mut rest, &mut reserved),
         };
         self.position = self.bytes.len() - rest.len();
         result
@@ -170,7 +185,32 @@ impl EncodedOutputs {
 
 #[cfg(test)]
 mod tests {
+    use varve_promql::source::unlimited_budget;
+
     use super::*;
+
+    #[test]
+    fn error_kinds_of_parts_reach_the_requesting_cluster() {
+        let (budget, part) = (unlimited_budget(), Query::instant("x", 0));
+        let error = |kind| Error::new(kind, "the query memory limit of 1 bytes would be exceeded");
+        let results = [
+            Err(error(ErrorKind::RejectedLabel)),
+            Ok(QueryOutput::default()),
+            Err(error(ErrorKind::Execution)),
+        ];
+        let mut response = ExecuteResponse::new(&budget).unwrap();
+        for result in &results {
+            response.push(&part, result.clone()).unwrap();
+        }
+        let limit = error(ErrorKind::ExecutionLimit);
+        assert_eq!(response.push(&part, Err(limit.clone())), Err(limit));
+
+        let (body, _reserved) = response.finish(&ExecuteReport::default()).unwrap();
+        let (_, mut outputs) = EncodedOutputs::read(&body, &budget).unwrap();
+        for result in results {
+            assert_eq!(outputs.next(&part), result);
+        }
+    }
 
     #[test]
     fn many_long_or_malformed_labels_are_rejected() {

@@ -1,16 +1,14 @@
 //! Fetches samples from another server for an import.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange};
-use varve_promql::source::{MemoryBudget, ReadStats};
+use varve_promql::source::{ReadStats, unlimited_budget};
 use varve_tsdb::Chunk;
 
 use crate::batches::{EncodedSeries, decoded};
 use crate::client::{ClusterClient, Failure};
 use crate::prometheus_client::PrometheusClient;
-use crate::unlimited::UnlimitedBudget;
 use crate::{ClusterConfig, Origin};
 
 /// Reads the matching series and their samples in `range` from a Prometheus server.
@@ -27,7 +25,7 @@ pub async fn fetch(
     range: TimeRange,
 ) -> Result<impl Iterator<Item = Result<Series, Error>>, Error> {
     let client = PrometheusClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
-    let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
+    let budget = unlimited_budget();
     let reads = ReadStats::default();
     let origin = Origin::new(TenantId::anonymous(), []);
     let read = client.read(&origin, matchers, range, (&budget, &reads)).await;

@@ -1,6 +1,6 @@
 //! Health probes of the remote clusters, and the problems that they reveal.
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use prometheus::{IntGaugeVec, Opts, Registry};
 use varve_wire::v1::ClusterProblem;
 
@@ -21,12 +21,14 @@ pub(crate) fn up_gauge(registry: &Registry) -> Result<IntGaugeVec, ConfigError> 
 
 impl Federation {
     /// Probes all remote clusters forever. Without probes, each call waits for its own timeout.
-    pub async fn monitor(&self) {
-        let monitors = self.clusters.iter().map(|cluster| {
-            let timeout = cluster.config.timeout.0.min(CONNECT_TIMEOUT);
-            cluster.breaker.monitor(timeout, |timeout| cluster.client.check_health(timeout))
-        });
-        join_all(monitors).await;
+    pub fn monitor(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let monitors = self.clusters.iter().map(|cluster| {
+                let timeout = cluster.config.timeout.0.min(CONNECT_TIMEOUT);
+                cluster.breaker.monitor(timeout, |timeout| cluster.client.check_health(timeout))
+            });
+            join_all(monitors).await;
+        })
     }
 
     /// Returns a problem for each cluster that is unreachable.

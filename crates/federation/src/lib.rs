@@ -43,7 +43,6 @@ mod standard;
 mod subset;
 mod thanos;
 mod time_bounds;
-mod unlimited;
 
 pub use cluster::Federation;
 pub use config::{ClusterConfig, Config, ConfigError, Kind, StoreApiConfig, Strategy};

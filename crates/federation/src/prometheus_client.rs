@@ -13,7 +13,7 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use varve_model::{Exemplar, Labels, Matcher, Metadata, TimeRange};
-use varve_promql::source::{MemoryBudget, ReadStats};
+use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
 use crate::client::{ClusterClient, Failure, ListResponse, ReadResult};
 use crate::external_labels::ExternalLabels;
@@ -21,7 +21,6 @@ use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
 use crate::selector::{narrow, non_empty};
 use crate::standard::{Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput};
-use crate::unlimited::UnlimitedBudget;
 use crate::{ClusterConfig, ConfigError, Origin};
 
 /// How long the external labels are cached. A configuration reload can change them.
@@ -52,7 +51,7 @@ impl PrometheusClient {
         if let Some((labels, _)) = cache.as_ref().filter(|(_, expiry)| Instant::now() < *expiry) {
             return Ok(labels.clone());
         }
-        let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
+        let budget = unlimited_budget();
         let response = self.http.get(origin, "status/config", Vec::new(), TimeRange::ALL, &budget);
         let labels = match response.await {
             Ok(ListResponse { list: (ConfigResponse { yaml }, _), .. }) => {

@@ -109,7 +109,7 @@ impl GroupCommit {
 
     /// Spawns the task of the next entry. The queue must not be empty.
     fn spawn_next(self: &Arc<Self>) {
-        tokio::spawn(Arc::clone(self).commit_next());
+        varve_runtime::spawn(Arc::clone(self).commit_next());
     }
 
     /// Proposes the oldest queued batches as one entry, and delivers their outcomes.

@@ -61,7 +61,7 @@ impl Inner {
             // purge may have failed. Retry both cleanups.
             blocking(self.shared.partition, move || sealer.remove_retired()).await?;
             if self.log.held_bytes() > 0 {
-                self.log.purge(sealed).await?;
+                self.purge_log(sealed).await?;
             }
             return Ok(());
         }
@@ -91,7 +91,7 @@ impl Inner {
     /// Starts writing a seal in a background task.
     pub(crate) fn begin_seal(self: &Arc<Self>, sealer: OwnedMutexGuard<Sealer>, job: Job) {
         let inner = Arc::clone(self);
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             let index = job.index;
             let sealed = inner.write_seal(sealer, job).await;
             inner.shared.recount_memory();
@@ -108,13 +108,22 @@ impl Inner {
         });
     }
 
+    /// Purges the log up to `index`, which a durable seal must contain.
+    async fn purge_log(&self, index: u64) -> Result<()> {
+        debug_assert!(
+            index <= self.shared.state.read().sealed,
+            "W-3: entry {index} is purged before it is sealed"
+        );
+        Ok(self.log.purge(index).await?)
+    }
+
     async fn write_seal(&self, mut sealer: OwnedMutexGuard<Sealer>, job: Job) -> Result<()> {
         let started = self.clock.monotonic();
         let (index, shared) = (job.index, Arc::clone(&self.shared));
         let write = move || sealer.write(job, &shared.state).map(|bytes| (bytes, sealer));
         let (bytes, sealer) = blocking(self.shared.partition, write).await??;
         failpoint!("seal.before-purge", |_| Err(sealer.stopped("failpoint seal.before-purge")));
-        self.log.purge(index).await?;
+        self.purge_log(index).await?;
         drop(sealer);
         let metrics = &self.shared.metrics;
         metrics.seals.inc();

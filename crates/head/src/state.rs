@@ -227,6 +227,11 @@ impl State {
                 return Ok(outcome);
             }
         }
+        // Followers and replays always check the references, and must get the leader's result.
+        debug_assert!(
+            removals.is_none() || self.unknown(&batch).is_empty(),
+            "W-2: only the leader accepts the references of entry {index}"
+        );
         let tenant = self.tenants.entry(batch.tenant).or_default();
         let (before, memory_before) = (tenant.head_memory(), tenant.memory);
         for (metric, metadata) in batch.metadata {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::{FloatSamples, HistogramSamples, TimeRanges};
+use crate::{FloatSamples, HistogramSamples, TimeRange, TimeRanges};
 
 /// A time-ordered column of samples of one kind, either floats or histograms.
 pub trait Column: Default {
@@ -11,6 +11,12 @@ pub trait Column: Default {
 
     /// Appends the samples of `from` at the given indices.
     fn append(&mut self, from: &Self, indices: Range<usize>);
+
+    /// Returns the indices of the samples in `range`.
+    fn indices(&self, range: TimeRange) -> Range<usize> {
+        let up_to = |end: i64| self.times().partition_point(|t| *t <= end);
+        up_to(range.start)..up_to(range.end)
+    }
 
     /// Returns the samples whose timestamps satisfy `predicate`.
     #[must_use]
@@ -33,10 +39,9 @@ pub trait Column: Default {
         if ends.is_none_or(covers_all) {
             return self;
         }
-        let up_to = |end: i64| self.times().partition_point(|t| *t <= end);
         let mut selected = Self::default();
         for range in times.as_slice() {
-            selected.append(&self, up_to(range.start)..up_to(range.end));
+            selected.append(&self, self.indices(*range));
         }
         selected
     }

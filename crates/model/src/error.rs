@@ -49,6 +49,12 @@ pub enum ErrorKind {
     TooLarge,
     /// The request is well formed, but its evaluation failed. HTTP 422.
     Execution,
+    /// The query exceeded one of its own memory limits, or a federated cluster refused to read its
+    /// data. Clients see [`Self::Execution`].
+    ExecutionLimit,
+    /// A selected series stores the label that identifies its cluster or tenant. The engine then
+    /// evaluates the query in another way. Clients see [`Self::Execution`].
+    RejectedLabel,
     /// The query would read more data than its limits allow. HTTP 422.
     CostLimit,
     /// The tenant's rate limit was exceeded. The same request may succeed later. HTTP 429.
@@ -72,6 +78,11 @@ impl ErrorKind {
         matches!(self, Self::Limited | Self::Unavailable | Self::Timeout | Self::Conflict)
     }
 
+    /// Returns whether clients see this kind as [`Self::Execution`].
+    pub fn is_execution(self) -> bool {
+        matches!(self, Self::Execution | Self::ExecutionLimit | Self::RejectedLabel)
+    }
+
     /// Returns a stable lowercase name for use in metrics and logs.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -81,7 +92,7 @@ impl ErrorKind {
             Self::NotFound => "not_found",
             Self::Conflict => "conflict",
             Self::TooLarge => "too_large",
-            Self::Execution => "execution",
+            Self::Execution | Self::ExecutionLimit | Self::RejectedLabel => "execution",
             Self::CostLimit => "cost_limit",
             Self::Limited => "limited",
             Self::Canceled => "canceled",

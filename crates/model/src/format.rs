@@ -9,9 +9,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The cluster format of release 0.1.0, which every later release reads. Older data is rejected.
 pub const FIRST: u32 = 4;
-/// The oldest cluster format that this build can write. A build that lacks this format cannot be in
-/// one cluster with this build.
+/// The oldest cluster format that this build can write.
 pub const OLDEST: u32 = 4;
+/// The newest cluster format of the previous minor release. A build that lacks this format cannot be
+/// in one cluster with this build, even if the cluster has an older format.
+pub const PREVIOUS_RELEASE: u32 = 5;
 /// The first cluster format in which each hash range of a day commits its own rollups. It changes no
 /// layout, but excludes release 0.1.0, whose compactor can hide a missing hash range.
 pub const RANGE_ROLLUPS: u32 = 5;
@@ -149,11 +151,6 @@ impl Data {
             _ => Ok(()),
         }
     }
-
-    /// Returns the error for a `layout` that predates release 0.1.0 and has no version of its own.
-    pub fn retired_layout(self, layout: &'static str) -> UnsupportedFormat {
-        UnsupportedFormat::RetiredLayout { layout, oldest: self.oldest_version().into() }
-    }
 }
 
 /// The reason why this build cannot read intact data. Callers must not treat such data as damaged,
@@ -175,16 +172,5 @@ pub enum UnsupportedFormat {
         found: u32,
         /// The newest version that this build reads.
         newest: u32,
-    },
-    /// The layout predates the first release, and no version number identifies it.
-    #[error(
-        "{layout} predates release 0.1.0; the oldest supported format is {oldest}, as written by \
-         that release"
-    )]
-    RetiredLayout {
-        /// A description of the layout.
-        layout: &'static str,
-        /// The oldest version that this build reads.
-        oldest: u32,
     },
 }

@@ -15,6 +15,9 @@ use crate::ast::Span;
 /// The start of the annotation for a result that is approximated from rollups.
 pub(crate) const APPROXIMATED: &str =
     "raw samples have expired or max_source_resolution is set, so the result is approximated";
+/// The start of the annotation for histograms with different custom buckets.
+pub(crate) const RECONCILED_BUCKETS: &str = "mismatched custom buckets were reconciled";
+const INFO_PREFIX: &str = "PromQL info: ";
 
 /// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -142,7 +145,7 @@ impl Annotation {
 
     fn info(span: Span, text: impl Into<String>) -> Self {
         let (severity, detail) = (Severity::Info, AnnotationDetail::None);
-        let text = format!("PromQL info: {}", text.into());
+        let text = format!("{INFO_PREFIX}{}", text.into());
         Self { severity, text, span, emitted_by: None, detail }
     }
 
@@ -293,8 +296,7 @@ impl Annotation {
     /// Creates the info for combining histograms with different custom buckets, which are merged to
     /// their common bounds.
     pub fn mismatched_custom_buckets(operation: HistogramOperation, span: Span) -> Self {
-        let text =
-            format!("mismatched custom buckets were reconciled during {}", operation.as_str());
+        let text = format!("{RECONCILED_BUCKETS} during {}", operation.as_str());
         Self::info(span, text)
     }
 
@@ -397,14 +399,16 @@ impl Annotations {
         self.0.values().any(|annotation| annotation.severity == severity)
     }
 
-    /// Returns whether the text of any annotation contains `pattern`.
-    pub(crate) fn any_contains(&self, pattern: &str) -> bool {
-        self.0.keys().any(|text| text.contains(pattern))
+    /// Returns whether the text of an info begins with `start`. Only the start of a text identifies
+    /// an annotation, because the rest can quote labels.
+    pub(crate) fn has_info(&self, start: &str) -> bool {
+        let mut infos = self.0.keys().filter_map(|text| text.strip_prefix(INFO_PREFIX));
+        infos.any(|text| text.starts_with(start))
     }
 
     /// Returns whether a result was approximated from rollups of `resolution`.
     pub fn has_approximation(&self, resolution: Resolution) -> bool {
-        self.any_contains(&approximation(resolution))
+        self.has_info(&approximation(resolution))
     }
 
     /// Returns whether an annotation counts overlapping start timestamps.
@@ -545,6 +549,15 @@ mod tests {
         assert_eq!(at("rate(x[5m])", 5), "1:6");
         assert_eq!(at("a +\n b", 5), "2:2");
         assert_eq!(at("a", 9), "invalid position");
+    }
+
+    #[test]
+    fn metric_name_cannot_imitate_an_info() {
+        let (mut all, span) = (Annotations::default(), Span::default());
+        all.add(Annotation::possible_non_counter(&approximation(Resolution::Hour), span));
+        assert!(!all.has_approximation(Resolution::Hour));
+        all.add(Annotation::approximate(Resolution::Hour, "x", span));
+        assert!(all.has_approximation(Resolution::Hour));
     }
 
     #[test]

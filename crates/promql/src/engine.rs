@@ -24,28 +24,16 @@ use crate::explain::PlanNode;
 use crate::parse;
 use crate::part::{self, Part, SyntaxTree};
 use crate::plan::{Grid, Plan};
-use crate::source::{
-    MemoryBudget, OVER_BUDGET, Reservation, Selection, SeriesSource, ShardOutput, Sharder,
-};
+use crate::source::{MemoryBudget, Reservation, Selection, SeriesSource, ShardOutput, Sharder};
 use crate::value::{QueryOutput, ReadEstimate};
 
-/// Version of the encodings of shards and parts, and of the plan's node numbering. Increase it when
-/// one of them changes.
-const PROTOCOL_VERSION: u32 = 4;
-
-/// The Prometheus error message for a query that exceeds [`EngineOptions::max_samples`].
-pub(crate) const TOO_MANY_SAMPLES: &str =
-    "query processing would load too many samples into memory in query execution";
-
-/// Returns whether an `Execution` error reports an exceeded memory limit. Only the kind and the
-/// message of an error are sent between processes.
-pub(crate) fn is_limit_error(error: &Error) -> bool {
-    [OVER_BUDGET, TOO_MANY_SAMPLES].iter().any(|text| error.message.contains(text))
-}
+/// Version of the encodings of shards and parts, of the kinds of their errors, and of the plan's
+/// node numbering. Increase it when one of them changes.
+const PROTOCOL_VERSION: u32 = 5;
 
 /// Returns whether an error is caused by the query and its series, and not by a limit or a failure.
 pub fn is_query_error(error: &Error) -> bool {
-    error.kind == ErrorKind::Execution && !is_limit_error(error)
+    matches!(error.kind, ErrorKind::Execution | ErrorKind::RejectedLabel)
 }
 
 /// Options for parsing and evaluating queries.
@@ -310,7 +298,8 @@ impl Engine {
     ///
     /// # Errors
     /// - `Invalid` if the query cannot be parsed.
-    /// - `Execution` if evaluation fails, exceeds a limit or requires an unsupported feature.
+    /// - `Execution` if evaluation fails or requires an unsupported feature.
+    /// - `ExecutionLimit` or `CostLimit` if the query exceeds one of its limits.
     /// - `Canceled` or `Timeout` if `cancel` is triggered.
     /// - Any error returned by `source`, with its kind unchanged.
     pub async fn run(

@@ -7,6 +7,7 @@ pub mod annotations;
 pub mod ast;
 pub mod classic;
 mod codec;
+pub mod concatenation;
 pub mod engine;
 mod eval;
 pub mod explain;

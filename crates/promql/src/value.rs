@@ -3,15 +3,15 @@
 //! A matrix reuses [`varve_model::Series`], which has one column of floats and one of histograms. A
 //! result can therefore be encoded without an extra copy.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{Column, Histogram, Labels, Series};
+use varve_model::{Histogram, Labels, Series};
 
 use crate::annotations::{Annotations, Monotonicity, Severity};
 use crate::ast::{Span, ValueType};
+use crate::concatenation::Concatenation;
 use crate::engine::Query;
 use crate::explain::{Cost, PlanNode};
 use crate::plan::Grid;
@@ -228,7 +228,9 @@ impl QueryOutput {
     pub fn append(&mut self, query: &Query, later: Self) {
         let Self { value, annotations, stats, plan: _, costs } = later;
         let earlier = std::mem::take(&mut self.value).into_series();
-        self.value = QueryValue::Matrix(concatenate(earlier.chain(value.into_series())));
+        let mut matrix = Concatenation::default();
+        earlier.chain(value.into_series()).for_each(|series| matrix.merge(series));
+        self.value = QueryValue::Matrix(matrix.into_sorted());
         let (last_ms, step_ms) = (Grid::of(query).last(), query.step_ms);
         let growth = Monotonicity::growth(query.start_ms.saturating_sub(step_ms), last_ms, step_ms);
         self.annotations.grow_corrections(growth);
@@ -247,17 +249,4 @@ impl QueryOutput {
         all.series = all.series.max(stats.series);
         all.peak_samples = all.peak_samples.max(stats.peak_samples);
     }
-}
-
-/// Joins series with equal labels, whose samples have different times. Returns a sorted matrix.
-fn concatenate(series: impl IntoIterator<Item = Series>) -> Vec<Series> {
-    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
-    for mut one in series {
-        if let Some(Series { floats, histograms, .. }) = all.remove(&one.labels) {
-            (one.floats, one.histograms) =
-                (floats.merge(one.floats), histograms.merge(one.histograms));
-        }
-        all.insert(one.labels.clone(), one);
-    }
-    all.into_values().collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prometheus::IntGauge;
 use varve_model::TenantId;
 use varve_promql::source::{MemoryBudget, OverBudget};
-use varve_runtime::memory::{Lease, MemoryPool, MemoryUse, PoolExhausted};
+use varve_runtime::memory::{Lease, MemoryPool, MemoryUse};
 
 use crate::QueryConfig;
 
@@ -65,25 +65,19 @@ impl QueryBudget {
 
 impl MemoryBudget for QueryBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        self.lease.grow(bytes as u64).map_err(over_budget)?;
+        self.lease.reserve(bytes)?;
         self.gauge.add(i64::try_from(bytes).unwrap_or(0));
         Ok(())
     }
 
     fn release(&self, bytes: usize) {
         self.gauge.sub(i64::try_from(bytes).unwrap_or(0));
-        self.lease.shrink(bytes as u64);
+        self.lease.release(bytes);
     }
 
     fn is_scarce(&self) -> bool {
         [&self.share, &self.all].iter().any(|pool| pool.used() > pool.free())
     }
-}
-
-fn over_budget(error: PoolExhausted) -> OverBudget {
-    let PoolExhausted { scope, setting, limit, used, requested } = error;
-    let [limit, used, requested] = [limit, used, requested].map(|bytes| bytes as usize);
-    OverBudget { scope, limit, used, requested, setting, largest: None }
 }
 
 /// A limit on the memory of optional reads, such as prefetches.
@@ -108,12 +102,12 @@ struct CappedBudget {
 
 impl MemoryBudget for CappedBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        self.part.grow(bytes as u64).map_err(over_budget)?;
-        self.whole.reserve(bytes).inspect_err(|_| self.part.shrink(bytes as u64))
+        self.part.reserve(bytes)?;
+        self.whole.reserve(bytes).inspect_err(|_| self.part.release(bytes))
     }
 
     fn release(&self, bytes: usize) {
-        self.part.shrink(bytes as u64);
+        self.part.release(bytes);
         self.whole.release(bytes);
     }
 }
@@ -136,7 +130,7 @@ mod tests {
         let budgets = Budgets::new(&config, gauge.clone());
         let query = |id, is_rule| budgets.query(&TenantId::new(id).expect("valid"), is_rule);
         let (first, second) = (query("a", false), query("a", false));
-        let scope = |r: Result<(), OverBudget>| r.map_err(|e| e.scope);
+        let scope = |r: Result<(), OverBudget>| r.map_err(|e| e.cause.scope);
         assert_eq!(scope(first.reserve(401)), Err("query"));
         assert_eq!(scope(first.reserve(400)), Ok(()));
         assert_eq!(scope(second.reserve(301)), Err("tenant"));

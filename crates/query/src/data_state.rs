@@ -82,7 +82,6 @@ impl Session {
         let released_at = responses.iter().map(|head| head.released_at).max().unwrap_or(0);
         let mut times = TimeRanges::EMPTY;
         for head in responses.iter().filter(|head| head.value.series > 0) {
-            // An ingester of release 0.1.0 does not report the times of its samples.
             times =
                 times.union(&head.value.times.as_ref().map_or(range.into(), convert::read_times));
         }

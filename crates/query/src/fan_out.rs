@@ -12,11 +12,12 @@ use varve_runtime::trace::Span;
 use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
 
+use crate::Session;
 use crate::block_request::Purpose;
+use crate::block_retry::BlockRetry;
 use crate::peer::{CallTimeout, Peer, Target};
 use crate::seam::{self, SeamAction};
 use crate::stores::BlockPlan;
-use crate::{Session, error};
 
 /// The response of one source.
 pub(crate) struct SourceResponse<T> {
@@ -42,10 +43,6 @@ pub(crate) struct FanOutResult<T> {
 pub(crate) type SourceCall<T> = Arc<
     dyn Fn(Peer, v1::Scope) -> BoxFuture<'static, Result<SourceResponse<T>, Error>> + Send + Sync,
 >;
-
-/// Maximum number of attempts when the pinned version's blocks are garbage collected during the
-/// read.
-const MAX_ATTEMPTS: usize = 3;
 
 impl Session {
     /// Queries all heads, and all blocks that may hold samples in `range` of series that match
@@ -114,20 +111,22 @@ impl Session {
             snapshot = self.repin_after_release(version).await?;
             blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
         }
-        for _ in 1..MAX_ATTEMPTS {
-            if !blocks.as_ref().is_err_and(error::is_gone) {
-                break;
+        let mut retry = BlockRetry::default();
+        let FanOutResult { parts: of_blocks, blocks, .. } = loop {
+            match blocks {
+                Ok(result) => break result,
+                Err(error) => snapshot = retry.repin(self, snapshot.version(), error).await?,
             }
-            let Ok(newer) = self.repin(snapshot.version() + 1).await else {
-                blocks = blocks.map_err(error::lost);
-                break;
-            };
-            snapshot = newer;
             blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
-        }
+        };
+        debug_assert!(
+            heads.iter().all(|head| head.released_at <= snapshot.version())
+                || self.coverage().rolled_back,
+            "Q-1: version {} lacks samples that a head has released",
+            snapshot.version()
+        );
         let mut parts: Vec<T> = heads.into_iter().map(|p| p.value).collect();
         let heads = parts.len();
-        let FanOutResult { parts: of_blocks, blocks, .. } = blocks?;
         parts.extend(of_blocks.into_iter().map(|p| p.value));
         self.reader.metrics.gather_seconds.observe(started.elapsed().as_secs_f64());
         Ok(FanOutResult { parts, heads, blocks })

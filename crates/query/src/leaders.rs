@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use varve_cluster::{Address, Group, GroupMember, Topology};
@@ -148,13 +149,15 @@ impl Session {
     /// # Errors
     /// Fails if a partition has no leader within the timeout. The error names the unreachable
     /// ingesters.
-    pub(crate) async fn leaders(&self) -> Result<Arc<Leaders>, Error> {
-        let mut known = self.leaders.lock().await;
-        if let Some(known) = &*known {
-            return Ok(Arc::clone(known));
-        }
-        let found = Arc::new(self.find_leaders().await?);
-        Ok(Arc::clone(known.insert(found)))
+    pub(crate) fn leaders(&self) -> BoxFuture<'_, Result<Arc<Leaders>, Error>> {
+        Box::pin(async move {
+            let mut known = self.leaders.lock().await;
+            if let Some(known) = &*known {
+                return Ok(Arc::clone(known));
+            }
+            let found = Arc::new(self.find_leaders().await?);
+            Ok(Arc::clone(known.insert(found)))
+        })
     }
 
     pub(crate) async fn forget_leaders(&self) {

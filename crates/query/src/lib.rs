@@ -15,6 +15,7 @@
 pub mod seam;
 
 mod block_request;
+mod block_retry;
 mod budget;
 mod cache_key;
 mod cardinality;

@@ -49,7 +49,7 @@ impl Reader {
         }
         // The task outlives the request, which ends only when all copies of its meter are dropped.
         let (reader, gateway) = (self.clone().with_meter(Meter::default()), gateway.clone());
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             let is_listed = || reader.topology().store_gateways().contains(&gateway);
             sleep(RECOVERY_PROBE_INTERVAL).await;
             while is_listed() && !reader.is_alive(&gateway).await {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_block::EncodedRollup;
 use varve_model::rollup::{Resolution, RollupNeeds};
@@ -14,6 +15,7 @@ use varve_store_rpc::in_process::SelectPart;
 use varve_wire::{convert, v1};
 
 use crate::block_request::Purpose;
+use crate::block_retry::BlockRetry;
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
 use crate::select_result::{Extent, ReadOptions, SelectResponses, SelectResult, yield_point};
@@ -21,10 +23,8 @@ use crate::series_cache::SeriesKey;
 use crate::series_index::SeriesIndex;
 use crate::stores::BlockPlan;
 use crate::tails::DenseTails;
-use crate::{Meter, Session, error};
+use crate::{Meter, Session};
 
-/// Maximum number of attempts when blocks are garbage collected during a select.
-const MAX_ATTEMPTS: usize = 3;
 /// Maximum number of concurrent reads of the raw samples that replace rollups.
 const MAX_CONCURRENT_RAW_READS: usize = 8;
 /// Size of the parts after which a read yields, so that it can be canceled, in bytes.
@@ -57,54 +57,57 @@ impl Session {
     ///
     /// # Errors
     /// Fails if a source fails.
-    pub async fn sorted(
-        self: &Arc<Self>,
-        selectors: &[Vec<Matcher>],
+    pub fn sorted<'a>(
+        self: &'a Arc<Self>,
+        selectors: &'a [Vec<Matcher>],
         range: TimeRange,
         renamed: Option<LabelRewriter>,
-    ) -> Result<(usize, BoxStream<'static, SeriesBatch>), Error> {
-        let account = Account::new(self.budget());
-        let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
-        let mut all = SelectResponses::default();
-        for matchers in selectors {
-            let rollups = Rollups { needs, ..Rollups::default() };
-            let selection = Selection::new(matchers.clone().into(), range, rollups);
-            // A series that matches several selectors is fetched several times, and is merged into
-            // one later.
-            all.merge(self.fetch(&selection, &account).await?)?;
-        }
-        let Account { budget, known, .. } = account;
-        let (result, _) = SelectResult::new(all, known, (range, Extent::Range), &budget).await?;
-        let count = result.series_count();
-        self.reader.meter.add_series(count);
-        let (ranked, mut reserved) = (&result.labels.ranked, Reservation::new(&budget, 0)?);
-        let mut order: Vec<_> = (0..count).map(|rank| (None, rank)).collect();
-        if let Some(rename) = renamed {
-            reserved.grow((0..count).map(|rank| ranked.text_size(rank as u32)).sum())?;
-            order.iter_mut().for_each(|(labels, rank)| {
-                *labels = Some(rename(&ranked.table().labels(*rank as u32)));
+    ) -> BoxFuture<'a, Result<(usize, BoxStream<'static, SeriesBatch>), Error>> {
+        Box::pin(async move {
+            let account = Account::new(self.budget());
+            let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
+            let mut all = SelectResponses::default();
+            for matchers in selectors {
+                let rollups = Rollups { needs, ..Rollups::default() };
+                let selection = Selection::new(matchers.clone().into(), range, rollups);
+                // A series that matches several selectors is fetched several times, and is merged into
+                // one later.
+                all.merge(self.fetch(&selection, &account).await?)?;
+            }
+            let Account { budget, known, .. } = account;
+            let (result, _) =
+                SelectResult::new(all, known, (range, Extent::Range), &budget).await?;
+            let count = result.series_count();
+            self.reader.meter.add_series(count);
+            let (ranked, mut reserved) = (&result.labels.ranked, Reservation::new(&budget, 0)?);
+            let mut order: Vec<_> = (0..count).map(|rank| (None, rank)).collect();
+            if let Some(rename) = renamed {
+                reserved.grow((0..count).map(|rank| ranked.text_size(rank as u32)).sum())?;
+                order.iter_mut().for_each(|(labels, rank)| {
+                    *labels = Some(rename(&ranked.table().labels(*rank as u32)));
+                });
+                order = sorted(order, Ord::cmp, yield_point).await?;
+            }
+            let shared = Arc::new((
+                Arc::new(result),
+                ReadOptions { range, newest_only: false, budget },
+                reserved,
+            ));
+            let batches = order.into_iter().map(move |(labels, rank)| {
+                let shared = Arc::clone(&shared);
+                SeriesBatch::lazy(move || {
+                    let (result, options, _reserved) = &*shared;
+                    let mut batch = result.batch(rank..rank + 1, options)?.decode()?;
+                    batch
+                        .series
+                        .iter_mut()
+                        .zip(labels)
+                        .for_each(|(series, labels)| series.labels = labels);
+                    Ok(batch)
+                })
             });
-            order = sorted(order, Ord::cmp, yield_point).await?;
-        }
-        let shared = Arc::new((
-            Arc::new(result),
-            ReadOptions { range, newest_only: false, budget },
-            reserved,
-        ));
-        let batches = order.into_iter().map(move |(labels, rank)| {
-            let shared = Arc::clone(&shared);
-            SeriesBatch::lazy(move || {
-                let (result, options, _reserved) = &*shared;
-                let mut batch = result.batch(rank..rank + 1, options)?.decode()?;
-                batch
-                    .series
-                    .iter_mut()
-                    .zip(labels)
-                    .for_each(|(series, labels)| series.labels = labels);
-                Ok(batch)
-            })
-        });
-        Ok((count, stream::iter(batches).boxed()))
+            Ok((count, stream::iter(batches).boxed()))
+        })
     }
 
     /// Fetches the matching series without decoding their chunks.
@@ -135,7 +138,7 @@ impl Session {
     ) -> Result<SelectResponses, Error> {
         let Selection { matchers, range, rollups, .. } = selection;
         let range = with_start(*range);
-        let mut attempt = 1;
+        let mut retry = BlockRetry::default();
         let responses = loop {
             let call = select_call(selection, &[], account, &self.reader.meter);
             let FanOutResult { parts, blocks, .. } =
@@ -150,10 +153,8 @@ impl Session {
                     responses.add_late(parts, late);
                     break responses;
                 }
-                Err(e) if error::is_gone(&e) && attempt < MAX_ATTEMPTS => attempt += 1,
-                Err(e) => return Err(e),
+                Err(error) => drop(retry.repin(self, blocks.catalog_version, error).await?),
             }
-            self.repin(self.coverage().catalog_version + 1).await?;
         };
         let metrics = &self.reader.metrics;
         metrics.series.inc_by(responses.series());

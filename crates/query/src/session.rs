@@ -251,22 +251,25 @@ impl Session {
     }
 
     /// Returns the pinned catalog snapshot. The first call pins it.
-    pub(crate) async fn pin(&self) -> Result<Arc<Snapshot>, Error> {
-        let mut pinned = self.pinned.lock().await;
-        if let Some(snapshot) = &*pinned {
-            return Ok(Arc::clone(snapshot));
-        }
-        self.reader.ahead.note(&self.tenant);
-        let newest = match self.reader.last_known.as_ref().zip(self.topology.epoch()) {
-            Some((known, epoch)) => {
-                let latest = known.latest(&self.tenant, epoch).await;
-                let LatestSnapshot { snapshot, is_confirmed } = latest.map_err(error::catalog)?;
-                self.update_coverage(|c| c.without_bucket = !is_confirmed);
-                snapshot
+    pub(crate) fn pin(&self) -> BoxFuture<'_, Result<Arc<Snapshot>, Error>> {
+        Box::pin(async move {
+            let mut pinned = self.pinned.lock().await;
+            if let Some(snapshot) = &*pinned {
+                return Ok(Arc::clone(snapshot));
             }
-            None => self.reader.catalog.newest(&self.tenant).await.map_err(error::catalog)?,
-        };
-        Ok(self.remember(&mut pinned, newest))
+            self.reader.ahead.note(&self.tenant);
+            let newest = match self.reader.last_known.as_ref().zip(self.topology.epoch()) {
+                Some((known, epoch)) => {
+                    let latest = known.latest(&self.tenant, epoch).await;
+                    let LatestSnapshot { snapshot, is_confirmed } =
+                        latest.map_err(error::catalog)?;
+                    self.update_coverage(|c| c.without_bucket = !is_confirmed);
+                    snapshot
+                }
+                None => self.reader.catalog.newest(&self.tenant).await.map_err(error::catalog)?,
+            };
+            Ok(self.remember(&mut pinned, newest))
+        })
     }
 
     /// Checks that no partition has moved if the session uses a cached catalog version (invariant
@@ -304,16 +307,22 @@ impl Session {
     }
 
     /// Pins `version` or a later one.
-    pub(crate) async fn repin(&self, version: u64) -> Result<Arc<Snapshot>, Error> {
-        let mut pinned = self.pinned.lock().await;
-        if let Some(snapshot) = pinned.as_ref().filter(|s| s.version() >= version) {
-            return Ok(Arc::clone(snapshot));
-        }
-        self.reader.metrics.repins.inc();
-        self.update_coverage(|c| c.repins += 1);
-        let newest =
-            self.reader.catalog.at_least(&self.tenant, version).await.map_err(error::catalog)?;
-        Ok(self.remember(&mut pinned, newest))
+    pub(crate) fn repin(&self, version: u64) -> BoxFuture<'_, Result<Arc<Snapshot>, Error>> {
+        Box::pin(async move {
+            let mut pinned = self.pinned.lock().await;
+            if let Some(snapshot) = pinned.as_ref().filter(|s| s.version() >= version) {
+                return Ok(Arc::clone(snapshot));
+            }
+            self.reader.metrics.repins.inc();
+            self.update_coverage(|c| c.repins += 1);
+            let newest = self
+                .reader
+                .catalog
+                .at_least(&self.tenant, version)
+                .await
+                .map_err(error::catalog)?;
+            Ok(self.remember(&mut pinned, newest))
+        })
     }
 
     /// Pins a version that contains the samples that the heads have released. If the catalog lacks

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future;
+use futures::future::BoxFuture;
 use varve_block::{BlockEntry, SourceId};
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
@@ -34,6 +35,8 @@ pub(crate) fn placement_key(tenant: &TenantId, first_hash: u64, time_ms: i64) ->
 
 /// The blocks that may hold data for a request, and how to read them.
 pub(crate) struct BlockPlan {
+    /// The catalog version that lists the blocks.
+    pub(crate) catalog_version: u64,
     /// The requested time range.
     range: TimeRange,
     blocks: Vec<BlockEntry>,
@@ -55,10 +58,11 @@ impl BlockPlan {
     fn new(
         mut blocks: Vec<BlockEntry>,
         deletions: Vec<Deletion>,
-        raw_horizon: i64,
+        snapshot: &Snapshot,
         (range, matchers, hash_range): (TimeRange, &[Matcher], HashRange),
         allowed: &Rollups,
     ) -> Self {
+        let raw_horizon = snapshot.raw_horizon();
         // Choose the resolutions from the blocks of all hash ranges, so that all shards agree.
         let resolutions = ResolutionPlan::new(&blocks, &deletions, raw_horizon, range, allowed);
         blocks.retain(|block| block.matches_hashes(hash_range.first(), hash_range.last()));
@@ -70,6 +74,7 @@ impl BlockPlan {
             times.extend(blocks.iter().map(|b| resolutions.times(b, range)));
         }
         Self {
+            catalog_version: snapshot.version(),
             range,
             blocks,
             times,
@@ -112,6 +117,7 @@ impl BlockPlan {
         let times = vec![at.clone(); blocks.len()];
         let (resolutions, deletions) = (ResolutionPlan::default(), self.deletions.clone());
         Self {
+            catalog_version: self.catalog_version,
             range: self.range,
             blocks,
             times,
@@ -165,41 +171,43 @@ impl Session {
     }
 
     /// Selects the blocks to read, and records them and any quarantined blocks in the coverage.
-    pub(crate) async fn plan_blocks(
-        &self,
-        snapshot: &Snapshot,
+    pub(crate) fn plan_blocks<'a>(
+        &'a self,
+        snapshot: &'a Snapshot,
         range: TimeRange,
-        matchers: &[Matcher],
-        allowed: &Rollups,
-    ) -> Result<BlockPlan, Error> {
-        let mut blocks = snapshot.blocks(range).await.map_err(error::catalog)?;
-        if blocks.iter().any(BlockEntry::is_imported_rollup) {
-            // The data next to the range decides which imported windows are used at its ends.
-            blocks = snapshot.blocks(ha::context(range)).await.map_err(error::catalog)?;
-        }
-        let quarantined = blocks.extract_if(.., |b| b.quarantine_reason.is_some());
-        let mut quarantined: Vec<BlockEntry> = quarantined.collect();
-        let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
-        let deletions = deletions.filter(|d| d.may_match(matchers)).cloned().collect();
-        let horizon = snapshot.raw_horizon();
-        let selected = (range, matchers, self.hash_range());
-        let mut plan = BlockPlan::new(blocks, deletions, horizon, selected, allowed);
-        // Report only the quarantined blocks whose data is really missing. Raw samples can
-        // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
-        // block.
-        quarantined.retain(|b| b.may_match(matchers, &range));
-        let (missing, unneeded): (Vec<_>, _) =
-            quarantined.into_iter().partition(|b| match b.resolution {
-                0 => !plan.resolutions.times(b, range).is_empty(),
-                _ => b.min_time <= horizon || b.is_imported_rollup(),
+        matchers: &'a [Matcher],
+        allowed: &'a Rollups,
+    ) -> BoxFuture<'a, Result<BlockPlan, Error>> {
+        Box::pin(async move {
+            let mut blocks = snapshot.blocks(range).await.map_err(error::catalog)?;
+            if blocks.iter().any(BlockEntry::is_imported_rollup) {
+                // The data next to the range decides which imported windows are used at its ends.
+                blocks = snapshot.blocks(ha::context(range)).await.map_err(error::catalog)?;
+            }
+            let quarantined = blocks.extract_if(.., |b| b.quarantine_reason.is_some());
+            let mut quarantined: Vec<BlockEntry> = quarantined.collect();
+            let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
+            let deletions = deletions.filter(|d| d.may_match(matchers)).cloned().collect();
+            let horizon = snapshot.raw_horizon();
+            let selected = (range, matchers, self.hash_range());
+            let mut plan = BlockPlan::new(blocks, deletions, snapshot, selected, allowed);
+            // Report only the quarantined blocks whose data is really missing. Raw samples can
+            // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
+            // block.
+            quarantined.retain(|b| b.may_match(matchers, &range));
+            let (missing, unneeded): (Vec<_>, _) =
+                quarantined.into_iter().partition(|b| match b.resolution {
+                    0 => !plan.resolutions.times(b, range).is_empty(),
+                    _ => b.min_time <= horizon || b.is_imported_rollup(),
+                });
+            self.note_quarantined(&missing);
+            plan.quarantined = unneeded;
+            self.update_coverage(|c| {
+                c.blocks = c.blocks.max(plan.selected().count() as u64);
+                c.resolutions = c.resolutions.union(plan.resolutions());
             });
-        self.note_quarantined(&missing);
-        plan.quarantined = unneeded;
-        self.update_coverage(|c| {
-            c.blocks = c.blocks.max(plan.selected().count() as u64);
-            c.resolutions = c.resolutions.union(plan.resolutions());
-        });
-        Ok(plan)
+            Ok(plan)
+        })
     }
 
     /// Reads the raw blocks that `plan` replaces with rollups, within `times`. Records the

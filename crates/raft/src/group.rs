@@ -178,7 +178,12 @@ impl PartitionLog for Group {
         };
         let written = self.while_leading(raft.client_write(payload)).await?;
         self.member.context.metrics.commit_seconds.observe(started.elapsed().as_secs_f64());
-        Ok(types::position(Some(written.log_id)))
+        let position = types::position(Some(written.log_id));
+        debug_assert!(
+            position <= *self.member.progress.committed.borrow(),
+            "W-1: {position} was acknowledged before it was committed"
+        );
+        Ok(position)
     }
 
     fn max_payload(&self) -> usize {
@@ -187,7 +192,7 @@ impl PartitionLog for Group {
 
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
         let (sender, receiver) = mpsc::channel(SUBSCRIPTION_EVENTS);
-        tokio::spawn(deliver(Arc::clone(&self.member), from.max(1), sender));
+        varve_runtime::spawn(deliver(Arc::clone(&self.member), from.max(1), sender));
         receiver
     }
 

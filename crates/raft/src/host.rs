@@ -76,7 +76,7 @@ impl Host {
         member.act(founds_group.then_some(Action::Campaign));
         self.members.lock().push(Arc::downgrade(&member));
         let stop = CancellationToken::new();
-        tokio::spawn(instance::run(Arc::clone(&member), receiver, stop.clone()));
+        varve_runtime::spawn(instance::run(Arc::clone(&member), receiver, stop.clone()));
         Group::new(member, stop)
     }
 

@@ -213,7 +213,7 @@ impl RaftLogStorage<Types> for LogStore {
         self.0.end.send_replace(last);
         self.0.pending_appends.send_modify(|count| *count += 1);
         let store = self.clone();
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             let result = durable.await.map_err(|error| store.failed(error));
             if result.is_ok() {
                 let mut tail = store.0.tail.lock();

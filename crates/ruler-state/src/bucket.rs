@@ -119,7 +119,7 @@ impl StateStore {
             last.started_at = Some(Instant::now());
             *self.bucket.downloading_since.lock() = last.started_at;
             let store = Arc::clone(self);
-            let task = tokio::spawn(async move {
+            let task = varve_runtime::spawn(async move {
                 if let Err(error) = store.read_changes(&mut last.seen).await {
                     tracing::warn!(%error, "failed to download the ruler state, using the local copy");
                 }

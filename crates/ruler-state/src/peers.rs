@@ -33,7 +33,7 @@ pub trait Peers: Send + Sync {
     /// Calls [`StateStore::changes`] on the ruler at `address`.
     ///
     /// # Errors
-    /// Fails if the ruler is unreachable or runs release 0.1.0.
+    /// Fails if the ruler is unreachable.
     async fn changes(&self, address: &Address, after: StateRequest)
     -> Result<StateResponse, Error>;
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{join, join3};
+use futures::future::{BoxFuture, join, join3};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -86,9 +86,11 @@ impl StateStore {
     }
 
     /// Copies changes to the disk and the bucket, and from the other rulers. Never returns.
-    pub async fn run(&self) {
-        self.load_local().await;
-        join3(self.write_local_loop(), self.upload_loop(), self.replicate_loop()).await;
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.load_local().await;
+            join3(self.write_local_loop(), self.upload_loop(), self.replicate_loop()).await;
+        })
     }
 
     /// Loads the newest versions from the disk, the other rulers and the bucket. Call this before
@@ -96,20 +98,25 @@ impl StateStore {
     ///
     /// Skips a ruler or bucket that fails or does not respond within a few seconds. If this process
     /// has no other source, it waits up to 30 s for the bucket.
-    pub async fn refresh(self: &Arc<Self>) {
-        self.load_local().await;
-        join(self.replicate(), self.download()).await;
+    pub fn refresh(self: &Arc<Self>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.load_local().await;
+            join(self.replicate(), self.download()).await;
+        })
     }
 
     /// Writes all changes to the disk and the bucket. Logs failures, and waits at most five seconds
     /// for the bucket.
-    pub async fn flush(&self) {
-        let upload = tokio::time::timeout(FLUSH_TIMEOUT, self.upload(Upload::Periodically));
-        let (local, uploaded) = join(self.write_local(), upload).await;
-        let uploaded = uploaded.unwrap_or_else(|_| Err("the bucket did not respond".to_owned()));
-        for error in [local, uploaded].into_iter().filter_map(Result::err) {
-            tracing::warn!(error, "failed to save the ruler state");
-        }
+    pub fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let upload = tokio::time::timeout(FLUSH_TIMEOUT, self.upload(Upload::Periodically));
+            let (local, uploaded) = join(self.write_local(), upload).await;
+            let uploaded =
+                uploaded.unwrap_or_else(|_| Err("the bucket did not respond".to_owned()));
+            for error in [local, uploaded].into_iter().filter_map(Result::err) {
+                tracing::warn!(error, "failed to save the ruler state");
+            }
+        })
     }
 
     /// Returns the rulers as a majority of the cluster last confirmed them.

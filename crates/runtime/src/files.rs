@@ -63,7 +63,7 @@ pub fn watch_files<T: Send + Sync + 'static>(
     if files.0.is_empty() {
         return Ok(receiver);
     }
-    tokio::spawn(async move {
+    crate::spawn(async move {
         let watchdog = Watchdog::start("file_reload", POLL_INTERVAL, Duration::ZERO);
         let mut last_error = String::new();
         while tokio::time::timeout(POLL_INTERVAL, sender.closed()).await.is_err() {

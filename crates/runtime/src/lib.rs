@@ -21,6 +21,7 @@ mod random;
 mod shutdown;
 #[cfg(feature = "failpoints")]
 mod simulation;
+mod task;
 mod telemetry;
 mod watchdog;
 
@@ -39,5 +40,6 @@ pub use random::{random_bytes, random_fraction};
 pub use shutdown::{Shutdown, ShutdownToken};
 #[cfg(feature = "failpoints")]
 pub use simulation::SimScheduler;
+pub use task::spawn;
 pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};
 pub use watchdog::{TaskFailure, TaskStatus, Watchdog, background_tasks};

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 
@@ -41,54 +42,57 @@ pub enum LabelOrigin {
 ///
 /// # Errors
 /// Fails if the series cannot be listed.
-pub async fn label_origin(
-    querier: &dyn Querier,
-    tenant: &TenantId,
-    (label, value): (&str, &str),
-    filter: &[Matcher],
+pub fn label_origin<'a>(
+    querier: &'a dyn Querier,
+    tenant: &'a TenantId,
+    (label, value): (&'a str, &'a str),
+    filter: &'a [Matcher],
     range: TimeRange,
-) -> Result<Option<LabelOrigin>, Error> {
-    let is_not = |name, value| {
-        Matcher::new(MatchOp::NotEqual, name, value).map_err(|e| Error::invalid(e.to_string()))
-    };
-    let with_value =
-        |more: &[Matcher]| [&[Matcher::equal(label, value)][..], filter, more].concat();
-    let up = Matcher::equal(METRIC_NAME, "up");
-    let selector = with_value(std::slice::from_ref(&up));
-    if !list(querier, tenant, selector, range, 1).await?.is_empty() {
-        return Ok(Some(LabelOrigin::Scraper));
-    }
-    let mut series = Vec::new();
-    // Prefer the series that identify their target most precisely.
-    for more in [vec![is_not("instance", "")?], vec![is_not("job", "")?], Vec::new()] {
+) -> BoxFuture<'a, Result<Option<LabelOrigin>, Error>> {
+    Box::pin(async move {
+        let is_not = |name, value| {
+            Matcher::new(MatchOp::NotEqual, name, value).map_err(|e| Error::invalid(e.to_string()))
+        };
+        let with_value =
+            |more: &[Matcher]| [&[Matcher::equal(label, value)][..], filter, more].concat();
+        let up = Matcher::equal(METRIC_NAME, "up");
+        let selector = with_value(std::slice::from_ref(&up));
+        if !list(querier, tenant, selector, range, 1).await?.is_empty() {
+            return Ok(Some(LabelOrigin::Scraper));
+        }
+        let mut series = Vec::new();
+        // Prefer the series that identify their target most precisely.
+        for more in [vec![is_not("instance", "")?], vec![is_not("job", "")?], Vec::new()] {
+            if series.is_empty() {
+                series = list(querier, tenant, with_value(&more), range, SAMPLED_SERIES).await?;
+            }
+        }
         if series.is_empty() {
-            series = list(querier, tenant, with_value(&more), range, SAMPLED_SERIES).await?;
+            return Ok(None);
         }
-    }
-    if series.is_empty() {
-        return Ok(None);
-    }
-    let names = ["job", "instance", "prometheus"];
-    let targets: BTreeMap<_, _> =
-        series.iter().map(|s| (names.map(|name| s.get(name)), s.get(METRIC_NAME))).collect();
-    let range = TimeRange { start: range.start.saturating_sub(TARGET_LOOKBACK_MS), ..range };
-    for (target @ [job, instance, _], metric) in targets.into_iter().take(SAMPLED_TARGETS) {
-        let of_target = |more: [Matcher; 2]| {
-            let target = names.iter().zip(target).map(|(name, value)| Matcher::equal(name, value));
-            list(querier, tenant, target.chain(more).collect(), range, 1)
-        };
-        let has_target = !job.is_empty() || !instance.is_empty();
-        let up_series = of_target([up.clone(), is_not(label, value)?]).await?;
-        let Some(up_series) = up_series.first().filter(|_| has_target) else {
-            return Ok(Some(LabelOrigin::Unscraped));
-        };
-        let same_metric =
-            [Matcher::equal(METRIC_NAME, metric), Matcher::equal(label, up_series.get(label))];
-        if !of_target(same_metric).await?.is_empty() {
-            return Ok(Some(LabelOrigin::Unscraped));
+        let names = ["job", "instance", "prometheus"];
+        let targets: BTreeMap<_, _> =
+            series.iter().map(|s| (names.map(|name| s.get(name)), s.get(METRIC_NAME))).collect();
+        let range = TimeRange { start: range.start.saturating_sub(TARGET_LOOKBACK_MS), ..range };
+        for (target @ [job, instance, _], metric) in targets.into_iter().take(SAMPLED_TARGETS) {
+            let of_target = |more: [Matcher; 2]| {
+                let target =
+                    names.iter().zip(target).map(|(name, value)| Matcher::equal(name, value));
+                list(querier, tenant, target.chain(more).collect(), range, 1)
+            };
+            let has_target = !job.is_empty() || !instance.is_empty();
+            let up_series = of_target([up.clone(), is_not(label, value)?]).await?;
+            let Some(up_series) = up_series.first().filter(|_| has_target) else {
+                return Ok(Some(LabelOrigin::Unscraped));
+            };
+            let same_metric =
+                [Matcher::equal(METRIC_NAME, metric), Matcher::equal(label, up_series.get(label))];
+            if !of_target(same_metric).await?.is_empty() {
+                return Ok(Some(LabelOrigin::Unscraped));
+            }
         }
-    }
-    Ok(Some(LabelOrigin::Exporter))
+        Ok(Some(LabelOrigin::Exporter))
+    })
 }
 
 /// Returns about `limit` of the series that match `selector`.

@@ -1,6 +1,7 @@
 //! The wire encoding of `Store.Select` responses. Each frame carries one [`SelectPart`].
 //!
-//! Raw samples travel as a column batch, or as one message per series for readers of release 0.1.
+//! Raw samples travel as a column batch. The tools of release 0.2.0 request one message per series
+//! instead, and its ingesters respond to `Ingest.Lookup` in that form.
 
 use std::collections::HashMap;
 

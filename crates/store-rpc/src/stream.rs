@@ -51,7 +51,7 @@ impl<T: Send + 'static> BlockingSender<T> {
             let Some(frame) = frames.next() else { return self.end.finish() };
             slot.send(frame);
         }
-        tokio::spawn(trace::inherit(async move {
+        varve_runtime::spawn(trace::inherit(async move {
             if self.send.reserve().await.is_ok() {
                 drop(spawn_blocking(move || self.send_all(frames)));
             }

@@ -3,16 +3,15 @@
 //! Each server listens on a free local port and is killed when dropped. `tests/install-deps.sh`
 //! installs them. If one is missing, its tests are reported as skipped.
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 use crate::dependency::{self, Program};
+use crate::process::Process;
 use crate::{free_port, print_log_tail};
 
 /// Timeout for a server to become ready.
@@ -22,8 +21,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of times that a server is started. Another process may take a free port first,
 /// and SeaweedFS 4.18 occasionally crashes during startup.
 const START_ATTEMPTS: usize = 3;
-/// The file in a server's directory that receives its standard error.
-const LOG_FILE: &str = "stderr.log";
 
 /// The name of Azurite's well-known development account. See
 /// <https://learn.microsoft.com/azure/storage/common/storage-use-azurite>.
@@ -34,9 +31,9 @@ pub const AZURITE_KEY: &str =
 
 /// A server in a child process, killed when dropped. A failing test prints the end of its log.
 pub struct Server {
-    child: Child,
+    process: Process,
     port: u16,
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 #[expect(clippy::print_stderr, reason = "the test harness shows this output if a test fails")]
@@ -63,18 +60,14 @@ impl Server {
         for _ in 0..START_ATTEMPTS {
             let dir = TempDir::new()?;
             let port = free_port();
-            let child = program
-                .command()
-                .args(arguments(port, dir.path()))
-                .current_dir(dir.path())
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(File::create(dir.path().join(LOG_FILE))?)
-                .spawn()?;
-            let mut server = Self { child, port, dir };
+            let mut command = program.command();
+            command.args(arguments(port, dir.path())).current_dir(dir.path());
+            let process =
+                Process::try_start(&format!("object-store-{port}"), dir.path(), &mut command)?;
+            let mut server = Self { process, port, _dir: dir };
             let Err(error) = server.wait_until_ready(&prepare) else { return Ok(server) };
             eprintln!("failed to start {name}: {error}");
-            server.print_log();
+            print_log_tail("the object store", &server.process.output());
         }
         let text = format!("failed to start {name} in {START_ATTEMPTS} attempts");
         Err(std::io::Error::other(text))
@@ -88,7 +81,7 @@ impl Server {
         loop {
             let connected = connect(self.port).map(drop);
             let result = connected.and_then(|()| prepare(self.port));
-            if let Some(status) = self.child.try_wait()? {
+            if let Some(status) = self.process.status() {
                 return Err(std::io::Error::other(format!("server exited with {status}")));
             }
             if result.is_ok() || Instant::now() > until {
@@ -96,22 +89,6 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-    }
-
-    fn print_log(&self) {
-        let log = std::fs::read_to_string(self.dir.path().join(LOG_FILE)).unwrap_or_default();
-        print_log_tail(&format!("the object store at {}", self.url()), &log);
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.print_log();
-        }
-        // Kill only this child: other tests run servers with the same name.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

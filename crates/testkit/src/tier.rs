@@ -1,20 +1,35 @@
-//! The two test tiers, which determine how much work a randomized test does.
-//!
-//! `make test` runs the quick tier. `make test-long` sets `VARVE_TEST_TIER=long` and also runs the
-//! tests marked `#[ignore = "long tier"]`.
+//! The test tier, which determines how much work a randomized test does, and whether a test may use
+//! external programs. `tests/tiers.toml` defines the tiers and sets `VARVE_TEST_TIER`.
 
 use crate::env;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// Short runs without external programs.
+    Quick,
+    /// Short runs. Plain `cargo test` also uses this tier.
+    System,
+    /// Full-size runs.
+    Long,
+}
+
+impl Tier {
+    pub(crate) fn current() -> Self {
+        match env("VARVE_TEST_TIER").as_deref() {
+            Some("quick") => Self::Quick,
+            None | Some("system") => Self::System,
+            Some("long") => Self::Long,
+            Some(other) => panic!("VARVE_TEST_TIER must be quick, system or long, got {other:?}"),
+        }
+    }
+}
 
 /// Returns `long` in the long tier and `quick` otherwise.
 ///
 /// # Panics
-/// Panics if `VARVE_TEST_TIER` is set to a value other than `quick` or `long`.
+/// Panics if `VARVE_TEST_TIER` is set to a value other than `quick`, `system` or `long`.
 pub fn by_tier<T>(quick: T, long: T) -> T {
-    match env("VARVE_TEST_TIER").as_deref() {
-        None | Some("quick") => quick,
-        Some("long") => long,
-        Some(other) => panic!("VARVE_TEST_TIER must be quick or long, got {other:?}"),
-    }
+    if Tier::current() == Tier::Long { long } else { quick }
 }
 
 /// Returns the number of cases for a randomized test: `VARVE_CASES` if it is set, and otherwise

@@ -120,8 +120,7 @@ impl Endpoint {
             label_rewriter: Some(self.relabeler(request.without_replica_labels)),
         };
         let read = self.querier.read(tenant, query).await.map_err(to_status)?;
-        let incomplete = read.coverage.contains("\"complete\":false");
-        let incomplete = incomplete.then_some(Ok(Frame::Warning(read.coverage)));
+        let incomplete = (!read.is_complete).then_some(Ok(Frame::Warning(read.coverage)));
         let series = read.batches.map_ok(|batch| {
             let frames: Vec<_> = batch.series.iter().map(series).collect();
             stream::iter(frames).inspect(move |_| {

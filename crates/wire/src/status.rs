@@ -9,11 +9,11 @@ use varve_model::{Error, ErrorKind};
 
 use crate::v1::AppendFailure;
 
-/// The metadata key that carries [`ErrorKind::as_str`].
+/// The metadata key that carries the name of the error kind.
 pub const KIND_KEY: &str = "varve-error-kind";
 
 /// All error kinds, for lookup by name.
-const ALL: [ErrorKind; 14] = [
+const ALL: [ErrorKind; 16] = [
     ErrorKind::Invalid,
     ErrorKind::Unauthenticated,
     ErrorKind::Forbidden,
@@ -21,6 +21,8 @@ const ALL: [ErrorKind; 14] = [
     ErrorKind::Conflict,
     ErrorKind::TooLarge,
     ErrorKind::Execution,
+    ErrorKind::ExecutionLimit,
+    ErrorKind::RejectedLabel,
     ErrorKind::CostLimit,
     ErrorKind::Limited,
     ErrorKind::Canceled,
@@ -33,11 +35,12 @@ const ALL: [ErrorKind; 14] = [
 /// Builds a gRPC status from an error kind and a human-readable message.
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
     let mut status = Status::new(code(kind), message);
-    status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static(kind.as_str()));
+    status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static(name(kind)));
     status
 }
 
-/// Returns the error kind of a status, from its metadata if present and otherwise from its code.
+/// Returns the error kind of a status, from its metadata if this release knows the kind, and
+/// otherwise from its code.
 ///
 /// A status without the metadata is assumed to come from the transport. The transport reports a
 /// broken connection as `Unknown` or `Internal`. It reports a connection that closed before the
@@ -50,7 +53,7 @@ pub fn kind(status: &Status) -> ErrorKind {
 
 /// Converts the status of one append to its form in an `AppendMany` response.
 pub fn to_failure(status: &Status) -> AppendFailure {
-    AppendFailure { kind: kind(status).as_str().to_owned(), message: status.message().to_owned() }
+    AppendFailure { kind: name(kind(status)).to_owned(), message: status.message().to_owned() }
 }
 
 /// Reverses [`to_failure`]. An unknown kind becomes `Internal`.
@@ -63,8 +66,17 @@ pub fn error(context: &str, status: &Status) -> Error {
     Error::new(kind(status), format!("{context}: {}", status.message()))
 }
 
-fn kind_of_name(name: &str) -> Option<ErrorKind> {
-    ALL.into_iter().find(|kind| kind.as_str() == name)
+/// Returns the name of a kind between nodes. Unlike the names in metrics, these names are unique.
+fn name(kind: ErrorKind) -> &'static str {
+    match kind {
+        ErrorKind::ExecutionLimit => "execution_limit",
+        ErrorKind::RejectedLabel => "rejected_label",
+        kind => kind.as_str(),
+    }
+}
+
+fn kind_of_name(text: &str) -> Option<ErrorKind> {
+    ALL.into_iter().find(|kind| name(*kind) == text)
 }
 
 fn code(kind: ErrorKind) -> Code {
@@ -75,7 +87,10 @@ fn code(kind: ErrorKind) -> Code {
         ErrorKind::NotFound => Code::NotFound,
         ErrorKind::Conflict => Code::Aborted,
         ErrorKind::TooLarge | ErrorKind::Limited => Code::ResourceExhausted,
-        ErrorKind::Execution | ErrorKind::CostLimit => Code::FailedPrecondition,
+        ErrorKind::Execution
+        | ErrorKind::ExecutionLimit
+        | ErrorKind::RejectedLabel
+        | ErrorKind::CostLimit => Code::FailedPrecondition,
         ErrorKind::Canceled => Code::Cancelled,
         ErrorKind::Unavailable => Code::Unavailable,
         ErrorKind::Timeout => Code::DeadlineExceeded,
@@ -111,6 +126,15 @@ mod tests {
         for k in ALL {
             assert_eq!(kind(&status(k, "x")), k);
             assert_eq!(kind(&from_failure(to_failure(&status(k, "x")))), k);
+        }
+    }
+
+    #[test]
+    fn node_that_lacks_an_execution_kind_reads_it_as_execution() {
+        for k in ALL.into_iter().filter(|k| k.is_execution()) {
+            let mut status = status(k, "x");
+            status.metadata_mut().insert(KIND_KEY, MetadataValue::from_static("unknown"));
+            assert_eq!(kind(&status), ErrorKind::Execution, "{k:?}");
         }
     }
 

@@ -18,7 +18,7 @@ use varve_block::{
     Layout, compact,
 };
 use varve_bucket::Change;
-use varve_bucket::catalog::{Cause, ListedDeletion};
+use varve_bucket::catalog::{Cause, ListedDeletion, Uploads};
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, SeriesFilter, TenantId, TimeRange};
 use varve_runtime::{failpoint, random_bytes};
@@ -182,10 +182,10 @@ impl Compactor {
         // count as outdated, so that they are rebuilt.
         let data_version = newest_affecting.unwrap_or_default();
         let deletions = (newest.version(), newest.deletions());
-        let mut uploaded: Vec<BlockMeta> = Vec::new();
+        let uploads = Uploads::<BlockMeta>::start(&self.catalog, tenant, &self.scratch);
         while let Some(pass) = passes.pop_front() {
             let write = self.write_part(tenant, job, pass, &mut passes, &mut output, deletions);
-            let part = self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await?;
+            let part = Box::pin(write).await?;
             let (mut blocks, _dir) = match part {
                 Ok(written) => written,
                 Err(error @ CompactError::LabelMemory { .. }) if output.is_merge(job) => {
@@ -206,14 +206,14 @@ impl Compactor {
             if self.remaining_sources(tenant, job).await?.len() < job.blocks.len() {
                 return Ok(Err(Outcome::Conflict));
             }
-            if output.drops_large_rollups && uploaded.is_empty() {
+            if output.drops_large_rollups && uploads.current().await?.is_empty() {
                 output.drop_large_rollups(&blocks);
             }
             blocks.retain(|block| output.includes(&block.meta));
-            uploaded.retain(|block| output.includes(block));
-            self.upload_data(tenant, blocks, &mut uploaded).await?;
+            uploads.retain(|block| output.includes(block)).await?;
+            self.upload_data(tenant, blocks, &uploads).await?;
         }
-        self.renew_uploaded(tenant, uploaded.as_mut_slice()).await?;
+        let mut uploaded = uploads.finish().await?;
         close_gaps(&mut uploaded, job);
         let inherited = job.blocks.iter().map(|b| b.data_version).fold(data_version, u64::max);
         let raw = uploaded.iter_mut().filter(|block| block.resolution == 0);

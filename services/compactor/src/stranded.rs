@@ -3,7 +3,8 @@
 
 use std::collections::VecDeque;
 
-use varve_block::{BlockEntry, BlockMeta};
+use varve_block::BlockEntry;
+use varve_bucket::catalog::Uploads;
 use varve_model::{Error, TenantId};
 
 use crate::Compactor;
@@ -57,7 +58,8 @@ impl Compactor {
             tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
             return Ok(true);
         }
-        let (filter, mut uploaded) = (retention.filter(age), Vec::<BlockMeta>::new());
+        let filter = retention.filter(age);
+        let uploads = Uploads::start(&self.catalog, tenant, &self.scratch);
         let mut output = OutputSpec::new(vec![target_like(block)], &filter);
         let mut passes = VecDeque::from(self.passes(&job, &output)?);
         while let Some(pass) = passes.pop_front() {
@@ -69,11 +71,10 @@ impl Compactor {
                 &mut output,
                 (version, &deletions),
             );
-            let (blocks, _dir) =
-                self.renew_during(tenant, uploaded.as_mut_slice(), Box::pin(write)).await??;
-            self.upload_data(tenant, blocks, &mut uploaded).await?;
+            let (blocks, _dir) = Box::pin(write).await??;
+            self.upload_data(tenant, blocks, &uploads).await?;
         }
-        self.renew_uploaded(tenant, uploaded.as_mut_slice()).await?;
+        let uploaded = uploads.finish().await?;
         let entries = self.upload_metadata(tenant, &uploaded).await?;
         self.catalog.replace_stranded(tenant, block, entries).await?;
         Ok(false)

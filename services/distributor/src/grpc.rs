@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 use varve_wire::v1::writers_server::{Writers, WritersServer};
 use varve_wire::v1::{SendersRequest, SendersResponse};
@@ -11,10 +12,11 @@ use crate::Distributor;
 
 struct Service(Arc<Distributor>);
 
-/// Returns the gRPC service of a distributor.
-#[must_use]
-pub fn service(distributor: Arc<Distributor>) -> WritersServer<impl Writers> {
-    WritersServer::new(Service(distributor))
+impl Distributor {
+    /// Adds the `Writers` gRPC service to `routes`.
+    pub fn add_routes(self: &Arc<Self>, routes: &mut RoutesBuilder) {
+        routes.add_service(WritersServer::new(Service(Arc::clone(self))));
+    }
 }
 
 #[async_trait]

@@ -43,7 +43,6 @@ mod write_limits;
 pub use config::Config;
 pub use distributor::{Deps, Distributor, start};
 pub use error::WriteError;
-pub use grpc::service;
 pub use limits::{Limits, LimitsError, LimitsPatch, Overrides, OverridesConfig, RateLimitStatus};
 pub use metrics::Metrics;
 pub use partitions::{AppendFuture, GrpcPartitions, LocalIngester, Partitions};

@@ -41,7 +41,7 @@ where
     // The appends hold permits and locks that other calls need. They run in a task, because the
     // stream is not polled while the caller does not read. The channel can hold all results.
     let (sender, receiver) = mpsc::channel(count);
-    tokio::spawn(trace::inherit(async move {
+    varve_runtime::spawn(trace::inherit(async move {
         tokio::select! {
             biased;
             () = sender.closed() => {}

@@ -68,7 +68,7 @@ impl Ingester {
             _ => false,
         };
         let ingester = self.clone();
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             if let Some(group) = ingester.open_for(message.to, message.from, has_had_leader).await {
                 group.receive(message);
             }

@@ -97,14 +97,10 @@ fn gap(
 }
 
 /// Returns the partition of one of the `groups` that may have unshipped samples, and that all of its
-/// ingesters have skipped without an error. An ingester of release 0.1.0 does not report its groups,
-/// so they are assumed to be covered.
+/// ingesters have skipped without an error.
 fn skipped_partition(groups: &[&Arc<Group>], responses: &Responses) -> Option<u32> {
     let is_skipped = |group: &&Arc<Group>| {
-        let mut members = group.members.iter().filter(|member| !member.is_removed());
-        !group.has_shipped
-            && members.all(|member| responses.contains_key(&member.address))
-            && coverage(group, responses) == Coverage::NoLeader
+        !group.has_shipped && coverage(group, responses) == Coverage::NoLeader
     };
     groups.iter().copied().find(is_skipped).map(|group| group.partition)
 }
@@ -191,14 +187,6 @@ mod tests {
     #[test]
     fn unused_partition_needs_no_leader() {
         assert_eq!(record(&mut RequestCoverage::new(None), &topology(), &[Some(0)]), None);
-    }
-
-    #[test]
-    fn ingester_without_a_leadership_report_is_assumed_to_cover_its_groups() {
-        let topology = topology();
-        let mut responses = attempt(&topology, &[Some(0), Some(0)]);
-        responses.remove(&address(0));
-        assert_eq!(skipped_partition(&groups_of(&topology, None), &responses), None);
     }
 
     #[test]

@@ -148,7 +148,7 @@ impl Ingester {
                 found.push(series);
             }
             let part = SelectPart { batch: found.into_iter().collect(), ..SelectPart::default() };
-            Ok(write_frame(part, false))
+            Ok(write_frame(part, true))
         })
         .await
     }

@@ -7,7 +7,6 @@ use varve_block::BlockError;
 use varve_bucket::{BucketError, CatalogError};
 use varve_head::HeadError;
 use varve_model::ErrorKind;
-use varve_model::format::UnsupportedFormat;
 use varve_runtime::memory::PoolExhausted;
 use varve_wal::LogError;
 use varve_wire::{convert::ConvertError, status};
@@ -52,16 +51,6 @@ pub enum IngesterError {
          run `varve cluster forget`"
     )]
     OnlyReplicaLost(String),
-    /// The data directory has a log that no replica group can own.
-    #[error("failed to open log {replica} in {}: {source}", path.display())]
-    LogFormat {
-        /// The number of the log.
-        replica: u64,
-        /// The WAL directory.
-        path: PathBuf,
-        /// The log's format and the supported format.
-        source: UnsupportedFormat,
-    },
     /// Appends are refused because disk space is low.
     #[error(
         "disk is {used:.1}% full and {reserve:.1}% is reserved for writing in-memory samples to \
@@ -169,7 +158,7 @@ impl IngesterError {
             Self::Bucket(error) => error.kind(),
             Self::Catalog(error) => error.kind(),
             Self::Io { source, .. } if varve_disk::is_exhausted(source) => ErrorKind::Unavailable,
-            Self::Io { .. } | Self::LogFormat { .. } | Self::Metrics(_) => ErrorKind::Internal,
+            Self::Io { .. } | Self::Metrics(_) => ErrorKind::Internal,
             Self::Config(_) | Self::InUse(_) => ErrorKind::Invalid,
         }
     }

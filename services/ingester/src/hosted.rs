@@ -144,6 +144,11 @@ impl HostedReplica {
 
     /// Advances the replica to a retirement stage.
     pub(crate) fn set_stage(&self, stage: RetirementStage) {
+        debug_assert!(
+            self.partition.has_ended() && self.oldest_ms().is_none(),
+            "T-5: replica {} retires while it accepts writes or has unshipped samples",
+            self.replica
+        );
         self.retirement.store(stage as u8, Ordering::SeqCst);
     }
 

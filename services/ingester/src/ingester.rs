@@ -15,6 +15,7 @@ use prometheus::{PullingGauge, Registry};
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use varve_bucket::Catalog;
 use varve_cluster::{Address, Cluster, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
@@ -82,11 +83,9 @@ pub struct Deps {
 
 /// A running ingester and its gRPC services.
 pub struct StartedIngester {
-    /// The `Ingest` service, for the binary to mount.
-    pub ingest: IngestServer<Ingester>,
-    /// The `Consensus` service, for the binary to mount.
-    pub consensus: ConsensusServer<Ingester>,
-    /// The `Store` service, for the binary to mount.
+    /// The `Ingest` and `Consensus` services.
+    pub routes: Routes,
+    /// The `Store` service, for a process without a store-gateway.
     pub store: StoreServer<Ingester>,
     /// A handle to the ingester.
     pub ingester: Ingester,
@@ -296,7 +295,8 @@ pub fn start(
         let store = StoreServer::new(ingester.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        Ok(StartedIngester { ingest, consensus, store, ingester, task })
+        let routes = Routes::new(ingest).add_service(consensus);
+        Ok(StartedIngester { routes, store, ingester, task })
     })
 }
 

@@ -93,7 +93,7 @@ impl<T: Item> Streams<T> {
         let (queue, items) = mpsc::channel(T::QUEUE_LEN);
         let _ = queue.try_send(item);
         queues.insert(to.clone(), queue);
-        tokio::spawn(run_stream(client, items));
+        varve_runtime::spawn(run_stream(client, items));
     }
 }
 

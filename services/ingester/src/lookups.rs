@@ -93,7 +93,7 @@ impl Ingester {
         let mut slices = partitions
             .into_iter()
             .flat_map(move |p| p.series(&tenant, &matchers, range, hash_range));
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.
                 let next = paced(cpu.clone(), "series request", move || {

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use varve_cluster::{Address, FIRST_REPLICA, ReplicaState, Topology};
+use varve_cluster::{Address, ReplicaState, Topology};
 use varve_disk::{Disk, read_file, write_file_atomic};
-use varve_model::format::Data;
 use varve_wal::{LogError, SegmentLog, SegmentLogConfig};
 
 use crate::error::{IngesterError, Result};
@@ -61,14 +60,6 @@ impl Recovery<'_> {
             if let Some(cause) = self.marker(replica) {
                 replicas.insert(replica, Unopened { damage: Some(cause), failure: None });
             }
-        }
-        if let Some((&replica, _)) = replicas.range(..FIRST_REPLICA).next() {
-            let source = Data::WalSegment.retired_layout("a log without a replica ID");
-            return Err(IngesterError::LogFormat {
-                replica,
-                path: self.wal_dir.to_owned(),
-                source,
-            });
         }
         Ok((wal, replicas))
     }

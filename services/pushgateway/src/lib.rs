@@ -17,9 +17,9 @@ mod tests;
 mod unreadable;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use prometheus::Registry;
 use tokio::time::Instant;
 use varve_bucket::Bucket;
@@ -78,8 +78,6 @@ pub struct Pushgateway {
     rewrite_store: Store,
     locks: GroupLocks,
     unreadable: UnreadableObjects,
-    /// Whether the bucket may still have groups that a build before 0.1.0 wrote.
-    may_have_retired_objects: AtomicBool,
 }
 
 impl Pushgateway {
@@ -93,7 +91,6 @@ impl Pushgateway {
             rewrite_store: Store::new(deps.bucket.clone(), REWRITE_CACHE_BYTES),
             locks: GroupLocks::default(),
             unreadable: UnreadableObjects::new(&deps.registry)?,
-            may_have_retired_objects: AtomicBool::new(true),
             options,
             deps,
         })
@@ -101,26 +98,28 @@ impl Pushgateway {
 
     /// Writes the samples of all groups every minute while this node is the owner. Returns on
     /// shutdown.
-    pub async fn run(&self, shutdown: ShutdownToken) {
-        let work = async {
-            let watchdog = Watchdog::start("pushgateway", POLL_INTERVAL, LONGEST_ROUND);
-            let mut due = Instant::now();
-            loop {
-                let started = Instant::now();
-                if !(self.deps.rulers)().owns(OWNERSHIP_KEY) {
-                    self.rewrite_store.retain_cached(&[]);
-                    self.unreadable.replace(Vec::new());
-                } else if started >= due {
-                    due = started + REWRITE_INTERVAL;
-                    if let Err(error) = Box::pin(self.rewrite()).await {
-                        tracing::warn!(%error, "failed to list pushed metrics, will retry");
+    pub fn run(&self, shutdown: ShutdownToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let work = async {
+                let watchdog = Watchdog::start("pushgateway", POLL_INTERVAL, LONGEST_ROUND);
+                let mut due = Instant::now();
+                loop {
+                    let started = Instant::now();
+                    if !(self.deps.rulers)().owns(OWNERSHIP_KEY) {
+                        self.rewrite_store.retain_cached(&[]);
+                        self.unreadable.replace(Vec::new());
+                    } else if started >= due {
+                        due = started + REWRITE_INTERVAL;
+                        if let Err(error) = Box::pin(self.rewrite()).await {
+                            tracing::warn!(%error, "failed to list pushed metrics, will retry");
+                        }
                     }
+                    watchdog.completed();
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                watchdog.completed();
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        shutdown.token().run_until_cancelled(work).await;
+            };
+            shutdown.token().run_until_cancelled(work).await;
+        })
     }
 
     /// Returns a problem for each unreadable object, up to ten. Only the owner has any.

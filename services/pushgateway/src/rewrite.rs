@@ -2,13 +2,11 @@
 //! A failure affects only its own object or tenant.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use futures::future::FutureExt;
 use futures::stream::{self, StreamExt};
 use varve_bucket::ObjectInfo;
 use varve_bucket::paths::{self, ObjectPath};
-use varve_model::format::Data;
 use varve_model::{Error, TenantId};
 
 use crate::Pushgateway;
@@ -30,12 +28,12 @@ type Unreadable = Vec<(ObjectPath, String)>;
 impl Pushgateway {
     /// Runs one round. Fails only if the bucket cannot be listed.
     pub(crate) async fn rewrite(&self) -> Result<(), Error> {
-        let mut unreadable = self.retired_objects().await?;
         // The time precedes the listing, so the samples of an unlisted change are newer.
         let now = self.deps.clock.now_ms();
         let listing = self.store.bucket.list(&paths::push_groups()).await?;
         self.rewrite_store.retain_cached(&listing);
         let mut tenants: BTreeMap<TenantId, TenantListing> = BTreeMap::new();
+        let mut unreadable = Unreadable::new();
         for object in listing {
             match paths::push_group_of(&object.path) {
                 Some((tenant, dir)) => {
@@ -52,18 +50,6 @@ impl Pushgateway {
             .extend(stream::iter(rounds).buffer_unordered(MAX_CONCURRENT_TENANTS).concat().await);
         self.unreadable.replace(unreadable);
         Ok(())
-    }
-
-    /// Returns the objects of builds before 0.1.0. No supported build writes such objects, so their
-    /// directory is not listed again once it is empty.
-    async fn retired_objects(&self) -> Result<Unreadable, Error> {
-        if !self.may_have_retired_objects.load(Ordering::Relaxed) {
-            return Ok(Vec::new());
-        }
-        let listing = self.store.bucket.list(&paths::retired_push_groups()).await?;
-        self.may_have_retired_objects.store(!listing.is_empty(), Ordering::Relaxed);
-        let cause = Data::PushedGroup.retired_layout("a group without a format number");
-        Ok(listing.into_iter().map(|object| (object.path, cause.to_string())).collect())
     }
 
     async fn rewrite_tenant(

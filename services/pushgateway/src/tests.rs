@@ -211,23 +211,6 @@ async fn unreadable_objects_are_isolated_reported_and_deletable() {
 }
 
 #[tokio::test]
-async fn group_from_before_the_first_release_is_reported_until_it_is_deleted() {
-    let cluster = Cluster::new("retired");
-    let (node, path) = (cluster.node(), paths::retired_push_groups().join("ee4e2859db4e75a8.json"));
-    let json = r#"{"tenant":"t","labels":{"job":"a"},"pushed_ms":1,"families":{}}"#;
-    cluster.bucket.put(&path, json.into()).await.unwrap();
-    for _ in 0..2 {
-        node.rewrite().await.unwrap();
-        let [problem] = &node.problems()[..] else { panic!("expected one problem") };
-        let expected = format!("{path}: a group without a format number predates release 0.1.0");
-        assert!(problem.summary.contains(&expected), "{problem:?}");
-    }
-    cluster.bucket.delete(&path).await.unwrap();
-    node.rewrite().await.unwrap();
-    assert_eq!(node.problems(), []);
-}
-
-#[tokio::test]
 async fn expired_and_deleted_groups_leave_no_objects() {
     let cluster = Cluster::new("expiry");
     let node = cluster.node();

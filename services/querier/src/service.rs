@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use prometheus::{PullingGauge, Registry};
 use varve_bucket::Bucket;
 use varve_federation::{Federation, SourceLabel};
@@ -174,16 +175,18 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the file of the catalog version cannot be removed.
-    pub async fn wipe_caches(&self, tenant: &TenantId) -> Result<(), Error> {
-        if let Some(cache) = &self.cache {
-            cache.wipe(tenant).await;
-        }
-        self.reader.wipe_caches(tenant).await
+    pub fn wipe_caches<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if let Some(cache) = &self.cache {
+                cache.wipe(tenant).await;
+            }
+            self.reader.wipe_caches(tenant).await
+        })
     }
 
     /// Stores the selectors of this querier's queries in the bucket until shutdown.
-    pub async fn record_queries(&self, token: ShutdownToken) {
-        self.last_queried.run(token).await;
+    pub fn record_queries(&self, token: ShutdownToken) -> BoxFuture<'_, ()> {
+        Box::pin(self.last_queried.run(token))
     }
 
     /// Waits for a permit to run a query for `tenant`.

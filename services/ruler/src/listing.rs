@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::timeout;
 use varve_cluster::Address;
 use varve_model::{Error, ErrorKind, TenantId};
@@ -46,34 +46,43 @@ impl Ruler {
     ///
     /// # Errors
     /// Returns `Unavailable` if this ruler has not loaded its rules yet.
-    pub async fn all_groups(&self, tenant: &TenantId) -> Result<Vec<RuleGroup>, Error> {
-        if !*self.shared.is_ready.borrow() {
-            return Err(Error::new(ErrorKind::Unavailable, "the ruler is still loading its rules"));
-        }
-        let known = self.shared.groups();
-        let others = self.other_rulers();
-        let requests = others.iter().map(|address| self.remote_groups(address, tenant));
-        let remote = join_all(requests).await.into_iter().filter_map(|response| {
-            response.inspect_err(|error| tracing::debug!(%error, "failed to fetch groups")).ok()
-        });
-        let (mut groups, mut builtin) = (Vec::new(), None);
-        for response in remote.chain([self.local_groups(tenant)]) {
-            groups.extend(response.groups);
-            builtin = response.builtin.or(builtin);
-        }
-        // A group briefly has two owners when it moves. Keep the later evaluation.
-        groups.sort_by_key(|group| group.last_evaluation_ms);
-        let entry = |group: RuleGroup| ((group.file.clone(), group.name.clone()), group);
-        let mut listed: BTreeMap<_, _> = groups.into_iter().map(entry).collect();
-        let missing = missing_groups(&known, tenant, &listed);
-        if !missing.is_empty() || builtin.is_none() {
-            self.shared.refresh_state().await;
-        }
-        let saved = missing.iter().map(|group| self.shared.load_state(group).into());
-        let builtin = builtin.unwrap_or_else(|| self.builtin_group.saved(tenant));
-        listed
-            .extend(saved.chain(Some(builtin).filter(|group| !group.rules.is_empty())).map(entry));
-        Ok(listed.into_values().collect())
+    pub fn all_groups<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+    ) -> BoxFuture<'a, Result<Vec<RuleGroup>, Error>> {
+        Box::pin(async move {
+            if !*self.shared.is_ready.borrow() {
+                return Err(Error::new(
+                    ErrorKind::Unavailable,
+                    "the ruler is still loading its rules",
+                ));
+            }
+            let known = self.shared.groups();
+            let others = self.other_rulers();
+            let requests = others.iter().map(|address| self.remote_groups(address, tenant));
+            let remote = join_all(requests).await.into_iter().filter_map(|response| {
+                response.inspect_err(|error| tracing::debug!(%error, "failed to fetch groups")).ok()
+            });
+            let (mut groups, mut builtin) = (Vec::new(), None);
+            for response in remote.chain([self.local_groups(tenant)]) {
+                groups.extend(response.groups);
+                builtin = response.builtin.or(builtin);
+            }
+            // A group briefly has two owners when it moves. Keep the later evaluation.
+            groups.sort_by_key(|group| group.last_evaluation_ms);
+            let entry = |group: RuleGroup| ((group.file.clone(), group.name.clone()), group);
+            let mut listed: BTreeMap<_, _> = groups.into_iter().map(entry).collect();
+            let missing = missing_groups(&known, tenant, &listed);
+            if !missing.is_empty() || builtin.is_none() {
+                self.shared.refresh_state().await;
+            }
+            let saved = missing.iter().map(|group| self.shared.load_state(group).into());
+            let builtin = builtin.unwrap_or_else(|| self.builtin_group.saved(tenant));
+            listed.extend(
+                saved.chain(Some(builtin).filter(|group| !group.rules.is_empty())).map(entry),
+            );
+            Ok(listed.into_values().collect())
+        })
     }
 
     /// Returns all groups of the tenant. A node that does not know the rules, because it is

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{join, join5};
+use futures::future::{BoxFuture, join, join5};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::{Notify, watch};
@@ -268,43 +268,47 @@ impl Ruler {
 
     /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then
     /// finish, and the state of each group is saved.
-    pub async fn run(&self, shutdown: ShutdownToken) {
-        let sync = async {
-            self.resume_groups().await;
-            // Evaluating a group whose cluster is behind would resolve its alerts. If a channel is
-            // closed, continue without its value.
-            let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
-            let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
-            let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
-            loop {
-                self.sync_groups().await;
-                watchdog.completed();
-                sleep(SYNC_INTERVAL).await;
-            }
-        };
-        let work = join5(
-            sync,
-            self.supervisor.run(),
-            self.uploaded.poll(),
-            self.poll_kubernetes(),
-            self.check_duplicates(),
-        );
-        shutdown.token().run_until_cancelled(Box::pin(work)).await;
-        self.supervisor.shut_down().await;
+    pub fn run(&self, shutdown: ShutdownToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let sync = async {
+                self.resume_groups().await;
+                // Evaluating a group whose cluster is behind would resolve its alerts. If a channel is
+                // closed, continue without its value.
+                let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
+                let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
+                let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
+                loop {
+                    self.sync_groups().await;
+                    watchdog.completed();
+                    sleep(SYNC_INTERVAL).await;
+                }
+            };
+            let work = join5(
+                sync,
+                self.supervisor.run(),
+                self.uploaded.poll(),
+                self.poll_kubernetes(),
+                self.check_duplicates(),
+            );
+            shutdown.token().run_until_cancelled(Box::pin(work)).await;
+            self.supervisor.shut_down().await;
+        })
     }
 
     /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
     /// `Reload` RPC. The work counts toward the CPU share of `tenant`, whose rules have changed.
-    pub async fn reload(&self, tenant: &str) {
-        if self.has_role {
-            let share = CpuShare::of(tenant);
-            share.turn().await;
-            share.measure(self.uploaded.refresh()).await;
-            if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
+    pub fn reload<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if self.has_role {
+                let share = CpuShare::of(tenant);
                 share.turn().await;
-                share.measure(self.sync_groups()).await;
+                share.measure(self.uploaded.refresh()).await;
+                if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
+                    share.turn().await;
+                    share.measure(self.sync_groups()).await;
+                }
             }
-        }
+        })
     }
 
     /// Starts the groups that existed before this process started, without running a query. The

@@ -21,7 +21,7 @@ const READ_CONCURRENCY: usize = 8;
 
 /// The saved state of a group. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(into = "StateObject", try_from = "StateObject")]
+#[serde(into = "StateObject", from = "StateObject")]
 pub(crate) struct SavedState {
     /// The ID of the group's key. The object name is only a hash of it.
     pub(crate) group: String,
@@ -104,8 +104,7 @@ struct StateObject {
     evaluated_ms: i64,
     /// The alerts, by the key of their rule.
     alerts: BTreeMap<String, Vec<Alert>>,
-    /// The rules. Only the objects of builds before 0.1.0 lack this field.
-    rules: Option<Vec<RuleEntry>>,
+    rules: Vec<RuleEntry>,
     missed_since_ms: Option<i64>,
     output: Option<Output>,
 }
@@ -126,11 +125,10 @@ impl From<SavedState> for StateObject {
             group,
             evaluated_ms,
             alerts: BTreeMap::new(),
-            rules: None,
+            rules: Vec::new(),
             missed_since_ms,
             output,
         };
-        let entries = object.rules.insert(Vec::new());
         for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
             let identity = &signature.identity;
             let key = (!alerts.is_empty()).then(|| match object.alerts.contains_key(identity) {
@@ -138,27 +136,23 @@ impl From<SavedState> for StateObject {
                 false => identity.clone(),
             });
             object.alerts.extend(key.clone().map(|key| (key, alerts.into_values().collect())));
-            entries.push(RuleEntry { signature, key, removed_ms });
+            object.rules.push(RuleEntry { signature, key, removed_ms });
         }
         object
     }
 }
 
-impl TryFrom<StateObject> for SavedState {
-    type Error = &'static str;
-
-    fn try_from(object: StateObject) -> Result<Self, Self::Error> {
+impl From<StateObject> for SavedState {
+    fn from(object: StateObject) -> Self {
         let StateObject { group, evaluated_ms, mut alerts, rules, missed_since_ms, output } =
             object;
-        let rules = rules
-            .ok_or("alert state without `rules` predates release 0.1.0 and is not supported")?;
         let rule = |RuleEntry { signature, key, removed_ms }| {
             let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
             let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
             RuleAlerts { signature, removed_ms, alerts }
         };
         let rules = rules.into_iter().map(rule).collect();
-        Ok(Self { group, evaluated_ms, rules, missed_since_ms, output })
+        Self { group, evaluated_ms, rules, missed_since_ms, output }
     }
 }
 
@@ -219,7 +213,7 @@ mod tests {
     fn state_without_rules_is_rejected_unlike_an_empty_list() {
         let json = r#"{"group":"g","evaluated_ms":9,"alerts":{}}"#;
         let error = serde_json::from_str::<SavedState>(json).unwrap_err().to_string();
-        assert!(error.contains("without `rules` predates release 0.1.0"), "{error}");
+        assert!(error.contains("missing field `rules`"), "{error}");
         let empty = serde_json::to_string(&StateObject::from(SavedState::default())).unwrap();
         assert_eq!(parse(&empty), SavedState::default());
     }

@@ -154,7 +154,7 @@ impl GroupTask {
     fn spawn(runner: GroupRunner) -> (GroupKey, Self) {
         let (runner, stop) = (Arc::new(runner), CancellationToken::new());
         let (task_runner, task_stop) = (Arc::clone(&runner), stop.clone());
-        let handle = tokio::spawn(async move { task_runner.run_until(task_stop).await });
+        let handle = varve_runtime::spawn(async move { task_runner.run_until(task_stop).await });
         (runner.group().key.clone(), Self { runner, stop, handle })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -130,24 +130,26 @@ impl SenderMonitor {
 
     /// Fetches the senders periodically and updates their progress and the inactive clusters. On the
     /// owner, this also sends alerts. Returns on shutdown, after saving the state.
-    pub async fn run(&self, shutdown: ShutdownToken) {
-        let work = async {
-            let watchdog = Watchdog::start("sender_monitor", TICK, LONGEST_ROUND);
-            let _ = self.progress.subscribe().wait_for(Option::is_some).await;
-            let mut next_poll_ms = i64::MIN;
-            loop {
-                let now = self.deps.clock.now_ms();
-                if now >= next_poll_ms {
-                    next_poll_ms = now.saturating_add(self.poll_interval_ms());
-                    self.update_inactive_clusters(now).await;
+    pub fn run(&self, shutdown: ShutdownToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let work = async {
+                let watchdog = Watchdog::start("sender_monitor", TICK, LONGEST_ROUND);
+                let _ = self.progress.subscribe().wait_for(Option::is_some).await;
+                let mut next_poll_ms = i64::MIN;
+                loop {
+                    let now = self.deps.clock.now_ms();
+                    if now >= next_poll_ms {
+                        next_poll_ms = now.saturating_add(self.poll_interval_ms());
+                        self.update_inactive_clusters(now).await;
+                    }
+                    watchdog.completed();
+                    tokio::time::sleep(TICK).await;
                 }
-                watchdog.completed();
-                tokio::time::sleep(TICK).await;
-            }
-        };
-        shutdown.token().run_until_cancelled(join(work, self.follow_progress())).await;
-        self.save_progress();
-        self.deps.store.flush().await;
+            };
+            shutdown.token().run_until_cancelled(join(work, self.follow_progress())).await;
+            self.save_progress();
+            self.deps.store.flush().await;
+        })
     }
 
     /// Subscribes to the progress of the senders, which is `None` until the first poll. Also returns
@@ -195,23 +197,25 @@ impl SenderMonitor {
     ///
     /// Polls the distributors and sends alerts first if a poll is due. Never forwards the
     /// request, even if this node considers another node to be the owner.
-    pub async fn local_senders(&self) -> v1::SendersResponse {
-        let (store, mut guard) = (&self.deps.store, self.tracker.lock().await);
-        // In a new term, another ruler may have been the owner in the meantime.
-        let term = store.rulers().map(|rulers| rulers.term);
-        if guard.take_if(|(_, loaded_in)| *loaded_in != term).is_some() || guard.is_none() {
-            store.refresh().await;
-        }
-        let (now, down_after) = (self.deps.clock.now_ms(), self.options.down_after.as_ms());
-        let load = || (Tracker::load(store, now, down_after, self.metrics.clone()), term);
-        let (tracker, _) = guard.get_or_insert_with(load);
-        if tracker.is_poll_due(now, self.poll_interval_ms()) {
-            self.poll(tracker, now).await;
-            if term.is_some_and(|term| store.is_sole_owner(term)) {
-                self.send_alerts(tracker, now);
+    pub fn local_senders(&self) -> BoxFuture<'_, v1::SendersResponse> {
+        Box::pin(async move {
+            let (store, mut guard) = (&self.deps.store, self.tracker.lock().await);
+            // In a new term, another ruler may have been the owner in the meantime.
+            let term = store.rulers().map(|rulers| rulers.term);
+            if guard.take_if(|(_, loaded_in)| *loaded_in != term).is_some() || guard.is_none() {
+                store.refresh().await;
             }
-        }
-        tracker.status()
+            let (now, down_after) = (self.deps.clock.now_ms(), self.options.down_after.as_ms());
+            let load = || (Tracker::load(store, now, down_after, self.metrics.clone()), term);
+            let (tracker, _) = guard.get_or_insert_with(load);
+            if tracker.is_poll_due(now, self.poll_interval_ms()) {
+                self.poll(tracker, now).await;
+                if term.is_some_and(|term| store.is_sole_owner(term)) {
+                    self.send_alerts(tracker, now);
+                }
+            }
+            tracker.status()
+        })
     }
 
     /// Stops tracking `sender`, acting as the owner, and saves the state. Handles the `Forget`
@@ -219,19 +223,21 @@ impl SenderMonitor {
     ///
     /// # Errors
     /// Returns `NotFound` if the sender is unknown.
-    pub async fn forget_local(&self, sender: &v1::Sender) -> Result<(), Error> {
-        self.local_senders().await;
-        let now = self.deps.clock.now_ms();
-        let mut tracker = self.tracker.lock().await;
-        let not_found = || Error::new(ErrorKind::NotFound, "sender not found");
-        let (tracker, _) = tracker.as_mut().ok_or_else(not_found)?;
-        if !tracker.forget(sender, now) {
-            return Err(not_found());
-        }
-        tracker.save(&self.deps.store, false);
-        self.publish_inactive_clusters(&tracker.status(), now);
-        self.deps.store.flush().await;
-        Ok(())
+    pub fn forget_local<'a>(&'a self, sender: &'a v1::Sender) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.local_senders().await;
+            let now = self.deps.clock.now_ms();
+            let mut tracker = self.tracker.lock().await;
+            let not_found = || Error::new(ErrorKind::NotFound, "sender not found");
+            let (tracker, _) = tracker.as_mut().ok_or_else(not_found)?;
+            if !tracker.forget(sender, now) {
+                return Err(not_found());
+            }
+            tracker.save(&self.deps.store, false);
+            self.publish_inactive_clusters(&tracker.status(), now);
+            self.deps.store.flush().await;
+            Ok(())
+        })
     }
 
     pub(crate) fn poll_interval_ms(&self) -> i64 {

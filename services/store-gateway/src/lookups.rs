@@ -43,7 +43,7 @@ impl Gateway {
         });
         let (send, end, receive) = channel();
         let mut frames = SeriesFrames::new(send.clone(), request.limit);
-        tokio::spawn(trace::inherit(async move {
+        varve_runtime::spawn(trace::inherit(async move {
             loop {
                 let batch = tokio::select! {
                     batch = batches.next() => batch,

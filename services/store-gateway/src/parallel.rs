@@ -58,7 +58,7 @@ where
     F: Future<Output = Result<(), StopReason>> + Send + 'static,
 {
     let (send, end, receive) = channel();
-    tokio::spawn(trace::inherit(async move {
+    varve_runtime::spawn(trace::inherit(async move {
         let result = tokio::select! {
             result = run(queue, work, send.clone()) => result,
             // Detect cancellation even if no block has anything to send.

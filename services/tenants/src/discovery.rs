@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::sleep;
-use tonic::{Code, Status};
+use tonic::Status;
 use varve_cluster::{Channel, MAX_MESSAGE};
 use varve_disk::{RealDisk, read_file, write_file_atomic};
 use varve_model::TenantId;
 use varve_runtime::spawn_blocking;
 use varve_wire::v1::tenants_client::TenantsClient;
-use varve_wire::v1::{NodeStatus, TenantNamesRequest, TenantNamesResponse, TenantUsageRequest};
+use varve_wire::v1::{NodeStatus, TenantNamesRequest, TenantNamesResponse};
 
 use crate::TenantManager;
 
@@ -141,15 +141,5 @@ impl TenantManager {
 /// Returns the names of the tenants that a node knows.
 async fn names_on_node(channel: Channel) -> Result<TenantNamesResponse, Status> {
     let mut client = TenantsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-    match client.names(TenantNamesRequest {}).await {
-        // Release 0.1.0 reports only the usage, which includes names that were merely queried.
-        Err(status) if status.code() == Code::Unimplemented => {
-            let mut all = client.usage(TenantUsageRequest::default()).await?.into_inner().tenants;
-            all.retain(|_, usage| usage.active_series + usage.rule_evaluations > 0);
-            // That release does not report its deletion records, so they count as different.
-            let tenants = all.into_keys().collect();
-            Ok(TenantNamesResponse { tenants, deletion_records: u64::MAX, lists_bucket: false })
-        }
-        response => Ok(response?.into_inner()),
-    }
+    Ok(client.names(TenantNamesRequest {}).await?.into_inner())
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 use varve_model::{Error, ErrorKind};
 use varve_wire::status::status;
@@ -13,9 +14,9 @@ use varve_wire::v1::tenants_server::{Tenants, TenantsServer};
 use crate::{TenantManager, copies};
 
 impl TenantManager {
-    /// Returns the gRPC service of this manager.
-    pub fn grpc(self: Arc<Self>) -> TenantsServer<Self> {
-        TenantsServer::from_arc(self)
+    /// Adds the `Tenants` gRPC service to `routes`.
+    pub fn add_routes(self: &Arc<Self>, routes: &mut RoutesBuilder) {
+        routes.add_service(TenantsServer::from_arc(Arc::clone(self)));
     }
 }
 

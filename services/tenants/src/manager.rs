@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus::{PullingGauge, Registry};
 use tokio::sync::Notify;
@@ -168,32 +169,36 @@ impl TenantManager {
     /// Reads the tenants and their deletions, and returns whether the deletions were read from
     /// the bucket. Call this before the process accepts requests. If the bucket is unavailable, the
     /// deletions come from the data directory and the other nodes.
-    pub async fn load(&self) -> bool {
-        self.load_saved_deletions().await;
-        let (deletions, ..) = tokio::join!(
-            timeout(STARTUP_TIMEOUT, self.reload_deletions()),
-            timeout(STARTUP_TIMEOUT, self.discover_in_bucket()),
-            timeout(STARTUP_TIMEOUT, self.load_names()),
-        );
-        let is_loaded = matches!(deletions, Ok(Ok(())));
-        if !is_loaded {
-            Box::pin(self.copy_deletions_from_nodes()).await;
-        }
-        is_loaded
+    pub fn load(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.load_saved_deletions().await;
+            let (deletions, ..) = tokio::join!(
+                timeout(STARTUP_TIMEOUT, self.reload_deletions()),
+                timeout(STARTUP_TIMEOUT, self.discover_in_bucket()),
+                timeout(STARTUP_TIMEOUT, self.load_names()),
+            );
+            let is_loaded = matches!(deletions, Ok(Ok(())));
+            if !is_loaded {
+                Box::pin(self.copy_deletions_from_nodes()).await;
+            }
+            is_loaded
+        })
     }
 
     /// Runs the periodic work until shutdown. Call this after the roles have started. `is_loaded` is
     /// the result of [`Self::load`].
-    pub async fn run(&self, is_loaded: bool, shutdown: ShutdownToken) {
-        tokio::select! {
-            () = shutdown.cancelled() => {}
-            () = Box::pin(self.discover_periodically()) => {}
-            () = Box::pin(self.save_names_periodically()) => {}
-            () = Box::pin(self.track_usage()) => {}
-            () = Box::pin(self.track_deletions(is_loaded)) => {}
-            () = Box::pin(self.purge_periodically()) => {}
-            () = Box::pin(self.wipe_periodically()) => {}
-        }
+    pub fn run(&self, is_loaded: bool, shutdown: ShutdownToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = shutdown.cancelled() => {}
+                () = Box::pin(self.discover_periodically()) => {}
+                () = Box::pin(self.save_names_periodically()) => {}
+                () = Box::pin(self.track_usage()) => {}
+                () = Box::pin(self.track_deletions(is_loaded)) => {}
+                () = Box::pin(self.purge_periodically()) => {}
+                () = Box::pin(self.wipe_periodically()) => {}
+            }
+        })
     }
 
     pub(crate) fn is_owner(&self) -> bool {

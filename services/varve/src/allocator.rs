@@ -120,7 +120,7 @@ async fn collect_periodically() {
         }
         // Spawn tasks to wake the workers. Each woken worker wakes another idle worker, so all of
         // them wake up.
-        (0..2 * workers).for_each(|_| drop(tokio::spawn(async { collect_if_due() })));
+        (0..2 * workers).for_each(|_| drop(varve_runtime::spawn(async { collect_if_due() })));
     }
 }
 

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use varve_config::{Config, ConfigFile, Role};
 use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 use varve_runtime::memory::with_roles;
 
 use crate::cluster::ClusterCommand;
-use crate::config::{Config, ConfigCommand, ConfigFile, Role};
+use crate::config::ConfigCommand;
 use crate::demo::DemoFlags;
 use crate::rules::RulesCommand;
 use crate::tenants::TenantsCommand;

@@ -16,12 +16,12 @@ use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use varve_bucket::{Bucket, Catalog};
+use varve_config::Config;
 use varve_demo::{CLUSTER_RULES, EXAMPLE_QUERIES, Fleet, RULES, SERIES_LIMIT, Simulation};
-use varve_runtime::config::{ListenAddress, parse};
+use varve_runtime::config::ListenAddress;
 use varve_runtime::{Clock, LogFormat, SystemClock, init_tracing};
 
 use crate::cli::{Failure, print, print_warning};
-use crate::config::Config;
 use crate::run::{ReadyServer, serve, stop_signal};
 
 const DIR_PREFIX: &str = "varve-demo-";
@@ -85,7 +85,8 @@ fn configure(dir: &Path, http_listen: &ListenAddress) -> Result<Config, Failure>
         "ruler": {"rule_files": [rules, {"path": cluster_rules, "for_each": "cluster"}]},
         "limits": {"inline": {"defaults": {"max_series_per_metric_overrides": {metric: limit}}}},
     });
-    let mut config = Config { data_dir: dir.join("data"), ..parse(&settings.to_string())? };
+    let mut config =
+        Config { data_dir: dir.join("data"), ..Config::from_yaml(&settings.to_string())? };
     config.divide_memory().iter().for_each(|warning| print_warning(warning));
     config.validate()?;
     Ok(config)

@@ -1,7 +1,7 @@
 //! The `varve` binary: flags, configuration and the wiring of roles.
 //!
 //! Without arguments, it runs all roles in one process and stores data in a local directory. See
-//! `cli.rs` for the commands, `config/` for the settings and `run/` for how the roles are
+//! `cli.rs` for the commands, `varve-config` for the settings and `run/` for how the roles are
 //! connected.
 
 mod allocator;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::Proxy;
 use varve_testkit::dependency::{self, Program};
 use varve_testkit::servers::{self, Server};
 use varve_tests::alertmanager::{Alertmanager, Receiver};
@@ -13,7 +14,6 @@ use varve_tests::network::Network;
 use varve_tests::process::wait_for;
 
 use super::incidents::Incident;
-use super::link::{Link, Route};
 use super::nodes::{self, Nodes};
 use super::noisy_tenant::overload::{self, Overload};
 use super::options::Options;
@@ -53,13 +53,12 @@ pub(super) struct Environment {
     pub(super) overload: Overload,
     pub(super) nodes: Nodes,
     /// A load balancer for the test's own requests.
-    pub(super) client_link: Link,
+    pub(super) client_link: Proxy,
     /// The Alertmanager of Varve.
     pub(super) alertmanager: Alertmanager,
     senders: Vec<Sender>,
-    bucket_link: Link,
-    bucket: Server,
-    _alertmanager_link: Link,
+    bucket_link: Proxy,
+    _bucket: Server,
     _senders_alertmanager: Alertmanager,
 }
 
@@ -91,10 +90,11 @@ impl Environment {
         }
 
         let host = network.host_address();
-        let bucket_link = Link::start(host, route_to(&bucket));
+        let link = |target| Proxy::start_on(host, vec![target]).expect("start a proxy");
+        let bucket_link = link(SocketAddr::from(([127, 0, 0, 1], bucket.port())));
         let address = of_varve.address().parse().expect("parse the address");
-        let alertmanager_link = Link::start(host, Route::To(vec![address]));
-        let values = chart::values(scale, bucket_link.address, alertmanager_link.address);
+        let alertmanager_link = link(address);
+        let values = chart::values(scale, bucket_link.address(), alertmanager_link.address());
         let pod = chart::render(programs.helm, dir, &values);
         let nodes = Nodes::new(options, dir, network, &containers, &pod);
         let mut fleet = Self {
@@ -104,12 +104,11 @@ impl Environment {
             actual,
             overload: Overload::new(nodes.tenant_urls(overload::TENANT)),
             nodes,
-            client_link: Link::start("127.0.0.1", Route::To(Vec::new())),
+            client_link: Proxy::start_on("127.0.0.1", Vec::new()).expect("start a proxy"),
             alertmanager: of_varve,
             senders,
             bucket_link,
-            bucket,
-            _alertmanager_link: alertmanager_link,
+            _bucket: bucket,
             _senders_alertmanager: of_senders,
         };
         // Each site also has a Watchdog alert.
@@ -141,15 +140,18 @@ impl Environment {
 
     /// Puts exactly the given faults into effect, and routes the senders to the available nodes.
     fn apply(&mut self, faults: &[Fault]) {
-        let is_hanging = faults.contains(&Fault::HangingBucket);
-        self.bucket_link.set_route(if is_hanging { Route::Hang } else { route_to(&self.bucket) });
+        if faults.contains(&Fault::HangingBucket) {
+            self.bucket_link.hang();
+        } else {
+            self.bucket_link.reconnect();
+        }
         self.nodes.apply(faults);
         self.overload.set_active(faults.contains(&Fault::Overload));
-        self.client_link.set_route(Route::To(self.nodes.endpoints()));
+        self.client_link.set_targets(self.nodes.endpoints());
         for Sender { site, replica, link, .. } in &self.senders {
             let is_cut_off = faults.contains(&Fault::SiteCutOff(site))
                 || (*site == HA_PAIR && faults.contains(&Fault::ReplicaCutOff(*replica)));
-            link.set_route(Route::To(if is_cut_off { Vec::new() } else { self.nodes.endpoints() }));
+            link.set_targets(if is_cut_off { Vec::new() } else { self.nodes.endpoints() });
         }
     }
 
@@ -180,8 +182,4 @@ impl Environment {
             result
         });
     }
-}
-
-fn route_to(server: &Server) -> Route {
-    Route::To(vec![SocketAddr::from(([127, 0, 0, 1], server.port()))])
 }

@@ -44,7 +44,7 @@ pub(super) fn query_during(
     schedule: &Schedule,
     run: fn(&mut Environment, &Schedule) -> Report,
 ) -> Report {
-    let url = format!("http://{}", fleet.client_link.address);
+    let url = fleet.client_link.url();
     let cluster = json!({"label_value": CLUSTER, "url": url, "timeout": "5s"});
     let federation = json!({"label": "region", "label_value": "global", "clusters": [cluster]});
     let endpoint = Varve::new(binary, "global-endpoint", &fleet.dir)

@@ -13,7 +13,7 @@
 //! | Part | Modules |
 //! |---|---|
 //! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`], [`zones`] |
-//! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`link`], [`environment`] |
+//! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`environment`] |
 //! | The comparison | [`checks`], [`global_endpoint`], [`probe`], [`report`] |
 //!
 //! docs/development/fleet-test.md describes how to run the test.
@@ -23,7 +23,6 @@ mod checks;
 mod environment;
 mod global_endpoint;
 mod incidents;
-mod link;
 mod nodes;
 mod noisy_tenant;
 mod options;

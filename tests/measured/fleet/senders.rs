@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::json;
+use varve_testkit::Proxy;
 use varve_testkit::dependency::Program;
 use varve_tests::alertmanager::Alertmanager;
 use varve_tests::guide::{SenderConfig, merge};
 use varve_tests::prometheus::Prometheus;
 
-use super::link::{Link, Route};
 use super::rules;
 use super::scale::Scale;
 use super::sites::{MAIN_TENANT, Site};
@@ -22,7 +22,7 @@ pub(super) struct Sender {
     pub(super) site: &'static Site,
     pub(super) replica: usize,
     pub(super) prometheus: Prometheus,
-    pub(super) link: Link,
+    pub(super) link: Proxy,
 }
 
 /// The inputs that all servers of a site share.
@@ -39,9 +39,9 @@ pub(super) struct SenderSetup<'a> {
 impl SenderSetup<'_> {
     /// Starts a server whose link has no route to Varve yet.
     pub(super) fn start(&self, replica: usize) -> Sender {
-        let link = Link::start("127.0.0.1", Route::To(Vec::new()));
+        let link = Proxy::start_on("127.0.0.1", Vec::new()).expect("start a proxy");
         let mut config = self.documented_config(replica);
-        config.use_url(&format!("http://{}", link.address));
+        config.use_url(&link.url());
         self.add_scraping(&mut config);
         self.add_rules(&mut config, replica);
         let (name, file) = (format!("{}-{replica}", self.site.name), config.file.to_string());

@@ -35,7 +35,7 @@ fn zone_loss_and_broken_links_pause_writes_briefly() {
 }
 
 fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
-    let probe = Probe::start(fleet.client_link.address, fleet.origin_ms);
+    let probe = Probe::start(fleet.client_link.address(), fleet.origin_ms);
     let mut statuses = Vec::new();
     for (fault, span) in &schedule.faults {
         if matches!(fault, Fault::BrokenLink(..)) {

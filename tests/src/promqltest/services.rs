@@ -189,11 +189,10 @@ async fn start_roles(
     // The in-process network supports only one listener, so the store-gateway uses a TCP socket.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen on loopback");
     let address = listener.local_addr().expect("get the local address").to_string();
-    let mut ingest = Routes::builder();
-    ingest.add_service(ingester.ingest).add_service(ingester.store);
+    let ingest = ingester.routes.add_service(ingester.store);
     let gateway = StoreServer::new(gateway).max_encoding_message_size(MAX_MESSAGE);
     let store = Routes::new(gateway);
-    tokio::spawn(serve_local(local, ingest.routes(), shutdown.register(0, "ingest")));
+    tokio::spawn(serve_local(local, ingest, shutdown.register(0, "ingest")));
     tokio::spawn(serve_tcp(
         listener,
         store,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fs;
 
-use varve_testkit::Fault;
+use varve_testkit::{Fault, SERVING_ROLES};
 use varve_tests::files::copy_dir;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
@@ -12,9 +12,9 @@ use super::{
     FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago, local_bucket,
     query, ship_and_release, temp_dir, tool, wait_for_problem, write,
 };
+use crate::BINARY;
 use crate::replicas::delete_dir;
 use crate::unhealthy_nodes::flip_bit;
-use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn one_bad_response_per_file_fails_no_query_and_quarantines_no_block() {

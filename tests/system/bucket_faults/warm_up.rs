@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use varve_testkit::Fault;
+use varve_testkit::{Fault, SERVING_ROLES};
 use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
 
@@ -11,8 +11,8 @@ use super::{
     FaultyBucket, RELEASE_SOON, TIMEOUT, assert_count, count_and_warnings, days_ago,
     ship_and_release, temp_dir, write,
 };
+use crate::BINARY;
 use crate::replicas::delete_dir;
-use crate::{BINARY, SERVING_ROLES};
 
 #[test]
 fn small_blocks_need_no_request_after_the_warm_up_and_survive_a_crash_during_an_outage() {

@@ -7,9 +7,9 @@
 //! quoted or contain a variable, and Helm uses null to remove a key.
 
 use serde_json::{Map, Value, json};
+use varve_config::DEPRECATED_KEYS;
 
 use super::schema::{self, REFERENCE_MEMORY, enum_values, has_type, keys};
-use super::settings::DEPRECATED_KEYS;
 use super::{assert_file, source};
 
 const SCHEMA: &str = "charts/varve/values.schema.json";

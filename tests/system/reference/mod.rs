@@ -10,9 +10,6 @@ mod configuration;
 mod metrics;
 mod schema;
 mod setting_names;
-#[expect(dead_code, reason = "the tests use only the schema of these types")]
-#[path = "../../../services/varve/src/config/settings.rs"]
-mod settings;
 mod source;
 
 /// Calls [`assert_file`] for `docs/reference/<name>`.

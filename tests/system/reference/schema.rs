@@ -5,10 +5,9 @@
 
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
+use varve_config::Config;
 use varve_runtime::config::ByteSize;
 use varve_runtime::memory::with_assumed_memory;
-
-use super::settings::Config;
 
 /// The memory for which the configuration reference shows the defaults.
 pub(super) const REFERENCE_MEMORY: ByteSize = ByteSize(8 << 30);

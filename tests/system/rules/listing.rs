@@ -1,13 +1,14 @@
 //! Tests that the rules API stays complete while rulers restart.
 
 use varve_runtime::{Clock, SystemClock};
+use varve_testkit::SERVING_ROLES;
 use varve_tests::alertmanager::Receiver;
 use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
 use super::setup::{TIMEOUT, alerts, config, groups, write, write_rules};
-use crate::{BINARY, SERVING_ROLES};
+use crate::BINARY;
 
 #[test]
 fn alerts_stay_listed_while_rulers_restart() {

@@ -1,10 +1,11 @@
 //! Tests the choice of the number of shards, and that limits apply to the whole query.
 
+use varve_testkit::SERVING_ROLES;
 use varve_tests::http;
 use varve_tests::varve::Varve;
 
 use super::{TIME, query, value_and_shards, write_load};
-use crate::{BINARY, SERVING_ROLES};
+use crate::BINARY;
 
 #[test]
 fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {

@@ -14,7 +14,7 @@ use super::Params;
 use super::dataset::Dataset;
 use crate::cost::bench::Bench;
 use crate::cost::client::{Client, concurrently};
-use crate::cost::process::Process;
+use crate::cost::process::{Process, wait_until_ready};
 use crate::cost::server::{Server, loopback};
 use crate::cost::setup::{Kind, Setup};
 
@@ -77,9 +77,8 @@ impl Federation {
         command.arg(format!("--http-address={http}"));
         command.arg(format!("--grpc-address={}", loopback(free_port())));
         command.args(self.stores.iter().map(|store| format!("--endpoint={store}")));
-        let log = self.clusters[0].setup.dir.join("thanos.log");
-        let mut process = Process::start(&mut command, &log)?;
-        process.wait_for(http.port(), "/-/ready")?;
+        let mut process = Process::try_start("thanos", &self.clusters[0].setup.dir, &mut command)?;
+        wait_until_ready(&mut process, http.port(), "/-/ready")?;
         // The querier is ready before it has connected to its stores.
         std::thread::sleep(Duration::from_secs(10));
         Ok((process, http.to_string()))

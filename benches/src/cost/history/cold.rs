@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use varve_testkit::SERVING_ROLES;
+
 use super::dataset::Dataset;
 use super::populate::{prepared, setup};
 use super::queries::{HOUR, Query, QueryScope, range_query};
@@ -17,7 +19,7 @@ use crate::cost::figures::Figures;
 use crate::cost::process::{Process, empty_dir};
 use crate::cost::query_result::QueryResult;
 use crate::cost::server::Server;
-use crate::cost::setup::{Kind, SERVING_ROLES};
+use crate::cost::setup::Kind;
 
 /// One metric of a pod that lived for a day, the same metric of a pod and all of its successors,
 /// and an aggregate. The step of 50 minutes is not aligned to rollups, so it needs raw samples.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use varve_testkit::process::cpu_time;
 use varve_tsdb::block::{BlockMeta, META_JSON};
 
 use super::dataset::{Blocks, Dataset};
@@ -19,7 +20,6 @@ use crate::cost::figures::Figures;
 use crate::cost::process::{Process, memory};
 use crate::cost::server::Server;
 use crate::cost::setup::{Kind, Setup};
-use crate::cpu;
 
 /// Interval between samples of a process' memory and CPU time.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -122,7 +122,7 @@ fn run_thanos(
     let dir = bench.temp.join(format!("{}-thanos", data.name()));
     let mut command = thanos::prepare_compaction(program, blocks, &dir)?;
     let started = Instant::now();
-    let mut process = Process::start(&mut command, &dir.join("thanos.log"))?;
+    let mut process = Process::try_start("thanos", &dir, &mut command)?;
     let usage = measure_usage(process.pid(), started, || process.wait())?;
     let output = describe_blocks(&dir.join("bucket"))?;
     std::fs::remove_dir_all(&dir)?;
@@ -159,7 +159,7 @@ pub(super) fn measure_usage(
                 let last = done.load(Ordering::Relaxed);
                 maximum.peak = maximum.peak.max(memory(pid, "VmHWM").unwrap_or(0));
                 maximum.anonymous = maximum.anonymous.max(memory(pid, "RssAnon").unwrap_or(0));
-                maximum.cpu = maximum.cpu.max(cpu::process(pid).unwrap_or_default());
+                maximum.cpu = maximum.cpu.max(cpu_time(pid).unwrap_or_default());
                 if last {
                     return maximum;
                 }

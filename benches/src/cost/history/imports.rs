@@ -80,7 +80,7 @@ fn measure(bench: &Bench, kind: Kind, source: &Path) -> io::Result<Figures> {
         }
     };
     let started = Instant::now();
-    let mut process = Process::start(&mut command, &setup.dir.join("import.log"))?;
+    let mut process = Process::try_start("import", &setup.dir, &mut command)?;
     let usage = measure_usage(process.pid(), started, || process.wait())?;
     let of_server = server.map(|server| (server.process.cpu(), server.process.peak_megabytes()));
     let (server_cpu, server_peak) = of_server.unwrap_or((Duration::ZERO, 0.0));

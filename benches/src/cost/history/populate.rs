@@ -58,7 +58,7 @@ pub(super) fn populate(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resul
     match setup.kind {
         Kind::Varve | Kind::Baseline => {
             let mut import = import_command(&blocks.dir, &setup);
-            Process::start(&mut import, &setup.dir.join("import.log"))?.wait()?;
+            Process::try_start("import", &setup.dir, &mut import)?.wait()?;
         }
         Kind::Prometheus => blocks.link(&setup.dir.join("data"))?,
         Kind::Victoria => {

@@ -12,7 +12,7 @@ use varve_tsdb::block::{BlockMeta, Downsample, META_JSON, ThanosMeta};
 use super::dataset::{Blocks, Dataset};
 use crate::cost::bench::{Bench, log_progress};
 use crate::cost::bucket_server::BUCKET;
-use crate::cost::process::{Process, empty_dir};
+use crate::cost::process::{Process, empty_dir, wait_until_ready};
 use crate::load::http::Connection;
 
 /// Maximum time for a querier to connect to its store gateway.
@@ -68,7 +68,7 @@ pub(super) fn compacted_bucket(
     if !marker.exists() {
         let mut command = prepare_compaction(program, &data.blocks(bench)?, &dir)?;
         let started = Instant::now();
-        Process::start(&mut command, &dir.join("thanos.log"))?.wait()?;
+        Process::try_start("thanos", &dir, &mut command)?.wait()?;
         let seconds = started.elapsed().as_secs_f64();
         log_progress(&format!("{}: Thanos compacted in {seconds:.0} s", data.describe()));
         std::fs::write(marker, "")?;
@@ -92,8 +92,8 @@ pub(super) fn start_store(
     ));
     command.arg(format!("--http-address=127.0.0.1:{http}"));
     command.arg(format!("--grpc-address=127.0.0.1:{grpc}"));
-    let mut process = Process::start(&mut command, &dir.join("store.log"))?;
-    process.wait_for(http, "/-/ready")?;
+    let mut process = Process::try_start("store", dir, &mut command)?;
+    wait_until_ready(&mut process, http, "/-/ready")?;
     Ok((process, grpc))
 }
 
@@ -111,8 +111,8 @@ pub(super) fn start_querier(
     command.arg(format!("--endpoint=127.0.0.1:{store_port}"));
     command.arg(format!("--http-address={address}"));
     command.arg(format!("--grpc-address=127.0.0.1:{grpc}"));
-    let mut process = Process::start(&mut command, &dir.join("query.log"))?;
-    process.wait_for(http, "/-/ready")?;
+    let mut process = Process::try_start("query", dir, &mut command)?;
+    wait_until_ready(&mut process, http, "/-/ready")?;
     let (mut connection, started) = (Connection::new(&address, DISCOVERY_TIMEOUT), Instant::now());
     while !connection.send("GET", "/api/v1/stores", "", b"")?.body.contains("replica") {
         if started.elapsed() > DISCOVERY_TIMEOUT {

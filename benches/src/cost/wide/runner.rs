@@ -61,7 +61,7 @@ impl<'a> Runner<'a> {
         let kinds = &bench.servers;
         let servers = concurrently(kinds.len(), |i| layout.start(bench, data, kinds[i]))?;
         for node in servers.iter().flat_map(|nodes| &nodes.all) {
-            node.process.reset_peak()?;
+            node.process.reset_peak_memory();
             let (name, pid, address) = (node.setup.kind.name(), node.process.pid(), node.address());
             log_progress(&format!("{name}: pid {pid}, {address} {}", node.setup.flags.join(" ")));
         }

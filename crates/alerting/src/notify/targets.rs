@@ -37,7 +37,7 @@ impl Targets {
         let targets = Arc::new(Self { config, client, queues: Mutex::default(), queue_memory });
         targets.set_addresses(targets.static_addresses());
         if let Some(interval) = interval {
-            tokio::spawn(refresh_dns(
+            varve_runtime::spawn(refresh_dns(
                 Arc::downgrade(&targets),
                 interval.max(Duration::from_secs(1)),
             ));
@@ -98,7 +98,7 @@ impl Targets {
         for address in addresses {
             queues.entry(address).or_insert_with_key(|address| {
                 let (sender, receiver) = queue::channel(&self.queue_memory);
-                tokio::spawn(deliver(self.client.clone(), address.clone(), receiver));
+                varve_runtime::spawn(deliver(self.client.clone(), address.clone(), receiver));
                 sender
             });
         }

@@ -148,7 +148,9 @@ pub(crate) async fn deliver(
         Err(error) => return refuse(error),
     };
     let (transfer, body) = Transfer::new(delivery, &mut response, buffer, connection);
-    tokio::spawn(trace::inherit(async move { transfer.run(body, scope.cpu_share()).await }));
+    varve_runtime::spawn(trace::inherit(
+        async move { transfer.run(body, scope.cpu_share()).await },
+    ));
     response
 }
 
@@ -162,7 +164,7 @@ async fn deliver_grpc(
             Err(error) => return grpc::error_response(&ApiError::from(error)),
         };
         let (transfer, body) = Transfer::new(delivery, &mut response, buffer, None);
-        tokio::spawn(trace::inherit(transfer.run(body, CpuShare::of(tenant.as_str()))));
+        varve_runtime::spawn(trace::inherit(transfer.run(body, CpuShare::of(tenant.as_str()))));
     }
     response
 }

@@ -92,7 +92,9 @@ impl From<Error> for ApiError {
             ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             ErrorKind::Conflict => (StatusCode::CONFLICT, "conflict"),
             ErrorKind::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "bad_data"),
-            ErrorKind::Execution => (StatusCode::UNPROCESSABLE_ENTITY, "execution"),
+            ErrorKind::Execution | ErrorKind::ExecutionLimit | ErrorKind::RejectedLabel => {
+                (StatusCode::UNPROCESSABLE_ENTITY, "execution")
+            }
             ErrorKind::CostLimit => (StatusCode::UNPROCESSABLE_ENTITY, "cost_limit"),
             ErrorKind::Limited => (StatusCode::TOO_MANY_REQUESTS, "too_many_requests"),
             ErrorKind::Canceled => (client_closed, "canceled"),

@@ -20,7 +20,7 @@ pub(crate) fn reject(mut stream: Stream, reason: String) {
         "HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain; charset=utf-8\r\n\
          retry-after: 5\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{reason}\n"
     );
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         let _permit = permit;
         let send = async {
             stream.write_all(response.as_bytes()).await?;

@@ -203,6 +203,7 @@ fn sample(name: &str, time_ms: i64, value: Value) -> InstantSample {
 fn failure(text: &str) -> Option<Error> {
     let kind = match text {
         "err_execution" => ErrorKind::Execution,
+        "err_memory" => ErrorKind::ExecutionLimit,
         "err_timeout" => ErrorKind::Timeout,
         "err_canceled" => ErrorKind::Canceled,
         "err_internal" => ErrorKind::Internal,
@@ -535,11 +536,8 @@ struct PerReservationBudget(usize);
 
 impl MemoryBudget for PerReservationBudget {
     fn reserve(&self, requested: usize) -> Result<(), OverBudget> {
-        let (scope, limit, setting) = ("query", self.0, "fake.limit");
-        match requested <= limit {
-            true => Ok(()),
-            false => Err(OverBudget { scope, limit, used: 0, requested, setting, largest: None }),
-        }
+        let pool = varve_runtime::memory::MemoryPool::new(u64::MAX);
+        pool.child("query", "fake.limit", self.0 as u64).lease().reserve(requested)
     }
 
     fn release(&self, _: usize) {}

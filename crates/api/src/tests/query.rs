@@ -180,6 +180,7 @@ async fn query_errors_use_prometheus_error_types() {
     let (router, _) = fixture();
     let cases = [
         ("err_execution", 422, "execution"),
+        ("err_memory", 422, "execution"),
         ("err_timeout", 503, "timeout"),
         ("err_canceled", 499, "canceled"),
         ("err_internal", 500, "internal"),

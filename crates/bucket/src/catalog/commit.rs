@@ -288,6 +288,7 @@ impl Inner {
         base: Arc<Snapshot>,
     ) -> Result<Attempt> {
         let version = base.version() + 1;
+        debug_assert_eq!(written.manifest.version, version, "C-1: the manifest has another base");
         let path = paths::manifest(tenant, version);
         let bytes = written.manifest.encode()?;
         failpoint!("catalog.before-manifest", |_| Err(super::CatalogError::Failpoint(

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use varve_model::{ErrorKind, TenantId};
@@ -94,16 +95,18 @@ impl Catalog {
     }
 
     /// Checks each new suspect immediately, and all suspects periodically. Never returns.
-    pub async fn watch_damage(self) {
-        let suspects = &self.0.leaves.suspects;
-        loop {
-            let _ = tokio::time::timeout(RECHECK_INTERVAL, suspects.added.notified()).await;
-            let tenants: Vec<TenantId> = suspects.tenants.lock().keys().cloned().collect();
-            for tenant in tenants {
-                if let Err(error) = self.check_damage(&tenant).await {
-                    tracing::debug!(%tenant, %error, "failed to check the catalog for damage");
+    pub fn watch_damage(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let suspects = &self.0.leaves.suspects;
+            loop {
+                let _ = tokio::time::timeout(RECHECK_INTERVAL, suspects.added.notified()).await;
+                let tenants: Vec<TenantId> = suspects.tenants.lock().keys().cloned().collect();
+                for tenant in tenants {
+                    if let Err(error) = self.check_damage(&tenant).await {
+                        tracing::debug!(%tenant, %error, "failed to check the catalog for damage");
+                    }
                 }
             }
-        }
+        })
     }
 }

@@ -101,6 +101,11 @@ impl Inner {
         version: u64,
         observed_version: u64,
     ) -> Result<bool> {
+        debug_assert!(
+            (before.version..=observed_version).contains(&version),
+            "C-3: the floor moves from {} to {version} at version {observed_version}",
+            before.version
+        );
         // A stalled process may create a deleted object again. Readers would trust that object if
         // its timestamp were recent, so the timestamp must precede a check of the floor.
         let created_ms = self.clock.now_ms();

@@ -3,10 +3,8 @@
 //! The *cutoff* is the newest object that is old enough. The objects before it are deleted, except
 //! for the few that a search from the first object reads.
 
-use futures::future::BoxFuture;
 use varve_model::TenantId;
 
-use super::Catalog;
 use super::error::Result;
 use super::floor::{self, MIN_DELETION_AGE_MS};
 use super::tenant::Inner;
@@ -15,30 +13,10 @@ use crate::paths::{self, ObjectPath};
 /// Number of new floor objects between two collections.
 pub(super) const FLOORS_PER_COLLECTION: u64 = 16;
 
-/// A function that returns whether all running processes tolerate deleted floor objects.
-pub(super) type FloorGcCheck = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
-
-impl Catalog {
-    /// Lets garbage collection delete old floor objects whenever `check` returns `true`. It must
-    /// return `false` while a process of release 0.1.0 is running, which may have cached an old
-    /// floor. Only the first call has an effect.
-    pub fn collect_floors_if<F>(&self, check: impl Fn() -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = bool> + Send + 'static,
-    {
-        let boxed = move || -> BoxFuture<'static, bool> { Box::pin(check()) };
-        let _ = self.0.floor_gc_check.set(Box::new(boxed));
-    }
-}
-
 impl Inner {
     /// Returns the paths of the floor objects that can be deleted.
     pub(super) async fn dead_floors(&self, tenant: &TenantId) -> Result<Vec<ObjectPath>> {
-        let Some(check) = self.floor_gc_check.get() else { return Ok(Vec::new()) };
-        if !check().await {
-            return Ok(Vec::new());
-        }
-        // After a rollback, release 0.1.0 probes from the number in the hint.
+        // A new process probes from the number in the hint.
         let hinted = self.read_hint(tenant).await?.floor_sequence;
         let mut sequences = floor::list(&self.bucket, tenant).await?;
         sequences.retain(|sequence| *sequence <= hinted);

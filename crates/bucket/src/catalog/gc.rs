@@ -128,6 +128,7 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
         // only objects that are in `live` or are too young to be orphans.
         let (live, collected) = inner.references(&newest, scan, report.floor).await?;
         let run = Run { inner, tenant, state, live, collected, now_ms };
+        debug_assert!(report.floor < newest.version(), "C-3: the newest manifest is deleted");
         run.delete_manifests(&mut report).await?;
         let mut leaves = run.dead_leaves().await?;
         let mut blocks = Vec::new();
@@ -148,6 +149,11 @@ pub fn collect<'a>(catalog: &'a Catalog, tenant: &'a TenantId) -> BoxFuture<'a, 
             leaves.retain(|dead| !dead.orphan);
             blocks.retain(|dead| !dead.orphan);
         }
+        debug_assert!(
+            !leaves.iter().any(|dead| run.live.leaves.contains(&dead.name))
+                && !blocks.iter().any(|dead| run.live.blocks.contains(&dead.id)),
+            "C-5: an object is deleted that a version above the floor references"
+        );
         run.delete_leaves(leaves, &mut report).await?;
         run.delete_blocks(blocks, &mut report).await?;
         inner.update_receipts(&newest, report.floor, &run.live.blocks, &report.stranded).await?;

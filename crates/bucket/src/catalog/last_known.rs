@@ -127,7 +127,7 @@ impl LastKnown {
         let entry = self.entry(snapshot.tenant());
         let before = entry.known.lock().replace((epoch, Arc::clone(snapshot)));
         if before.is_none_or(|(e, before)| (e, before.version()) != (epoch, snapshot.version())) {
-            tokio::spawn(Arc::clone(self).persist(entry));
+            varve_runtime::spawn(Arc::clone(self).persist(entry));
         }
     }
 
@@ -156,7 +156,7 @@ impl LastKnown {
         if entry.is_waiting.swap(true, Ordering::SeqCst) {
             return;
         }
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             while !bucket_responded(&catalog.newest(&tenant).await) {
                 sleep(RETRY_INTERVAL).await;
             }

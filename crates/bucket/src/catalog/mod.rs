@@ -52,6 +52,7 @@ mod scan;
 mod snapshot;
 mod stranded;
 mod tenant;
+mod uploads;
 mod warm_up;
 mod wipe;
 
@@ -65,6 +66,8 @@ pub use format::{LeafRef, ListedDeletion};
 pub use last_known::{LastKnown, LatestSnapshot};
 pub use receipts::Receipt;
 pub use refresh_ahead::RefreshAhead;
+pub use renewal::UploadedBlock;
 pub use restore::{ExpiredBlocks, Restore};
 pub use snapshot::{Pin, Snapshot};
 pub use tenant::Catalog;
+pub use uploads::Uploads;

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use ulid::Ulid;
@@ -86,19 +87,24 @@ impl Catalog {
     }
 
     /// Quarantines the damaged blocks among `suspects`, one at a time, until the channel closes.
-    pub async fn quarantine_suspects(self, mut suspects: mpsc::Receiver<Suspect>) {
-        let mut batch = Vec::new();
-        while suspects.recv_many(&mut batch, usize::MAX).await > 0 {
-            tokio::time::sleep(CONFIRMATION_DELAY).await;
-            // Each failed query reports the block again.
-            let queued = suspects.len();
-            suspects.recv_many(&mut batch, queued).await;
-            for (tenant, block) in batch.drain(..).collect::<BTreeSet<_>>() {
-                if let Err(error) = self.confirm_and_quarantine(&tenant, block).await {
-                    tracing::warn!(%tenant, block = %block.id, %error, "failed to verify or quarantine an unreadable block");
+    pub fn quarantine_suspects(
+        self,
+        mut suspects: mpsc::Receiver<Suspect>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut batch = Vec::new();
+            while suspects.recv_many(&mut batch, usize::MAX).await > 0 {
+                tokio::time::sleep(CONFIRMATION_DELAY).await;
+                // Each failed query reports the block again.
+                let queued = suspects.len();
+                suspects.recv_many(&mut batch, queued).await;
+                for (tenant, block) in batch.drain(..).collect::<BTreeSet<_>>() {
+                    if let Err(error) = self.confirm_and_quarantine(&tenant, block).await {
+                        tracing::warn!(%tenant, block = %block.id, %error, "failed to verify or quarantine an unreadable block");
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Marks a block as unreadable for the given `reason`. The change is durable when this returns

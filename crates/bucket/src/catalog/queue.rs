@@ -62,7 +62,7 @@ impl Inner {
             if start {
                 // Commit in a separate task, so that canceling this caller does not cancel other
                 // callers' changes.
-                tokio::spawn(run_worker(self, tenant.clone(), state));
+                varve_runtime::spawn(run_worker(self, tenant.clone(), state));
             }
             result.await.unwrap_or(Err(CatalogError::Abandoned))
         })

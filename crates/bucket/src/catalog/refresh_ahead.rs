@@ -91,7 +91,7 @@ impl RefreshAhead {
         if !self.time.is_zero() && tenants.len() < MAX_TENANTS && !tenants.contains_key(tenant) {
             let forecast = Forecast { continuous_until: now, predicted: VecDeque::new() };
             tenants.insert(tenant.clone(), forecast);
-            tokio::spawn(Arc::clone(self).refresh_loop(tenant.clone()));
+            varve_runtime::spawn(Arc::clone(self).refresh_loop(tenant.clone()));
         }
         if let Some(forecast) = tenants.get_mut(tenant) {
             forecast.add_query(now, self.time);

@@ -8,6 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use tempfile::NamedTempFile;
 use ulid::Ulid;
 use varve_block::{BLOCK_JSON, BlockEntry, BlockError, BlockMeta, BlockReader};
@@ -22,24 +23,51 @@ use crate::paths::{self, ObjectPath};
 /// Maximum size of one read of a file that is being copied.
 const COPY_REQUEST_BYTES: u64 = 8 << 20;
 
-impl Catalog {
-    /// Returns the ID for a block whose upload starts now.
-    pub fn new_block_id(&self) -> Ulid {
-        self.0.token()
+/// The description of a block that is uploaded but not committed. A job keeps a [`BlockMeta`] until
+/// it has uploaded `block.json`, and a [`BlockEntry`] afterward.
+pub trait UploadedBlock: Clone + Send + Sync + 'static {
+    /// Returns the block's catalog entry.
+    fn entry(&self) -> BlockEntry;
+
+    /// Records that the block was copied to `id`.
+    fn set_id(&mut self, id: Ulid);
+}
+
+impl UploadedBlock for BlockMeta {
+    fn entry(&self) -> BlockEntry {
+        BlockEntry::new(self)
     }
 
-    /// Renews the uncommitted `blocks` that are due for renewal, and updates their IDs.
+    fn set_id(&mut self, id: Ulid) {
+        self.id = id;
+    }
+}
+
+impl UploadedBlock for BlockEntry {
+    fn entry(&self) -> BlockEntry {
+        self.clone()
+    }
+
+    fn set_id(&mut self, id: Ulid) {
+        self.id = id;
+    }
+}
+
+impl Catalog {
+    /// Renews the uncommitted `blocks` that are due for renewal, and updates their IDs. The
+    /// directory `scratch` holds one file at a time.
     ///
     /// # Errors
-    /// Fails like [`Catalog::renew_block`].
+    /// Fails if the bucket or the disk is unavailable, or if garbage collection has deleted a block.
     pub async fn renew_blocks(
         &self,
         tenant: &TenantId,
-        blocks: &mut [BlockEntry],
+        blocks: &mut [impl UploadedBlock],
         scratch: &Path,
     ) -> Result<()> {
         for block in blocks {
-            block.id = self.renew_block(tenant, block, scratch).await?;
+            let entry = block.entry();
+            block.set_id(self.renew_block(tenant, &entry, scratch).await?);
         }
         Ok(())
     }
@@ -48,43 +76,46 @@ impl Catalog {
     /// `catalog.orphan_min_age`, and returns the ID to commit. The copy is verified and durable on
     /// return. Makes no request for a younger block.
     ///
-    /// The block may still lack its `block.json`. The directory `scratch` holds one file at a time.
-    ///
-    /// # Errors
-    /// Fails if the bucket or the disk is unavailable, or if garbage collection has deleted the block.
-    pub async fn renew_block(
-        &self,
-        tenant: &TenantId,
-        block: &BlockEntry,
-        scratch: &Path,
-    ) -> Result<Ulid> {
-        if self.0.check_age(block.id, self.config().orphan_min_age.as_ms() / 4).is_ok() {
-            return Ok(block.id);
-        }
-        let (bucket, id) = (self.bucket(), self.new_block_id());
-        let invalid = |file: &str, error: BlockError| CatalogError::BlockFile {
-            id: block.id,
-            file: file.to_owned(),
-            detail: error.to_string(),
-        };
-        for (name, file) in &block.files {
-            let [from, to] = [block.id, id].map(|id| paths::block_file(tenant, id, name));
-            self.copy_file(&from, &to, file.size, scratch).await?;
-        }
-        let copy = BlockEntry { id, ..block.clone() };
-        let files = Arc::new(bucket.files(tenant, &copy));
-        BlockReader::new(copy, files).verify().await.map_err(|e| invalid("a copied file", e))?;
+    /// The block may still lack its `block.json`.
+    fn renew_block<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        block: &'a BlockEntry,
+        scratch: &'a Path,
+    ) -> BoxFuture<'a, Result<Ulid>> {
+        Box::pin(async move {
+            if self.0.check_age(block.id, self.config().orphan_min_age.as_ms() / 4).is_ok() {
+                return Ok(block.id);
+            }
+            let (bucket, id) = (self.bucket(), self.0.token());
+            let invalid = |file: &str, error: BlockError| CatalogError::BlockFile {
+                id: block.id,
+                file: file.to_owned(),
+                detail: error.to_string(),
+            };
+            for (name, file) in &block.files {
+                let [from, to] = [block.id, id].map(|id| paths::block_file(tenant, id, name));
+                self.copy_file(&from, &to, file.size, scratch).await?;
+            }
+            let copy = BlockEntry { id, ..block.clone() };
+            let files = Arc::new(bucket.files(tenant, &copy));
+            BlockReader::new(copy, files)
+                .verify()
+                .await
+                .map_err(|e| invalid("a copied file", e))?;
 
-        let [from, to] = [block.id, id].map(|id| paths::block_file(tenant, id, BLOCK_JSON));
-        let json = match bucket.get(&from, MAX_BYTES).await {
-            Err(error) if error.is_not_found() => return Ok(id),
-            json => json?,
-        };
-        let json = BlockMeta::from_json(&json).and_then(|meta| BlockMeta { id, ..meta }.to_json());
-        bucket.put(&to, json.map_err(|e| invalid(BLOCK_JSON, e))?.into()).await?;
-        // A complete original could count as stranded.
-        bucket.delete(&from).await?;
-        Ok(id)
+            let [from, to] = [block.id, id].map(|id| paths::block_file(tenant, id, BLOCK_JSON));
+            let json = match bucket.get(&from, MAX_BYTES).await {
+                Err(error) if error.is_not_found() => return Ok(id),
+                json => json?,
+            };
+            let json =
+                BlockMeta::from_json(&json).and_then(|meta| BlockMeta { id, ..meta }.to_json());
+            bucket.put(&to, json.map_err(|e| invalid(BLOCK_JSON, e))?.into()).await?;
+            // A complete original could count as stranded.
+            bucket.delete(&from).await?;
+            Ok(id)
+        })
     }
 
     /// Copies an object of `size` bytes through a temporary file in `scratch`.

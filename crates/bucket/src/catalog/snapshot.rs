@@ -87,21 +87,23 @@ impl Snapshot {
 
     /// Returns every block that may hold samples in `range`, sorted by window and ID. Fails with
     /// `LeafMissing` if this version has been garbage collected.
-    pub async fn blocks(&self, range: TimeRange) -> Result<Vec<BlockEntry>> {
-        let references: Vec<LeafRef> = self.leaves(range).cloned().collect();
-        let leaves: Vec<Arc<Leaf>> = stream::iter(references)
-            .map(|reference| async move { self.leaf(&reference).await })
-            .buffered(READS_IN_FLIGHT)
-            .try_collect()
-            .await?;
-        let all = leaves.iter().flat_map(|leaf| &leaf.blocks);
-        let mut all: Vec<_> = all.filter(|b| b.range.overlaps(&range)).cloned().collect();
-        let in_leaves = all.len();
-        all.extend(self.fresh(range).cloned());
-        if all.len() > in_leaves {
-            all.sort_by_key(|b| (window_end(b.range.end), b.id));
-        }
-        Ok(all)
+    pub fn blocks(&self, range: TimeRange) -> BoxFuture<'_, Result<Vec<BlockEntry>>> {
+        Box::pin(async move {
+            let references: Vec<LeafRef> = self.leaves(range).cloned().collect();
+            let leaves: Vec<Arc<Leaf>> = stream::iter(references)
+                .map(|reference| async move { self.leaf(&reference).await })
+                .buffered(READS_IN_FLIGHT)
+                .try_collect()
+                .await?;
+            let all = leaves.iter().flat_map(|leaf| &leaf.blocks);
+            let mut all: Vec<_> = all.filter(|b| b.range.overlaps(&range)).cloned().collect();
+            let in_leaves = all.len();
+            all.extend(self.fresh(range).cloned());
+            if all.len() > in_leaves {
+                all.sort_by_key(|b| (window_end(b.range.end), b.id));
+            }
+            Ok(all)
+        })
     }
 
     /// Returns all blocks in this version.

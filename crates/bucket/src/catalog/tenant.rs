@@ -12,7 +12,6 @@ use varve_runtime::{Clock, random_bytes};
 
 use super::error::{CatalogError, Result};
 use super::floor::Floor;
-use super::floor_gc::FloorGcCheck;
 use super::leaves::Leaves;
 use super::queue::Queue;
 use super::snapshot::{Pin, Snapshot};
@@ -36,7 +35,6 @@ pub(crate) struct Inner {
     pub(crate) leaves: Arc<Leaves>,
     tenants: Mutex<HashMap<TenantId, Arc<Tenant>>>,
     tenant_filter: OnceLock<TenantFilter>,
-    pub(super) floor_gc_check: OnceLock<FloorGcCheck>,
 }
 
 /// The cached state of one tenant. Correctness does not depend on the cache: a commit that is based
@@ -103,8 +101,8 @@ impl Catalog {
     pub fn open(bucket: Bucket, clock: Arc<dyn Clock>, config: CatalogConfig) -> Result<Self> {
         config.validate().map_err(CatalogError::Invalid)?;
         let leaves = Arc::new(Leaves::new(bucket.clone(), config.leaf_cache_size.as_usize()));
-        let (tenants, tenant_filter, floor_gc_check) = Default::default();
-        let inner = Inner { bucket, clock, config, leaves, tenants, tenant_filter, floor_gc_check };
+        let (tenants, tenant_filter) = Default::default();
+        let inner = Inner { bucket, clock, config, leaves, tenants, tenant_filter };
         Ok(Self(Arc::new(inner)))
     }
 
@@ -131,25 +129,29 @@ impl Catalog {
 
     /// Returns the newest version, or a cached version that was the newest less than
     /// `catalog.max_staleness` ago. An unknown tenant has version 0.
-    pub async fn newest(&self, tenant: &TenantId) -> Result<Arc<Snapshot>> {
-        if !self.0.is_tracked(tenant) {
-            return self.0.read_untracked(tenant).await;
-        }
-        let state = self.0.tenant(tenant);
-        let stale_ms = self.0.clock.now_ms().saturating_sub(self.0.config.max_staleness.as_ms());
-        let cached = || {
-            let (snapshot, confirmed_ms) = state.cache.lock().newest.clone()?;
-            (stale_ms < confirmed_ms && confirmed_ms <= self.0.clock.now_ms()).then_some(snapshot)
-        };
-        if let Some(snapshot) = cached() {
-            return Ok(snapshot);
-        }
-        // Concurrent callers, such as the panels of a dashboard, share one search.
-        let _one_at_a_time = state.refreshing.lock().await;
-        match cached() {
-            Some(snapshot) => Ok(snapshot),
-            None => self.0.search(tenant, &state, false).await,
-        }
+    pub fn newest<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<Snapshot>>> {
+        Box::pin(async move {
+            if !self.0.is_tracked(tenant) {
+                return self.0.read_untracked(tenant).await;
+            }
+            let state = self.0.tenant(tenant);
+            let stale_ms =
+                self.0.clock.now_ms().saturating_sub(self.0.config.max_staleness.as_ms());
+            let cached = || {
+                let (snapshot, confirmed_ms) = state.cache.lock().newest.clone()?;
+                (stale_ms < confirmed_ms && confirmed_ms <= self.0.clock.now_ms())
+                    .then_some(snapshot)
+            };
+            if let Some(snapshot) = cached() {
+                return Ok(snapshot);
+            }
+            // Concurrent callers, such as the panels of a dashboard, share one search.
+            let _one_at_a_time = state.refreshing.lock().await;
+            match cached() {
+                Some(snapshot) => Ok(snapshot),
+                None => self.0.search(tenant, &state, false).await,
+            }
+        })
     }
 
     /// Returns the newest version, which contains every commit acknowledged before this call. If

@@ -1,7 +1,7 @@
 //! Denies other users access to the objects that contain the cluster secret.
 //!
 //! The scratch directory is closed to other users, and a secret object is closed before it leaves
-//! that directory. The directories of secret objects are closed too, because release 0.1.0 creates
+//! that directory. The directories of secret objects are closed too, because release 0.1.0 created
 //! readable objects in them. The group keeps its access, so that its users can share a bucket.
 
 use std::io;

@@ -81,38 +81,43 @@ impl Bucket {
 
     /// Keeps [`Bucket::suspension`] up to date. The periodic checks run only while `is_checker`
     /// returns `true`, which it should in one process per cluster. Returns only for a local store.
-    pub async fn watch_suitability(self, is_checker: impl Fn() -> bool) {
-        let Some(state) = self.suitability() else { return };
-        let (mut checked_at, mut is_suspected) = (Instant::now(), false);
-        loop {
-            if !is_suspected {
+    pub fn watch_suitability(
+        self,
+        is_checker: Box<dyn Fn() -> bool + Send + Sync>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some(state) = self.suitability() else { return };
+            let (mut checked_at, mut is_suspected) = (Instant::now(), false);
+            loop {
+                if !is_suspected {
+                    let is_suspended = self.suspension().is_some();
+                    let interval = if is_suspended { RETRY_INTERVAL } else { MARKER_POLL_INTERVAL };
+                    is_suspected = timeout(interval, state.lost_write.notified()).await.is_ok();
+                }
                 let is_suspended = self.suspension().is_some();
-                let interval = if is_suspended { RETRY_INTERVAL } else { MARKER_POLL_INTERVAL };
-                is_suspected = timeout(interval, state.lost_write.notified()).await.is_ok();
+                let is_due = checked_at.elapsed() >= PERIODIC_CHECK_INTERVAL;
+                // The end of a suspension must not depend on the checker alone.
+                let result = if is_suspected || (is_suspended && (is_due || is_checker())) {
+                    checked_at = Instant::now();
+                    self.check_and_record(THOROUGH_CHECKS).await
+                } else if is_due && is_checker() {
+                    checked_at = Instant::now();
+                    self.probe(true).await
+                } else {
+                    self.follow_marker().await
+                };
+                if let Err(error) = &result {
+                    // The health probe reports an unavailable bucket.
+                    tracing::debug!(%error, "failed to check the bucket");
+                }
+                if is_suspected {
+                    // A process with read-only credentials can never complete a check.
+                    is_suspected = result.is_err_and(|error| !error.is_denied());
+                    // A restore loses the writes of all tenants, and one check covers them all.
+                    sleep(RETRY_INTERVAL).await;
+                }
             }
-            let is_suspended = self.suspension().is_some();
-            let is_due = checked_at.elapsed() >= PERIODIC_CHECK_INTERVAL;
-            // The end of a suspension must not depend on the checker, which may run release 0.1.0.
-            let result = if is_suspected || (is_suspended && (is_due || is_checker())) {
-                checked_at = Instant::now();
-                self.check_and_record(THOROUGH_CHECKS).await
-            } else if is_due && is_checker() {
-                checked_at = Instant::now();
-                self.probe(true).await
-            } else {
-                self.follow_marker().await
-            };
-            if let Err(error) = &result {
-                // The health probe reports an unavailable bucket.
-                tracing::debug!(%error, "failed to check the bucket");
-            }
-            if is_suspected {
-                // A process with read-only credentials can never complete a check.
-                is_suspected = result.is_err_and(|error| !error.is_denied());
-                // A restore loses the writes of all tenants, and one check covers them all.
-                sleep(RETRY_INTERVAL).await;
-            }
-        }
+        })
     }
 
     /// Runs the first full check of a remote store, unless it has completed. Concurrent callers share
@@ -154,7 +159,7 @@ impl Bucket {
         }
         let (bucket, path) = (self.clone(), path.clone());
         let (size, hash) = (content.len() as u64, xxh3_128(content));
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             sleep(READ_BACK_DELAY).await;
             let is_overwritten = match bucket.get(&path, size).await {
                 Ok(stored) => xxh3_128(&stored) != hash,

@@ -23,7 +23,7 @@ async fn start_process(store: &FaultyStore, is_checker: bool) -> Bucket {
     let remote = Some(Arc::new(Remote::new(&config)));
     let bucket = Bucket(Arc::new(Inner { remote, ..(*local.0).clone() }));
     assert!(bucket.wait_for_first_check().await.is_none());
-    tokio::spawn(bucket.clone().watch_suitability(move || is_checker));
+    tokio::spawn(bucket.clone().watch_suitability(Box::new(move || is_checker)));
     bucket
 }
 

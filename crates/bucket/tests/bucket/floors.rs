@@ -1,6 +1,5 @@
 //! Tests for the garbage collection of floor objects.
 
-use std::future::ready;
 use std::sync::Arc;
 
 use object_store::memory::InMemory;
@@ -20,11 +19,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(may_collect: bool) -> Self {
+    fn new() -> Self {
         let (store, clock) = (Arc::new(InMemory::new()), clock());
         let bucket = over(store.clone());
         let compactor = catalog(&bucket, &clock);
-        compactor.collect_floors_if(move || ready(may_collect));
         Self { store, bucket, clock, compactor }
     }
 
@@ -51,18 +49,8 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn floor_objects_are_kept_while_a_node_may_need_them() {
-    let fixture = Fixture::new(false);
-    fixture.run(40).await;
-    let floor = fixture.process().floor(&tenant()).await.unwrap();
-    assert!(floor.sequence > 32);
-    assert_eq!(fixture.floor_objects().await, floor.sequence);
-}
-
-/// Release 0.1.0 needs this after a rollback, because it never lists the floor objects.
-#[tokio::test]
 async fn new_process_finds_the_floor_among_few_objects_without_a_listing() {
-    let fixture = Fixture::new(true);
+    let fixture = Fixture::new();
     let logged = FaultyStore::new(fixture.store.clone());
     let bucket = over(Arc::new(logged.clone()));
     for _ in 0..150 {
@@ -76,7 +64,7 @@ async fn new_process_finds_the_floor_among_few_objects_without_a_listing() {
 
 #[tokio::test]
 async fn idle_process_commits_after_its_floor_was_collected() {
-    let fixture = Fixture::new(true);
+    let fixture = Fixture::new();
     let mut idle = Vec::new();
     for _ in 0..20 {
         fixture.run(1).await;
@@ -95,7 +83,7 @@ async fn idle_process_commits_after_its_floor_was_collected() {
 
 #[tokio::test]
 async fn recreated_floor_object_is_not_taken_for_the_newest() {
-    let fixture = Fixture::new(true);
+    let fixture = Fixture::new();
     fixture.run(5).await;
     let idle = fixture.process();
     let next = paths::floor(&tenant(), idle.floor(&tenant()).await.unwrap().sequence + 1);

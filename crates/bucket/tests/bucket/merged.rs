@@ -210,6 +210,22 @@ async fn rollups_of_one_resolution_never_overlap() {
 }
 
 #[tokio::test]
+async fn overlapping_rollups_in_one_batch_are_not_both_committed() {
+    let (fixture, tenant) = (Fixture::new(1).await, tenant());
+    let mut commits = Vec::new();
+    for _ in 0..2 {
+        let mut rollup = meta(new_id(fixture.clock.now_ms()), cut(0, 0, 0));
+        (rollup.level, rollup.resolution) = (1, 300_000);
+        let added = vec![upload(&fixture.bucket, &rollup).await];
+        commits.push(fixture.catalog.commit(&tenant, Change::replace(Cause::Rollup, added, [])));
+    }
+    let results = futures::future::join_all(commits).await;
+    let rejected = results.iter().filter(|r| matches!(r, Err(CatalogError::Overlap { .. })));
+    assert_eq!(rejected.count(), 1, "{results:?}");
+    assert_eq!(fixture.ids().await.len(), 2);
+}
+
+#[tokio::test]
 async fn change_based_on_an_older_version_is_rejected() {
     let fixture = Fixture::new(1).await;
     let blocks = fixture.blocks().await;

@@ -69,7 +69,7 @@ fn ignored_condition_suspends_creates_and_deletions_until_a_check_passes() {
 fn overwritten_object_starts_a_check_that_suspends_other_processes() {
     let rig = Rig::start();
     let [loser, compactor] = [(); 2].map(|()| rig.process());
-    rig.runtime.spawn(loser.clone().watch_suitability(|| false));
+    rig.runtime.spawn(loser.clone().watch_suitability(Box::new(|| false)));
     // The read after the create returns the content of a concurrent create that has succeeded too.
     rig.proxy.set_rule(|request| {
         let is_read_back = request.method == "GET" && request.path.ends_with("manifest");

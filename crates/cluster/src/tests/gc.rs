@@ -74,16 +74,6 @@ fn worker_rejoins_after_its_join_request_was_collected() {
 }
 
 #[test]
-fn floor_gaps_are_tolerated_only_while_all_nodes_confirm_it() {
-    simulate(3, |mut world| async move {
-        let first = start(&mut world, &[ALL, &ALL[1..]]).await;
-        assert!(first.tolerates_floor_gaps().await);
-        world.kill(1).await;
-        assert!(!first.tolerates_floor_gaps().await);
-    });
-}
-
-#[test]
 fn joining_process_finds_the_newest_version_after_its_own_was_collected() {
     simulate(4, |mut world| async move {
         start(&mut world, &[ALL]).await;

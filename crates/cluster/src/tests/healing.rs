@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tonic::Request;
+use varve_model::format;
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster as _;
 
@@ -138,6 +139,26 @@ fn process_of_an_old_build_is_refused() {
         let error = Service(cluster.0.clone()).report(Request::new(request)).await.unwrap_err();
         assert!(error.message().contains("stop all nodes and start them with the new"), "{error}");
         assert_eq!(world.newest().nodes.len(), 1);
+    });
+}
+
+#[test]
+fn first_release_is_refused_unlike_a_later_release_with_the_same_max_format() {
+    simulate(1, |mut world| async move {
+        let mut nodes = Vec::new();
+        for number in 0..2 {
+            world.add(ALL);
+            nodes.push(world.start(number).await.0);
+            world.settle(60).await;
+        }
+        let report = nodes[1].report(&world.newest());
+        let request = v1::ReportRequest { to: 1, format: format::FIRST, ..report.into() };
+        nodes[0].handle_report(request.clone()).await.unwrap();
+
+        world.net.has_old_peers.store(true, Ordering::Relaxed);
+        let error = nodes[0].handle_report(request).await.unwrap_err();
+        assert!(error.message().contains("one minor release at a time"), "{error}");
+        assert!(nodes[0].state.lock().failures[&2].contains("too old"));
     });
 }
 

@@ -18,6 +18,7 @@ use tonic::{Request, Status};
 use varve_disk::{Disk, SimDisk};
 use varve_model::{Error, ErrorKind};
 use varve_runtime::{Clock, Shutdown, SimScheduler};
+use varve_testkit::PanicWatch;
 use varve_wire::v1;
 use varve_wire::v1::cluster_server::Cluster as _;
 
@@ -153,7 +154,7 @@ impl Clock for PausedClock {
 
 /// The simulated network between all processes.
 pub(super) struct Net {
-    /// Whether responses to reports look like those of a build with cluster format 1.
+    /// Whether responses look like the responses of release 0.1.0.
     pub(super) has_old_peers: AtomicBool,
     members: Mutex<BTreeMap<Address, Weak<Member>>>,
     /// One side of a network partition: these addresses reach only each other.
@@ -199,7 +200,9 @@ impl Peers for Transport {
     async fn hello(&self, to: &Address) -> Result<v1::HelloResponse, Status> {
         let response = self.reach(to).await?.hello(Request::new(v1::HelloRequest {})).await;
         self.travel(to).await;
-        Ok(response?.into_inner())
+        let mut response = response?.into_inner();
+        response.tolerates_floor_gaps &= !self.net.has_old_peers.load(Ordering::Relaxed);
+        Ok(response)
     }
 
     async fn report(
@@ -211,7 +214,7 @@ impl Peers for Transport {
         self.travel(to).await;
         let mut response = response?.into_inner();
         if self.net.has_old_peers.load(Ordering::Relaxed) {
-            response.format = 0;
+            response.format = varve_model::format::FIRST;
         }
         let bytes = response.deltas.iter().chain([&response.table]).map(|bytes| bytes.len() as u64);
         self.net.bytes.fetch_add(bytes.sum(), Ordering::Relaxed);
@@ -270,7 +273,8 @@ pub(super) fn simulate<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
     SimScheduler::new(seed).enter();
-    runtime.block_on(async { scenario(World::new(seed)).await });
+    let scenario = async { scenario(World::new(seed)).await };
+    assert_eq!(runtime.block_on(PanicWatch::start().run(scenario)), Ok(()), "seed {seed}");
 }
 
 impl World {

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use varve_model::{Exemplar, Labels, Matcher, Metadata, MetricType, TimeRange};
-use varve_promql::source::{MemoryBudget, Reservation};
+use varve_promql::source::{MemoryBudget, Reservation, unlimited_budget};
 
 use super::HttpClient;
 use crate::Origin;
 use crate::client::{Failure, ListResponse};
 use crate::lists::{ListQuery, ListResult};
 use crate::selector::selector;
-use crate::unlimited::UnlimitedBudget;
 
 /// The bounds that replace an omitted `start` or `end`, so that a cluster does not apply its default
 /// time range. The range covers the years 1684 to 2255, which fit into 64-bit nanoseconds.
@@ -138,11 +137,6 @@ impl HttpClient {
         let end = if end == i64::MAX { WIDEST_RANGE.end } else { end };
         self.get(origin, path, params, TimeRange { start, end }, budget).await
     }
-}
-
-/// Returns an unlimited budget, for responses that are small or short-lived.
-fn unlimited_budget() -> Arc<dyn MemoryBudget> {
-    Arc::new(UnlimitedBudget)
 }
 
 /// Escapes a label name for use in a URL path. Names with characters other than ASCII letters,

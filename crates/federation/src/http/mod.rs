@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use reqwest::header::HeaderMap;
-use reqwest::{Client, RequestBuilder, Response};
+use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -65,12 +65,31 @@ struct ApiError {
 
 /// Returns the error kind for an API `errorType` that is caused by the request. Returns `None` if
 /// the error is caused by the cluster.
+///
+/// An `execution` error never becomes a PromQL error. Reads and lists evaluate nothing, `/execute`
+/// returns PromQL errors in its body, and a failed standard query is evaluated again locally.
 fn request_error_kind(name: &str) -> Option<ErrorKind> {
     match name {
         "bad_data" => Some(ErrorKind::Invalid),
-        "execution" => Some(ErrorKind::Execution),
+        "execution" => Some(ErrorKind::ExecutionLimit),
         "cost_limit" => Some(ErrorKind::CostLimit),
         _ => None,
+    }
+}
+
+/// Classifies an error response by its status and `errorType`.
+fn failure(status: StatusCode, body: &[u8]) -> Failure {
+    if let Ok(ApiError { kind, error }) = serde_json::from_slice(body)
+        && let Some(kind) = request_error_kind(&kind)
+    {
+        return Failure::Refused(Error::new(kind, error));
+    }
+    let text = format!("server returned {status}: {}", String::from_utf8_lossy(body).trim());
+    match status.as_u16() {
+        // Remote read reports limits and blocked queries as plain text.
+        422 => Failure::Refused(Error::new(ErrorKind::ExecutionLimit, text)),
+        404 | 501 => Failure::Unsupported(text),
+        _ => Failure::Unavailable(text),
     }
 }
 
@@ -160,18 +179,7 @@ impl HttpClient {
             text.extend_from_slice(&fragment);
         }
         text.truncate(MAX_ERROR_BODY);
-        if let Ok(ApiError { kind, error }) = serde_json::from_slice(&text)
-            && let Some(kind) = request_error_kind(&kind)
-        {
-            return Err(Failure::Refused(Error::new(kind, error)));
-        }
-        let text = format!("server returned {status}: {}", String::from_utf8_lossy(&text).trim());
-        Err(match status.as_u16() {
-            // Remote read reports limits and blocked queries as plain text.
-            422 => Failure::Refused(Error::execution(text)),
-            404 | 501 => Failure::Unsupported(text),
-            _ => Failure::Unavailable(text),
-        })
+        Err(failure(status, &text))
     }
 
     /// Calls an API endpoint, such as `labels`, for a time range and returns its `data` field and
@@ -310,5 +318,19 @@ impl ClusterClient for HttpClient {
         timeout: Duration,
     ) -> Result<Option<(Vec<u8>, Reservation)>, Failure> {
         self.execute_parts(origin, parts, evaluator, timeout).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_is_a_limit_regardless_of_its_wording() {
+        for body in [r#"{"errorType": "execution", "error": "too large"}"#, "too large"] {
+            let failure = failure(StatusCode::UNPROCESSABLE_ENTITY, body.as_bytes());
+            let Failure::Refused(error) = failure else { panic!("{body}: {failure:?}") };
+            assert_eq!(error.kind, ErrorKind::ExecutionLimit, "{body}");
+        }
     }
 }

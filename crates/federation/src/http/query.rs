@@ -1,14 +1,13 @@
 //! Evaluates standard queries through `/api/v1/query` and `/api/v1/query_range`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use varve_model::{Labels, METRIC_NAME, Series, TimeRange};
 use varve_promql::engine::{Query, ReadLimits};
-use varve_promql::source::{MemoryBudget, Reservation};
+use varve_promql::source::{Reservation, unlimited_budget};
 use varve_promql::value::QueryStats;
 
 use super::{HttpClient, incomplete_coverage, seconds};
@@ -19,7 +18,6 @@ use crate::selector::has_label;
 use crate::standard::{
     Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput, declined, result_value,
 };
-use crate::unlimited::UnlimitedBudget;
 
 /// Memory of a response body and its parsed series, as a multiple of the size of the body.
 const BODY_MEMORY_FACTOR: usize = 4;
@@ -131,7 +129,7 @@ fn parameters(call: QueryCall<'_>) -> (&'static str, Vec<(&'static str, String)>
 #[async_trait]
 impl RemoteEngine for HttpClient {
     async fn describe(&self, origin: &Origin) -> Result<Dialect, Failure> {
-        let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
+        let budget = unlimited_budget();
         let flags = self.get(origin, "status/flags", Vec::new(), TimeRange::ALL, &budget).await;
         let (Flags { features }, _) =
             flags.map_err(|_| declined("failed to read /api/v1/status/flags"))?.list;

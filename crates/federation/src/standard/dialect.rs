@@ -3,19 +3,17 @@
 //! Canary queries replace version numbers, which Thanos' gRPC API lacks and other systems report in
 //! their own schemes. The canaries read no series.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join3;
 use varve_model::{Labels, Matcher};
 use varve_promql::engine::Query;
-use varve_promql::source::MemoryBudget;
+use varve_promql::source::unlimited_budget;
 use varve_promql::value::{QueryValue, Value};
 
 use super::{QueryCall, RemoteEngine, declined};
 use crate::Origin;
 use crate::client::Failure;
-use crate::unlimited::UnlimitedBudget;
 
 /// The evaluation time of the canaries, in milliseconds.
 const CANARY_TIME: i64 = 90_000;
@@ -69,7 +67,7 @@ impl Dialect {
         origin: &Origin,
         timeout: Duration,
     ) -> Result<Self, Failure> {
-        let budget: Arc<dyn MemoryBudget> = Arc::new(UnlimitedBudget);
+        let budget = unlimited_budget();
         let run = async |(text, expected): (&str, f64)| {
             let query = Query::instant(text, CANARY_TIME);
             let call = QueryCall { origin, query: &query, timeout, budget: &budget };

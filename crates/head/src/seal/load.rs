@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use varve_disk::Disk;
-use varve_model::format::Data;
 
 use crate::page_activity::INACTIVE;
 use crate::seal::activity::SealedActivity;
@@ -58,10 +57,7 @@ pub(crate) fn load(
     // A killed process may have renamed the manifest without syncing the directory. The log is
     // purged based on this manifest, so the rename must be durable.
     sealer.disk.sync_dir(&sealer.dir).map_err(HeadError::io("sync", &sealer.dir))?;
-    let Some(manifest) = Manifest::decode(&body).map_err(names::malformed(&path, 8))? else {
-        let source = Data::SealManifest.retired_layout("a manifest without HA writers");
-        return Err(HeadError::Format { path, source });
-    };
+    let manifest = Manifest::decode(&body).map_err(names::malformed(&path, 8))?;
     if manifest.partition != partition {
         let detail =
             format!("manifest belongs to partition {}, expected {partition}", manifest.partition);

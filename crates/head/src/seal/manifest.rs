@@ -88,9 +88,7 @@ impl Manifest {
         out
     }
 
-    /// Decodes a manifest. Returns `None` if it ends before its released cuts or its writers, like
-    /// the manifests of builds before 0.1.0.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let (partition, term, index) = (r.u32()?, r.u64()?, r.u64()?);
         let next_reference = r.u64()?;
@@ -102,20 +100,14 @@ impl Manifest {
         let series =
             (0..r.count(2)?).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, _>>()?;
         for tenant in tenants.values_mut() {
-            if r.remaining() == 0 {
-                return Ok(None);
-            }
             tenant.released_cuts =
                 (0..r.count(2)?).map(|_| Ok((r.i64()?, r.u64()?))).collect::<Result<_, _>>()?;
         }
         for tenant in tenants.values_mut() {
-            if r.remaining() == 0 {
-                return Ok(None);
-            }
             tenant.writers = take_writers(&mut r)?;
         }
         r.end()?;
-        Ok(Some(Self { partition, term, index, next_reference, windows, tenants, chunks, series }))
+        Ok(Self { partition, term, index, next_reference, windows, tenants, chunks, series })
     }
 }
 
@@ -285,7 +277,7 @@ mod tests {
             chunks,
             series,
         };
-        assert_eq!(Manifest::decode(&manifest.encode()), Ok(Some(manifest)));
+        assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }
 
     proptest! {

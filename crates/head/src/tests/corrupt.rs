@@ -10,7 +10,7 @@ use varve_model::{ErrorKind, TimeRange};
 
 use super::harness::{Fixture, HOUR, T0, dir, exemplar, floats, open, tenant, value};
 use crate::HeadError;
-use crate::seal::{Manifest, decode_chunk_index, decode_series, wrap};
+use crate::seal::{decode_chunk_index, decode_series, wrap};
 
 async fn sealed(seed: u64) -> (Fixture, Vec<PathBuf>) {
     let fixture = Fixture::new(seed).await;
@@ -98,14 +98,7 @@ async fn unsupported_formats_are_rejected_and_are_not_corruption() {
         bytes[8..bytes.len() - 4].to_vec()
     };
 
-    let mut manifest = Manifest::decode(&body("manifest")).unwrap().unwrap();
-    manifest.tenants.values_mut().for_each(|tenant| tenant.writers.0.clear());
-    // The last two bytes are the counts of the tenant's released cuts and writers.
-    let manifest = manifest.encode();
-    for missing in [1, 2] {
-        let short = wrap(b"VRVHEAD1", &manifest[..manifest.len() - missing]);
-        check("manifest", &short, "a manifest without HA writers predates release 0.1.0").await;
-    }
+    let manifest = body("manifest");
     check("manifest", &wrap(b"VRVHEAD2", &manifest), "format 2 requires a newer build").await;
     check("series", &wrap(b"VRVSERS1", &body("series")), "format 1 predates release 0.1.0").await;
     let (_, mut chunks) = read("chunks");

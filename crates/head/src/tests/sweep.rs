@@ -108,7 +108,7 @@ async fn appends_during_a_sweep_give_the_same_state_as_a_replay() {
     let replicated = |replica: &Fixture| {
         let mut files = replica.files();
         let file = files.remove("manifest").unwrap();
-        let mut manifest = Manifest::decode(&file[8..file.len() - 4]).unwrap().unwrap();
+        let mut manifest = Manifest::decode(&file[8..file.len() - 4]).unwrap();
         manifest.tenants.values_mut().for_each(|t| t.activity.released_active.clear());
         (files, manifest)
     };

@@ -1,5 +1,6 @@
 //! `varve tools bucket check`, `ls`, `inspect` and `verify`.
 
+use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use ulid::Ulid;
 use varve_block::BlockEntry;
@@ -113,25 +114,31 @@ pub async fn inspect_block(
 ///
 /// # Errors
 /// Fails if a block is damaged, after all blocks have been verified, or if the bucket is unavailable.
-pub async fn verify_blocks(context: Context, tenants: Vec<TenantId>) -> Result<(), CommandError> {
-    let Context { catalog, print, .. } = &context;
-    let blocks = blocks(catalog, tenants).await?;
-    let verify = |(tenant, block): (TenantId, BlockEntry)| async move {
-        (find_damage(catalog, &tenant, &block).await, tenant, block.id)
-    };
-    let (count, bytes) = (blocks.len(), blocks.iter().map(|(_, block)| block.size()).sum::<u64>());
-    let (mut results, mut damaged) =
-        (stream::iter(blocks).map(verify).buffered(VERIFY_CONCURRENCY), 0);
-    while let Some((damage, tenant, id)) = results.next().await {
-        if let Some(damage) = damage? {
-            damaged += 1;
-            print(&format!("tenant {tenant}: block {id} is damaged: {damage}"))?;
+pub fn verify_blocks(
+    context: Context,
+    tenants: Vec<TenantId>,
+) -> LocalBoxFuture<'static, Result<(), CommandError>> {
+    Box::pin(async move {
+        let Context { catalog, print, .. } = &context;
+        let blocks = blocks(catalog, tenants).await?;
+        let verify = |(tenant, block): (TenantId, BlockEntry)| async move {
+            (find_damage(catalog, &tenant, &block).await, tenant, block.id)
+        };
+        let (count, bytes) =
+            (blocks.len(), blocks.iter().map(|(_, block)| block.size()).sum::<u64>());
+        let (mut results, mut damaged) =
+            (stream::iter(blocks).map(verify).buffered(VERIFY_CONCURRENCY), 0);
+        while let Some((damage, tenant, id)) = results.next().await {
+            if let Some(damage) = damage? {
+                damaged += 1;
+                print(&format!("tenant {tenant}: block {id} is damaged: {damage}"))?;
+            }
         }
-    }
-    match damaged {
-        0 => print(&format!("verified {count} blocks ({bytes} bytes); all are intact")),
-        _ => Err(format!("{damaged} of {count} blocks are damaged").into()),
-    }
+        match damaged {
+            0 => print(&format!("verified {count} blocks ({bytes} bytes); all are intact")),
+            _ => Err(format!("{damaged} of {count} blocks are damaged").into()),
+        }
+    })
 }
 
 /// Describes the damage that would keep a query or a catalog rebuild from using a block.

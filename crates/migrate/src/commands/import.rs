@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::LocalBoxFuture;
 use varve_model::TenantId;
 
 use super::import_limits::{TenantLimits, retention_warnings};
@@ -27,82 +28,85 @@ pub enum ImportSource {
 /// # Errors
 /// Fails if the source cannot be read or the plan is refused. Also fails, after importing
 /// everything else, if a planned block could not be imported. Running the import again resumes it.
-pub async fn import(
+pub fn import(
     context: Context,
     source: ImportSource,
     ingesters: Ingesters,
     check_tenant: TenantCheck,
     options: ImportOptions,
     limits: &dyn Fn(&TenantId) -> TenantLimits,
-) -> Result<(), CommandError> {
-    let Context { catalog, bucket_flag, bucket_client, data_dir, print } = context;
-    let scratch = Scratch::create(&data_dir.join("import"))?;
-    let (url, dry_run, mut resume) = (catalog.bucket().url().to_owned(), options.dry_run, None);
-    let source = match source {
-        ImportSource::Blocks(path) => Source::Blocks(Location::open(&path, &bucket_client)?),
-        ImportSource::Server(endpoint) => {
-            let file = ResumeFile::open(&data_dir, &endpoint, &options)?;
-            let run_id = resume.insert(file).run_id.clone();
-            let (range, matchers) = (options.range, options.series_matchers.clone());
-            Source::Server(Box::new(Server::connect(*endpoint, range, matchers, run_id).await?))
+) -> LocalBoxFuture<'_, Result<(), CommandError>> {
+    Box::pin(async move {
+        let Context { catalog, bucket_flag, bucket_client, data_dir, print } = context;
+        let scratch = Scratch::create(&data_dir.join("import"))?;
+        let (url, dry_run, mut resume) = (catalog.bucket().url().to_owned(), options.dry_run, None);
+        let source = match source {
+            ImportSource::Blocks(path) => Source::Blocks(Location::open(&path, &bucket_client)?),
+            ImportSource::Server(endpoint) => {
+                let file = ResumeFile::open(&data_dir, &endpoint, &options)?;
+                let run_id = resume.insert(file).run_id.clone();
+                let (range, matchers) = (options.range, options.series_matchers.clone());
+                Source::Server(Box::new(Server::connect(*endpoint, range, matchers, run_id).await?))
+            }
+        };
+        // Running queriers can use their cached catalog for this long.
+        let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
+        let (name, is_reimport) = (source.to_string(), options.reimport);
+        let import =
+            Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
+        let import = Arc::new(import);
+        let Plan { streams, jobs, skipped, mut warnings, refusals } =
+            import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
+        let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
+        print(&format!("{name}: {blocks} blocks to import"))?;
+        print_plan(&streams, print)?;
+        if !refusals.is_empty() {
+            return Err(MigrateError::Refused(refusals).into());
         }
-    };
-    // Running queriers can use their cached catalog for this long.
-    let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
-    let (name, is_reimport) = (source.to_string(), options.reimport);
-    let import =
-        Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
-    let import = Arc::new(import);
-    let Plan { streams, jobs, skipped, mut warnings, refusals } =
-        import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
-    let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
-    print(&format!("{name}: {blocks} blocks to import"))?;
-    print_plan(&streams, print)?;
-    if !refusals.is_empty() {
-        return Err(MigrateError::Refused(refusals).into());
-    }
-    for tenant in streams.iter().map(|stream| &stream.tenant).collect::<BTreeSet<_>>() {
-        print(&format!("destination: tenant {tenant} in bucket {url}"))?;
-    }
-    print(&match dry_run {
-        true => "dry run: nothing is written to the bucket".to_owned(),
-        false => format!("import ID: {}", import.id()),
-    })?;
-    let warn = |warning: &String| print(&format!("warning: {warning}"));
-    warnings.extend(retention_warnings(&jobs, limits));
-    warnings.extend(import.warnings(&jobs).await);
-    warnings.iter().try_for_each(warn)?;
+        for tenant in streams.iter().map(|stream| &stream.tenant).collect::<BTreeSet<_>>() {
+            print(&format!("destination: tenant {tenant} in bucket {url}"))?;
+        }
+        print(&match dry_run {
+            true => "dry run: nothing is written to the bucket".to_owned(),
+            false => format!("import ID: {}", import.id()),
+        })?;
+        let warn = |warning: &String| print(&format!("warning: {warning}"));
+        warnings.extend(retention_warnings(&jobs, limits));
+        warnings.extend(import.warnings(&jobs).await);
+        warnings.iter().try_for_each(warn)?;
 
-    let mut totals = Totals { jobs: jobs.len(), is_reimport, ..Totals::default() };
-    let work = Arc::clone(&import).run(jobs, |job, outcome| {
-        // A failure to print progress does not stop the import.
-        let _ = print(&totals.record(job, outcome));
-    });
-    tokio::select! {
-        () = work => {}
-        never = print_progress(&import, print) => match never? {},
-    }
-    import.source_warnings().iter().try_for_each(warn)?;
-    totals.print(&skipped, dry_run, print)?;
-    let Totals { counts, already_imported, failed, .. } = totals;
-    if counts.samples + counts.windows > 0 && !dry_run {
-        tokio::time::sleep(staleness.unwrap_or_default()).await;
-        print(&format!("to undo this import: {}", import.undo_command([&import.id()])))?;
-    }
-    if !failed.is_empty() {
-        let blocks = failed.len();
-        let skip =
-            if resume.is_some() { "" } else { ", or omit a damaged block with --skip-block" };
-        return Err(format!(
-            "failed to import {blocks} blocks; run the command again to retry{skip}"
-        )
-        .into());
-    }
-    resume.map(ResumeFile::remove).transpose()?;
-    match counts.samples + counts.windows + counts.duplicates + counts.deleted {
-        0 if already_imported == 0 => {
-            Err(format!("{name} has no matching samples; check --match, --start and --end").into())
+        let mut totals = Totals { jobs: jobs.len(), is_reimport, ..Totals::default() };
+        let work = Arc::clone(&import).run(jobs, |job, outcome| {
+            // A failure to print progress does not stop the import.
+            let _ = print(&totals.record(job, outcome));
+        });
+        tokio::select! {
+            () = work => {}
+            never = print_progress(&import, print) => match never? {},
         }
-        _ => Ok(()),
-    }
+        import.source_warnings().iter().try_for_each(warn)?;
+        totals.print(&skipped, dry_run, print)?;
+        let Totals { counts, already_imported, failed, .. } = totals;
+        if counts.samples + counts.windows > 0 && !dry_run {
+            tokio::time::sleep(staleness.unwrap_or_default()).await;
+            print(&format!("to undo this import: {}", import.undo_command([&import.id()])))?;
+        }
+        if !failed.is_empty() {
+            let blocks = failed.len();
+            let skip =
+                if resume.is_some() { "" } else { ", or omit a damaged block with --skip-block" };
+            return Err(format!(
+                "failed to import {blocks} blocks; run the command again to retry{skip}"
+            )
+            .into());
+        }
+        resume.map(ResumeFile::remove).transpose()?;
+        match counts.samples + counts.windows + counts.duplicates + counts.deleted {
+            0 if already_imported == 0 => {
+                Err(format!("{name} has no matching samples; check --match, --start and --end")
+                    .into())
+            }
+            _ => Ok(()),
+        }
+    })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Handle;
 use varve_runtime::spawn_blocking;
@@ -19,29 +20,32 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 /// Fails if the options are invalid, if the destination holds a different export, or if reading or
 /// writing fails. Also fails, after exporting everything else, if a day is incomplete.
-pub async fn export_parquet(
+pub fn export_parquet(
     context: Context,
     destination: String,
     ingesters: Option<Ingesters>,
     options: ParquetOptions,
-) -> Result<(), CommandError> {
-    options.validate()?;
-    let Context { catalog, bucket_client, data_dir, print, .. } = context;
-    let location =
-        Location::create(&destination, &bucket_client, catalog.bucket(), &options.tenant).await?;
-    let (tenant, source) = (&options.tenant, catalog.bucket().url());
-    print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
-    if ingesters.is_none() {
-        print("samples that ingesters have not shipped are omitted (--bucket-only)")?;
-    }
-    let runtime = Handle::current();
-    let run = move || {
-        let scratch = data_dir.join("export");
-        let open = ParquetExport::open(catalog, ingesters, &scratch, location, options);
-        let export = runtime.block_on(open)?;
-        runtime.block_on(export_days(&export, print))
-    };
-    spawn_blocking(run).await?
+) -> LocalBoxFuture<'static, Result<(), CommandError>> {
+    Box::pin(async move {
+        options.validate()?;
+        let Context { catalog, bucket_client, data_dir, print, .. } = context;
+        let location =
+            Location::create(&destination, &bucket_client, catalog.bucket(), &options.tenant)
+                .await?;
+        let (tenant, source) = (&options.tenant, catalog.bucket().url());
+        print(&format!("exporting tenant {tenant} from {source} to {location}"))?;
+        if ingesters.is_none() {
+            print("samples that ingesters have not shipped are omitted (--bucket-only)")?;
+        }
+        let runtime = Handle::current();
+        let run = move || {
+            let scratch = data_dir.join("export");
+            let open = ParquetExport::open(catalog, ingesters, &scratch, location, options);
+            let export = runtime.block_on(open)?;
+            runtime.block_on(export_days(&export, print))
+        };
+        spawn_blocking(run).await?
+    })
 }
 
 async fn export_days(export: &ParquetExport, print: PrintFn) -> Result<(), CommandError> {

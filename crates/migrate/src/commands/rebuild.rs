@@ -1,5 +1,6 @@
 //! `varve tools bucket rebuild-catalog`: rebuilds catalogs from the blocks in the bucket.
 
+use futures::future::LocalBoxFuture;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_model::TenantId;
 
@@ -11,32 +12,34 @@ use super::{CommandError, Context};
 ///
 /// # Errors
 /// Fails if the bucket cannot be read or written.
-pub async fn rebuild_catalogs(
+pub fn rebuild_catalogs(
     context: Context,
     mut tenants: Vec<TenantId>,
-) -> Result<(), CommandError> {
-    let Context { catalog, print, .. } = context;
-    if tenants.is_empty() {
-        tenants = catalog.tenants().await?;
-    }
-    if tenants.is_empty() {
-        return print(&format!("{} contains no tenants", catalog.bucket().url()));
-    }
-    for tenant in tenants {
-        let rebuilt = rebuild_catalog(&catalog, &tenant).await?;
-        print(&format!(
-            "tenant {tenant}: version {} lists {} blocks ({} replaced, {} deleted, {} not \
-             committed, {} directories skipped)",
-            rebuilt.version,
-            rebuilt.blocks,
-            rebuilt.replaced.len(),
-            rebuilt.removed.len(),
-            rebuilt.uncommitted.len(),
-            rebuilt.skipped.len()
-        ))?;
-        for (dir, reason) in rebuilt.skipped {
-            print(&format!("tenant {tenant}: skipped {dir}: {reason}"))?;
+) -> LocalBoxFuture<'static, Result<(), CommandError>> {
+    Box::pin(async move {
+        let Context { catalog, print, .. } = context;
+        if tenants.is_empty() {
+            tenants = catalog.tenants().await?;
         }
-    }
-    Ok(())
+        if tenants.is_empty() {
+            return print(&format!("{} contains no tenants", catalog.bucket().url()));
+        }
+        for tenant in tenants {
+            let rebuilt = rebuild_catalog(&catalog, &tenant).await?;
+            print(&format!(
+                "tenant {tenant}: version {} lists {} blocks ({} replaced, {} deleted, {} not \
+                 committed, {} directories skipped)",
+                rebuilt.version,
+                rebuilt.blocks,
+                rebuilt.replaced.len(),
+                rebuilt.removed.len(),
+                rebuilt.uncommitted.len(),
+                rebuilt.skipped.len()
+            ))?;
+            for (dir, reason) in rebuilt.skipped {
+                print(&format!("tenant {tenant}: skipped {dir}: {reason}"))?;
+            }
+        }
+        Ok(())
+    })
 }

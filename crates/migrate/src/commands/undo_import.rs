@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::LocalBoxFuture;
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Catalog;
@@ -19,52 +20,58 @@ const MAX_LISTED_IMPORTS: usize = 10;
 /// # Errors
 /// Fails before it removes anything if no block has samples of an import, or if compaction has
 /// merged these samples with other data.
-pub async fn undo_import(
+pub fn undo_import(
     context: Context,
     ids: &[String],
     tenants: Vec<TenantId>,
     dry_run: bool,
-) -> Result<(), CommandError> {
-    let Context { catalog, print, .. } = &context;
-    let parse =
-        |id: &String| id.parse::<Ulid>().map_err(|e| format!("invalid import ID {id:?}: {e}"));
-    let imports = ids.iter().map(parse).collect::<Result<Vec<Ulid>, _>>()?;
-    let tenants = select_tenants(catalog, tenants).await?;
-    let (mut affected, mut missing) = (Vec::new(), imports.clone());
-    for tenant in &tenants {
-        let blocks = imported_blocks(catalog, tenant, &imports).await?.blocks;
-        missing.retain(|id| !blocks.iter().any(|block| block.provenance.imports().contains(id)));
-        affected.extend((!blocks.is_empty()).then_some((tenant, blocks)));
-    }
-    let url = catalog.bucket().url();
-    if let Some(id) = missing.first() {
-        let known = newest_imports(catalog, &tenants).await?;
-        return Err(format!(
-            "bucket {url} has no samples of import {id} (newest imports: {known})"
-        )
-        .into());
-    }
-    for (tenant, blocks) in affected {
-        if !dry_run {
-            undo(catalog, tenant, &imports).await?;
+) -> LocalBoxFuture<'_, Result<(), CommandError>> {
+    Box::pin(async move {
+        let Context { catalog, print, .. } = &context;
+        let parse =
+            |id: &String| id.parse::<Ulid>().map_err(|e| format!("invalid import ID {id:?}: {e}"));
+        let imports = ids.iter().map(parse).collect::<Result<Vec<Ulid>, _>>()?;
+        let tenants = select_tenants(catalog, tenants).await?;
+        let (mut affected, mut missing) = (Vec::new(), imports.clone());
+        for tenant in &tenants {
+            let blocks = imported_blocks(catalog, tenant, &imports).await?.blocks;
+            missing
+                .retain(|id| !blocks.iter().any(|block| block.provenance.imports().contains(id)));
+            affected.extend((!blocks.is_empty()).then_some((tenant, blocks)));
         }
-        let raw = blocks.iter().filter(|block| block.resolution == 0);
-        let mut content = format!("{} raw samples", raw.map(|block| block.samples).sum::<u64>());
-        if blocks.iter().any(BlockEntry::is_imported_rollup) {
-            content = format!("downsampled windows and {content}");
+        let url = catalog.bucket().url();
+        if let Some(id) = missing.first() {
+            let known = newest_imports(catalog, &tenants).await?;
+            return Err(format!(
+                "bucket {url} has no samples of import {id} (newest imports: {known})"
+            )
+            .into());
         }
-        print(&format!(
-            "{} {} blocks with {content} from tenant {tenant} in bucket {url}",
-            if dry_run { "would remove" } else { "removed" },
-            blocks.len(),
-        ))?;
-        let remaining = catalog.refresh(tenant).await?.all_blocks().await?;
-        let mut others = remaining.iter().flat_map(|block| block.provenance.imports());
-        if others.any(|id| !imports.contains(id) && imports.iter().any(|undone| undone < id)) {
-            print("later imports have skipped these samples; repeat any import that needs them")?;
+        for (tenant, blocks) in affected {
+            if !dry_run {
+                undo(catalog, tenant, &imports).await?;
+            }
+            let raw = blocks.iter().filter(|block| block.resolution == 0);
+            let mut content =
+                format!("{} raw samples", raw.map(|block| block.samples).sum::<u64>());
+            if blocks.iter().any(BlockEntry::is_imported_rollup) {
+                content = format!("downsampled windows and {content}");
+            }
+            print(&format!(
+                "{} {} blocks with {content} from tenant {tenant} in bucket {url}",
+                if dry_run { "would remove" } else { "removed" },
+                blocks.len(),
+            ))?;
+            let remaining = catalog.refresh(tenant).await?.all_blocks().await?;
+            let mut others = remaining.iter().flat_map(|block| block.provenance.imports());
+            if others.any(|id| !imports.contains(id) && imports.iter().any(|undone| undone < id)) {
+                print(
+                    "later imports have skipped these samples; repeat any import that needs them",
+                )?;
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Returns the IDs of the newest imports that still have samples, as a human-readable list.

@@ -10,6 +10,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use futures::future::LocalBoxFuture;
 use varve_promql::parse::{Options, parse_expr};
 
 use self::dashboards::PanelQuery;
@@ -90,57 +91,70 @@ struct Comparison {
 /// Fails if a server is unreachable, any results differ, a valid query could not be compared, or no
 /// query has returned data. Each overridden variable and each sample selector must have data too.
 /// Also fails if the dashboards cannot be read or the report cannot be written.
-pub async fn compare(options: CompareOptions, print: PrintFn) -> Result<(), CommandError> {
-    let servers = [
-        Server::new("old", &options.old, &[COMPLETE_RESPONSE], &options.old_params),
-        Server::new("new", &options.new, &[COMPLETE_RESPONSE, LOCAL_HISTORY], &options.new_params),
-    ];
-    let step = options.step_ms;
-    if step < 1_000 {
-        return Err("--step must be at least 1s".into());
-    }
-    if !(0.0..1.0).contains(&options.tolerance) {
-        return Err("--tolerance must be at least 0 and less than 1; for 5%, pass 0.05".into());
-    }
-    // Rollups give exact results only at multiples of the step.
-    let end = options.end_ms.div_euclid(step) * step;
-    let range = Range { start: end - options.range_ms / step * step, end, step };
-    let (counts, has_data, report) = Default::default();
-    let mut comparison = Comparison { options, servers, range, counts, has_data, report, print };
-    comparison.check_servers().await?;
-    let incomplete = comparison.compare_dashboards().await?;
-    let empty_selectors = comparison.compare_samples().await?;
+pub fn compare(
+    options: CompareOptions,
+    print: PrintFn,
+) -> LocalBoxFuture<'static, Result<(), CommandError>> {
+    Box::pin(async move {
+        let servers = [
+            Server::new("old", &options.old, &[COMPLETE_RESPONSE], &options.old_params),
+            Server::new(
+                "new",
+                &options.new,
+                &[COMPLETE_RESPONSE, LOCAL_HISTORY],
+                &options.new_params,
+            ),
+        ];
+        let step = options.step_ms;
+        if step < 1_000 {
+            return Err("--step must be at least 1s".into());
+        }
+        if !(0.0..1.0).contains(&options.tolerance) {
+            return Err("--tolerance must be at least 0 and less than 1; for 5%, pass 0.05".into());
+        }
+        // Rollups give exact results only at multiples of the step.
+        let end = options.end_ms.div_euclid(step) * step;
+        let range = Range { start: end - options.range_ms / step * step, end, step };
+        let (counts, has_data, report) = Default::default();
+        let mut comparison =
+            Comparison { options, servers, range, counts, has_data, report, print };
+        comparison.check_servers().await?;
+        let incomplete = comparison.compare_dashboards().await?;
+        let empty_selectors = comparison.compare_samples().await?;
 
-    let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
-    let summary = format!(
-        "{} queries: {equal} match, {different} differ, {empty} have no data on either server, \
-         {unresolved} have unresolved variables, {failed} failed on both servers, {invalid} are \
-         invalid",
-        comparison.counts.iter().sum::<usize>()
-    );
-    if let Some(path) = &comparison.options.report {
-        std::fs::write(path, comparison.report.html(&summary, range))
-            .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
-    }
-    print(&summary)?;
-    if let Some((name, _)) = comparison.has_data.iter().find(|(_, has_data)| !**has_data) {
-        return Err(format!("no query with the variable {name} has data; check --var").into());
-    }
-    match (equal, different, unresolved + failed) {
-        (_, 0, _) if incomplete > 0 => {
-            Err(format!("failed to read panels of {incomplete} dashboards; see the errors above")
-                .into())
+        let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
+        let summary = format!(
+            "{} queries: {equal} match, {different} differ, {empty} have no data on either server, \
+             {unresolved} have unresolved variables, {failed} failed on both servers, {invalid} are \
+             invalid",
+            comparison.counts.iter().sum::<usize>()
+        );
+        if let Some(path) = &comparison.options.report {
+            std::fs::write(path, comparison.report.html(&summary, range))
+                .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
         }
-        (0, 0, _) => Err("no data was compared; check the tenant headers, --end and --var".into()),
-        (_, 0, 0) => match empty_selectors.first() {
-            Some(selector) => Err(format!("--samples {selector} selects no data").into()),
-            None => Ok(()),
-        },
-        (_, 0, left) => {
-            Err(format!("failed to compare {left} queries; see the errors above").into())
+        print(&summary)?;
+        if let Some((name, _)) = comparison.has_data.iter().find(|(_, has_data)| !**has_data) {
+            return Err(format!("no query with the variable {name} has data; check --var").into());
         }
-        _ => Err(format!("the results of {different} queries differ").into()),
-    }
+        match (equal, different, unresolved + failed) {
+            (_, 0, _) if incomplete > 0 => Err(format!(
+                "failed to read panels of {incomplete} dashboards; see the errors above"
+            )
+            .into()),
+            (0, 0, _) => {
+                Err("no data was compared; check the tenant headers, --end and --var".into())
+            }
+            (_, 0, 0) => match empty_selectors.first() {
+                Some(selector) => Err(format!("--samples {selector} selects no data").into()),
+                None => Ok(()),
+            },
+            (_, 0, left) => {
+                Err(format!("failed to compare {left} queries; see the errors above").into())
+            }
+            _ => Err(format!("the results of {different} queries differ").into()),
+        }
+    })
 }
 
 /// Keeps the greatest value of each timestamp, as an import does. VictoriaMetrics stores all of them.

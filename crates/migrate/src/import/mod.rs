@@ -36,7 +36,6 @@ mod source;
 mod stored;
 mod streams;
 pub(crate) mod undo;
-mod uploads;
 mod victoria;
 mod warnings;
 mod write;

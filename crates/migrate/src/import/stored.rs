@@ -7,11 +7,11 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use varve_block::{BlockEntry, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
+use varve_bucket::catalog::Uploads;
 use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
 use varve_wire::convert;
 
 use super::read::SeriesSet;
-use super::uploads::Uploads;
 use super::{Import, Job};
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorted, Sorter};
@@ -29,7 +29,7 @@ impl Import {
         &self,
         (job, series): (&Job, &SeriesSet),
         range: TimeRange,
-        uploads: &Uploads,
+        uploads: &Uploads<BlockEntry>,
         dir: &Path,
     ) -> Result<Sorted> {
         let mut sorter = Sorter::new(dir, block_order);
@@ -53,7 +53,7 @@ impl Import {
         }
         let snapshot = self.catalog.refresh(&job.tenant).await?;
         let mut blocks = snapshot.blocks(range).await?;
-        blocks.extend(uploads.current().await);
+        blocks.extend(uploads.current().await?);
         // The blocks of one server never repeat a scrape, however close their samples are. Blocks
         // from the same source therefore matter only if the source has replicas.
         blocks.retain(|block| {

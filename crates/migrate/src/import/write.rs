@@ -2,7 +2,8 @@
 //! day.
 
 use tokio::runtime::Handle;
-use varve_block::{BlockSpec, BlockWriter, Provenance};
+use varve_block::{BlockEntry, BlockSpec, BlockWriter, FinishedBlock, Provenance};
+use varve_bucket::catalog::Uploads;
 use varve_bucket::{Change, CommitOutcome, Snapshot};
 use varve_model::TimeRange;
 use varve_model::rollup::Resolution;
@@ -12,7 +13,6 @@ use super::gaps::{CONTEXT_MS, new_samples};
 use super::origins::OriginRecord;
 use super::progress::JobProgress;
 use super::read::JobData;
-use super::uploads::Uploads;
 use super::{Counts, Import, Job, Outcome};
 use crate::MigrateError;
 use crate::error::Result;
@@ -33,8 +33,7 @@ impl Import {
             true => PastDeletions::default(),
             false => runtime.block_on(PastDeletions::read(&self.catalog, &job.tenant))?,
         };
-        let scratch = self.scratch.path().to_owned();
-        let uploads = Uploads::start(self.catalog.clone(), job.tenant.clone(), scratch, &runtime);
+        let uploads = Uploads::start(&self.catalog, &job.tenant, self.scratch.path());
         let counts = if job.resolution == Resolution::Raw {
             self.write_days((job, read), (&base, &uploads), &deletions, progress)?
         } else {
@@ -48,7 +47,7 @@ impl Import {
             };
             let (block, counts) =
                 self.write_rollup((job, read), (spec, dir.path()), (&base, &deletions), progress)?;
-            block.map(|block| runtime.block_on(uploads.upload(block))).transpose()?;
+            block.map(|block| runtime.block_on(self.upload(job, block, &uploads))).transpose()?;
             counts
         };
         let blocks = runtime.block_on(uploads.finish())?;
@@ -72,7 +71,7 @@ impl Import {
     fn write_days(
         &self,
         (job, read): (&Job, JobData),
-        (base, uploads): (&Snapshot, &Uploads),
+        (base, uploads): (&Snapshot, &Uploads<BlockEntry>),
         deletions: &PastDeletions,
         progress: &mut JobProgress<'_>,
     ) -> Result<Counts> {
@@ -101,11 +100,23 @@ impl Import {
                 }
             }
             if samples > samples_before && !self.options.dry_run {
-                runtime.block_on(uploads.upload(writer.finish()?))?;
+                runtime.block_on(self.upload(job, writer.finish()?, uploads))?;
             }
         }
         let (duplicates, deleted) = (read.samples.saturating_sub(missing), missing - samples);
         Ok(Counts { samples, windows: 0, duplicates, deleted })
+    }
+
+    /// Uploads a complete block, and adds it to `uploads`.
+    async fn upload(
+        &self,
+        job: &Job,
+        block: FinishedBlock,
+        uploads: &Uploads<BlockEntry>,
+    ) -> Result<()> {
+        let meta = self.catalog.upload_data(&job.tenant, block).await?;
+        let entry = self.catalog.upload_metadata(&job.tenant, &meta).await?;
+        Ok(uploads.add([entry]).await?)
     }
 
     fn block_spec(&self, job: &Job, base: &Snapshot, span: TimeRange) -> BlockSpec {

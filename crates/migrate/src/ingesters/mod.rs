@@ -8,7 +8,7 @@ mod leaders;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use tonic::{Status, Streaming};
 use varve_block::EncodedSeries;
 use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore};
@@ -43,20 +43,23 @@ pub(crate) struct Ingester {
 impl Ingesters {
     /// Connects to the ingesters in the newest cluster table. Varve does not have to be running, so
     /// failures are only recorded.
-    pub async fn connect(pool: Pool, tables: Box<dyn TableStore>) -> Self {
-        let (mut reachable, mut failures) = (Vec::new(), Vec::new());
-        let topology = pool.attach(&*tables).await.unwrap_or_else(|error| {
-            failures.push(format!("failed to read the cluster table: {error}"));
-            None
-        });
-        let addresses = topology.iter().flat_map(|topology| topology.ingesters());
-        for result in join_all(addresses.map(|address| Ingester::connect(&pool, address))).await {
-            match result {
-                Ok(ingester) => reachable.push(ingester),
-                Err(error) => failures.push(error.to_string()),
+    pub fn connect(pool: Pool, tables: Box<dyn TableStore>) -> LocalBoxFuture<'static, Self> {
+        Box::pin(async move {
+            let (mut reachable, mut failures) = (Vec::new(), Vec::new());
+            let topology = pool.attach(&*tables).await.unwrap_or_else(|error| {
+                failures.push(format!("failed to read the cluster table: {error}"));
+                None
+            });
+            let addresses = topology.iter().flat_map(|topology| topology.ingesters());
+            for result in join_all(addresses.map(|address| Ingester::connect(&pool, address))).await
+            {
+                match result {
+                    Ok(ingester) => reachable.push(ingester),
+                    Err(error) => failures.push(error.to_string()),
+                }
             }
-        }
-        Self { reachable, failures, pool: Arc::new(pool), tables }
+            Self { reachable, failures, pool: Arc::new(pool), tables }
+        })
     }
 }
 
@@ -106,7 +109,8 @@ impl Ingester {
         mut visit: impl FnMut(EncodedSeries) -> Result<()>,
     ) -> Result<()> {
         let (scope, matchers) = (Some(scope), matchers.iter().map(convert::matcher).collect());
-        let request = v1::SelectRequest { scope, matchers, ..Default::default() };
+        let request =
+            v1::SelectRequest { scope, matchers, accepts_batches: true, ..Default::default() };
         let mut client = self.client.clone();
         let mut frames =
             wait(&self.address, READ_TIMEOUT, client.select(request)).await?.into_inner();

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use varve_model::Error;
+use varve_model::{Error, ErrorKind};
 
 use super::context::{Context, Environment};
 use super::delegated::{self, Delegation};
 use super::shard::{Coordinator, Days};
 use super::{prefetch, result};
 use crate::ast::Expr;
-use crate::engine::{Query, is_limit_error};
+use crate::engine::Query;
 use crate::plan::{NodeId, Plan};
 use crate::source::Sharder;
 use crate::value::QueryValue;
@@ -83,10 +83,7 @@ pub(super) async fn evaluate<'a>(
             Some(Restart::WithGuestCheck) => strategy.delegation.checks_guests = true,
             Some(Restart::WithExactCounts) => strategy.delegation.counts_exactly = true,
             // If the query is too large for the cautious strategy, the first error is more useful.
-            None if ctx.memory.is_exhausted()
-                || is_limit_error(&error)
-                || error.kind.is_retryable() =>
-            {
+            None if error.kind == ErrorKind::ExecutionLimit || error.kind.is_retryable() => {
                 return Err(first_error.unwrap_or(error));
             }
             None => return Err(ctx.note_approximation(error)),

@@ -21,7 +21,7 @@ use super::shard::{Coordinator, Shard};
 use super::workers::Workers;
 use crate::annotations::{APPROXIMATED, Annotation, Annotations};
 use crate::classic::{self, Conversion};
-use crate::engine::{Cancel, EngineOptions, Query, ReadLimits, TOO_MANY_SAMPLES, is_query_error};
+use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
 use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{
@@ -200,20 +200,16 @@ impl<'a> Context<'a> {
         locked(&self.restart).take()
     }
 
-    /// Returns whether an error of this evaluation is defined by PromQL, rather than caused by a
-    /// limit or a failure.
-    pub(super) fn is_promql_error(&self, error: &Error) -> bool {
-        is_query_error(error) && !self.memory.is_exhausted()
-    }
-
     /// Adds a note to a PromQL error that approximated values may have caused. An error response
     /// has no annotations.
     pub(super) fn note_approximation(&self, mut error: Error) -> Error {
-        if self.is_promql_error(&error)
-            && locked(&self.annotations).any_contains(APPROXIMATED)
-            && !error.message.contains(APPROXIMATED)
+        let note = format!(" ({APPROXIMATED} from rollups)");
+        // The error of a fragment or a member may already have the note.
+        if error.kind == ErrorKind::Execution
+            && locked(&self.annotations).has_info(APPROXIMATED)
+            && !error.message.ends_with(&note)
         {
-            error.message = format!("{} ({APPROXIMATED} from rollups)", error.message);
+            error.message.push_str(&note);
         }
         error
     }
@@ -408,8 +404,10 @@ impl<'a> Context<'a> {
         self.counters.peak.fetch_max(now, Ordering::Relaxed);
         let limit = self.options.max_samples;
         if limit > 0 && now > limit {
-            self.memory.exhaust();
-            return Err(Error::execution(TOO_MANY_SAMPLES));
+            // Prometheus has the same message.
+            let text =
+                "query processing would load too many samples into memory in query execution";
+            return Err(Error::new(ErrorKind::ExecutionLimit, text));
         }
         Ok(guard)
     }

@@ -2,7 +2,7 @@
 //! most memory.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::ast::Span;
 use crate::plan::{NodeId, Plan};
@@ -18,7 +18,6 @@ pub(crate) struct MemoryAccounts {
     text: String,
     /// One account per plan node, followed by one for unassigned memory.
     accounts: Vec<Account>,
-    exhausted: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +39,7 @@ impl MemoryAccounts {
     pub(crate) fn new(budget: Arc<dyn MemoryBudget>, text: &str, plan: &Plan) -> Arc<Self> {
         let all = plan.nodes.iter().map(|node| node.span).chain([plan.root.span]);
         let accounts = all.map(|span| Account { span, ..Account::default() }).collect();
-        Arc::new(Self { budget, text: text.to_owned(), accounts, exhausted: false.into() })
+        Arc::new(Self { budget, text: text.to_owned(), accounts })
     }
 
     /// Returns the account for memory that is not attributed to a plan node.
@@ -55,7 +54,7 @@ impl MemoryAccounts {
 
     pub(crate) fn reserve(&self, node_id: NodeId, bytes: usize) -> Result<(), OverBudget> {
         let over = |e: OverBudget| OverBudget { largest: self.largest(node_id, bytes), ..e };
-        self.budget.reserve(bytes).inspect_err(|_| self.exhaust()).map_err(over)?;
+        self.budget.reserve(bytes).map_err(over)?;
         self.add(node_id, bytes);
         Ok(())
     }
@@ -63,16 +62,6 @@ impl MemoryAccounts {
     pub(crate) fn release(&self, node_id: NodeId, bytes: usize) {
         self.accounts[node_id].used.fetch_sub(bytes, Ordering::Relaxed);
         self.budget.release(bytes);
-    }
-
-    /// Records that the query has exceeded a limit on its resources.
-    pub(crate) fn exhaust(&self) {
-        self.exhausted.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the query has exceeded a limit on its resources.
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.exhausted.load(Ordering::Relaxed)
     }
 
     /// Transfers `bytes` from one plan node's account to another.

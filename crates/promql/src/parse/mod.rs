@@ -14,6 +14,7 @@ mod number;
 mod parser;
 mod quote;
 mod selector;
+#[cfg(feature = "test-series")]
 mod series;
 mod token;
 
@@ -23,7 +24,8 @@ mod tests;
 pub use error::{ParseError, position};
 pub(crate) use expr::precedence;
 pub use quote::{quote, quote_bytes};
-pub use series::{SequenceValue, parse_metric, parse_series_desc};
+#[cfg(feature = "test-series")]
+pub use series::{SequenceValue, parse_series_desc};
 
 pub(crate) use number::format_duration_ms;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use varve_model::rollup::Windows;
-use varve_model::{Error, FloatSamples, HistogramSamples, Series};
+use varve_model::{Error, ErrorKind, FloatSamples, HistogramSamples, Series};
 
-use super::{Reservation, STORED_MEMBER_LABEL, SeriesLabels};
+use super::{Reservation, SeriesLabels};
 
 /// A batch of series that may still be encoded.
 ///
@@ -103,7 +103,10 @@ impl SeriesBatch {
     /// Returns the same batch, which fails now or during decoding if a series may have one of the
     /// labels `names`.
     pub(super) fn reject_labels(self, names: &Arc<[String]>) -> Result<Self, Error> {
-        let rejected = || Error::execution(STORED_MEMBER_LABEL);
+        let rejected = || {
+            let text = "a stored series has the label that identifies its cluster or tenant";
+            Error::new(ErrorKind::RejectedLabel, text)
+        };
         let (names, decode) = match self.0 {
             Content::Reader(reader) if names.iter().any(|name| reader.may_have_label(name)) => {
                 return Err(rejected());

@@ -3,6 +3,7 @@
 //! Callers implement these traits, so the engine does not depend on storage or the network.
 
 mod batch;
+mod budget;
 mod labels;
 mod members;
 mod ranked;
@@ -13,16 +14,17 @@ mod tails;
 mod union;
 mod without_labels;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use varve_model::rollup::Resolutions;
-use varve_model::{Error, ErrorKind, Matcher, TimeRange};
+use varve_model::{Error, Matcher, TimeRange};
 
 pub use self::batch::{DecodedBatch, SeriesBatch, SeriesReader, StoredSeries};
+pub(crate) use self::budget::LargestNode;
+pub use self::budget::{MemoryBudget, OverBudget, Reservation, unlimited_budget};
 pub(crate) use self::labels::Rank;
 pub use self::labels::{SeriesLabels, SharedLabels};
 pub use self::members::{Delegate, Guests, Member, PartOutputs};
@@ -33,7 +35,7 @@ pub use self::source_label::{SourceLabel, SourceSelector};
 pub(crate) use self::tails::MAX_TAIL_MS;
 pub use self::tails::dense_tails;
 pub use self::union::Union;
-pub(crate) use self::without_labels::{STORED_MEMBER_LABEL, WithoutLabels};
+pub(crate) use self::without_labels::WithoutLabels;
 
 /// The samples that a selector needs.
 ///
@@ -169,120 +171,4 @@ pub trait SeriesSource: Send + Sync {
 
     /// Estimates the cost of a select without reading any samples.
     fn estimate(&self, selection: Selection) -> BoxFuture<'static, Result<Estimate, Error>>;
-}
-
-/// The memory budget of one query. Reservations also count toward the tenant and process budgets.
-pub trait MemoryBudget: Send + Sync {
-    /// Reserves `bytes`, or returns an error that names the limit that would be exceeded.
-    fn reserve(&self, bytes: usize) -> Result<(), OverBudget>;
-    /// Releases `bytes` that were previously reserved.
-    fn release(&self, bytes: usize);
-    /// Returns whether more than half of a budget that is shared with other queries is in use.
-    fn is_scarce(&self) -> bool {
-        false
-    }
-}
-
-/// A substring of the message of every [`OverBudget`] error.
-pub(crate) const OVER_BUDGET: &str = "bytes would be exceeded";
-
-/// The error returned when a query needs more memory than a limit allows.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error(
-    "the {scope} memory limit of {limit} {OVER_BUDGET}: {used} bytes are in use and \
-     {requested} more were requested (setting {setting}){}",
-    LargestNode::error_suffix(.largest.as_ref())
-)]
-pub struct OverBudget {
-    /// The scope of the limit: "query", "tenant" or "process".
-    pub scope: &'static str,
-    /// The limit in bytes.
-    pub limit: usize,
-    /// Number of bytes already in use.
-    pub used: usize,
-    /// Number of additional bytes requested.
-    pub requested: usize,
-    /// The configuration key that sets the limit.
-    pub setting: &'static str,
-    /// The plan node that uses the most memory. Filled in by the engine.
-    pub largest: Option<LargestNode>,
-}
-
-impl OverBudget {
-    /// Returns the error kind.
-    ///
-    /// A query that exceeds its own limit fails with `Execution`. A query that exceeds a limit
-    /// shared with other queries fails with `Unavailable` and can be retried.
-    pub fn kind(&self) -> ErrorKind {
-        if self.scope == "query" { ErrorKind::Execution } else { ErrorKind::Unavailable }
-    }
-}
-
-impl From<OverBudget> for Error {
-    fn from(e: OverBudget) -> Self {
-        Self::new(e.kind(), e.to_string())
-    }
-}
-
-/// The plan node that uses the most memory in a query.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LargestNode {
-    /// The node's expression, truncated if it is long.
-    pub text: String,
-    /// The memory that the node would use if the reservation succeeded, in bytes.
-    pub bytes: usize,
-}
-
-impl LargestNode {
-    fn error_suffix(largest: Option<&Self>) -> String {
-        largest.map_or_else(String::new, |b| {
-            format!(
-                "; the largest share of this query's memory, {} bytes, would be held by {}",
-                b.bytes, b.text
-            )
-        })
-    }
-}
-
-/// Memory reserved from a budget, which is released on drop.
-pub struct Reservation {
-    budget: Arc<dyn MemoryBudget>,
-    bytes: usize,
-}
-
-impl Reservation {
-    /// Reserves `bytes` from the budget.
-    pub fn new(budget: &Arc<dyn MemoryBudget>, bytes: usize) -> Result<Self, OverBudget> {
-        budget.reserve(bytes)?;
-        Ok(Self { budget: Arc::clone(budget), bytes })
-    }
-
-    /// Increases the reservation by `bytes`.
-    pub fn grow(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        self.budget.reserve(bytes)?;
-        self.bytes += bytes;
-        Ok(())
-    }
-
-    /// Returns the budget from which the memory is reserved.
-    pub fn budget(&self) -> &Arc<dyn MemoryBudget> {
-        &self.budget
-    }
-
-    /// Returns the number of reserved bytes.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.budget.release(self.bytes);
-    }
-}
-
-impl fmt::Debug for Reservation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Reservation({} bytes)", self.bytes)
-    }
 }

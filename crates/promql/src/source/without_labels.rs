@@ -8,11 +8,7 @@ use varve_model::Error;
 
 use super::{Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource};
 
-/// The message of the error for a series that has one of the labels.
-pub(crate) const STORED_MEMBER_LABEL: &str =
-    "a stored series has the label that identifies its cluster or tenant";
-
-/// A source whose selects fail with [`STORED_MEMBER_LABEL`] if a series may have one of `names`.
+/// A source whose selects fail with `RejectedLabel` if a series may have one of `names`.
 pub(crate) struct WithoutLabels {
     pub(crate) source: Arc<dyn SeriesSource>,
     pub(crate) names: Arc<[String]>,

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use varve_model::{Error, ErrorKind};
-use varve_promql::engine::{Cancel, Engine, EngineOptions, Query};
+use varve_promql::engine::{Cancel, Engine, EngineOptions, Query, is_query_error};
 use varve_promql::source::{Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource};
 
 use crate::store::{Budget, MemorySource, engine, run_query, run_unlimited, series};
@@ -22,8 +22,8 @@ fn memory(limit: usize) -> MemorySource {
 fn query_over_its_memory_limit_fails() {
     let query = Query::range("a + on (x) a", 0, 3_600_000, 1000);
     let error = run_query(&engine(false), memory(20_000), &query, Cancel::default()).unwrap_err();
-    assert_eq!(error.kind, ErrorKind::Execution);
-    assert!(error.message.contains("memory limit of 20000 bytes"), "{error}");
+    assert_eq!(error.kind, ErrorKind::ExecutionLimit);
+    assert!(error.message.contains("memory limit of 20000 bytes would be exceeded"), "{error}");
     assert!(run_query(&engine(false), memory(10_000_000), &query, Cancel::default()).is_ok());
 }
 
@@ -65,7 +65,20 @@ fn max_samples_is_enforced() {
     let limited = Engine::new(options);
     let error = run_query(&limited, memory(usize::MAX), &query, Cancel::default()).unwrap_err();
     let message = "query processing would load too many samples into memory in query execution";
-    assert_eq!((error.kind, error.message.as_str()), (ErrorKind::Execution, message));
+    assert_eq!((error.kind, error.message.as_str()), (ErrorKind::ExecutionLimit, message));
+}
+
+#[test]
+fn promql_error_that_quotes_the_message_of_a_limit_is_not_a_limit() {
+    for text in [
+        "the query memory limit of 1 bytes would be exceeded",
+        "query processing would load too many samples into memory in query execution",
+    ] {
+        let [first, second] = [1, 2].map(|i| format!("a{{i=\"{i}\", x=\"{text}\"}} 1"));
+        let query = Query::instant("a + on (x) a", 0);
+        let error = run_unlimited(&engine(false), series(&[&first, &second]), &query).unwrap_err();
+        assert!(error.message.contains(text) && is_query_error(&error), "{error:?}");
+    }
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! Test helpers: an in-memory series source, a limited memory budget and functions to run queries.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::StreamExt;
 use futures::executor::block_on;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::BoxStream;
-use varve_model::{Error, ErrorKind, Series};
+use varve_model::{Error, Series};
 use varve_promql::engine::{Cancel, Engine, EngineOptions, Query};
 use varve_promql::parse::{Options, SequenceValue, parse_series_desc};
 use varve_promql::source::{
@@ -15,42 +14,30 @@ use varve_promql::source::{
     SeriesSource,
 };
 use varve_promql::value::QueryOutput;
+use varve_runtime::memory::{Lease, MemoryPool};
 
 /// A memory budget with a fixed limit.
-pub(crate) struct Budget {
-    used: AtomicUsize,
-    pub(crate) limit: usize,
-}
+pub(crate) struct Budget(Lease);
 
 impl Budget {
     pub(crate) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { used: AtomicUsize::new(0), limit })
+        Arc::new(Self(MemoryPool::new(u64::MAX).child("query", "test", limit as u64).lease()))
     }
 
     pub(crate) fn used(&self) -> usize {
-        self.used.load(Ordering::SeqCst)
+        self.0.bytes() as usize
     }
 }
 
 impl MemoryBudget for Budget {
-    fn reserve(&self, requested: usize) -> Result<(), OverBudget> {
-        let (used, limit) = (self.used(), self.limit);
-        if used.saturating_add(requested) > limit {
-            return Err(OverBudget {
-                scope: "query",
-                limit,
-                used,
-                requested,
-                setting: "test",
-                largest: None,
-            });
-        }
-        self.used.fetch_add(requested, Ordering::SeqCst);
-        Ok(())
+    fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
+        self.0.reserve(bytes)
     }
 
     fn release(&self, bytes: usize) {
-        self.used.fetch_sub(bytes, Ordering::SeqCst);
+        // A lease would hide this bug.
+        assert!(bytes <= self.used(), "released more memory than was reserved");
+        self.0.release(bytes);
     }
 }
 
@@ -76,8 +63,7 @@ impl SeriesSource for MemorySource {
         let batches: Vec<_> = selected.chunks(self.batch.max(1)).map(<[Series]>::to_vec).collect();
         let charged = move |series: Vec<Series>| {
             let bytes = series.iter().map(Series::memory).sum();
-            let over = |e: OverBudget| Error { kind: ErrorKind::Execution, message: e.to_string() };
-            let reserved = Reservation::new(&budget, bytes).map_err(over)?;
+            let reserved = Reservation::new(&budget, bytes)?;
             Ok(SeriesBatch::new(series, reserved))
         };
         futures::stream::iter(batches).map(charged).boxed()

@@ -32,6 +32,11 @@ const HEDGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The result of a successful attempt.
 type Evaluated = (ShardOutput, v1::ShardReport);
 
+/// Returns whether a shard would fail with the same error on another querier.
+fn is_final(kind: ErrorKind) -> bool {
+    kind.is_execution() || kind == ErrorKind::CostLimit
+}
+
 impl ShardedQuery {
     /// Evaluates `task` on the first of `queriers` that succeeds.
     ///
@@ -82,8 +87,7 @@ impl ShardedQuery {
                     session.add_shard_report(report).await;
                     return Ok(output);
                 }
-                // The shard would exceed the same limit on another querier.
-                (_, Err(e)) if matches!(e.kind, ErrorKind::Execution | ErrorKind::CostLimit) => {
+                (_, Err(e)) if is_final(e.kind) => {
                     return Err(e);
                 }
                 (querier, Err(error)) => (querier, error),
@@ -171,7 +175,7 @@ impl ShardedQuery {
             Error::new(ErrorKind::Unavailable, format!("querier {querier}: {cause}"))
         };
         let failed = |s: tonic::Status| match status::kind(&s) {
-            kind @ (ErrorKind::Execution | ErrorKind::CostLimit) => Error::new(kind, s.message()),
+            kind if is_final(kind) => Error::new(kind, s.message()),
             _ => status::error(&format!("querier {querier}"), &s),
         };
         let leader = |(address, replicas): &(Address, Vec<u64>)| v1::ShardLeader {

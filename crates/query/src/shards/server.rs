@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
+use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, async_trait};
 use varve_cluster::{Address, MAX_MESSAGE};
 use varve_model::{Error, ErrorKind, TenantId};
@@ -33,9 +34,9 @@ impl Drop for CancelOnDrop {
 }
 
 impl ShardService {
-    /// Returns the gRPC service that evaluates the shards of other queriers.
-    pub fn grpc(&self) -> ShardsServer<Self> {
-        ShardsServer::new(self.clone()).max_decoding_message_size(MAX_MESSAGE)
+    /// Adds the gRPC service that evaluates the shards of other queriers to `routes`.
+    pub fn add_routes(&self, routes: &mut RoutesBuilder) {
+        routes.add_service(ShardsServer::new(self.clone()).max_decoding_message_size(MAX_MESSAGE));
     }
 
     /// Queues a shard and evaluates it on its own thread. Dropping the future cancels the shard.

@@ -62,7 +62,7 @@ impl SessionSource {
             let mut all = self.cross_query.lock();
             all.iter_mut().filter(|read| read.serves(&request.selection)).for_each(|r| r.reset());
         }
-        if !matches!(error.kind, ErrorKind::Execution | ErrorKind::TooLarge) {
+        if !matches!(error.kind, ErrorKind::ExecutionLimit | ErrorKind::TooLarge) {
             return Err(error);
         }
         large.lock().extend(requests.iter().map(|one| Arc::clone(&one.selection.matchers)));

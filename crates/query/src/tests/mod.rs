@@ -7,14 +7,19 @@ mod tails;
 mod world;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::StreamExt;
+use object_store::memory::InMemory;
+use varve_bucket::{Bucket, BucketConfig};
 use varve_model::rollup::Resolution;
-use varve_model::{ErrorKind, FloatSamples, Labels, Series, TimeRange, stale_nan};
+use varve_model::{Error, ErrorKind, FloatSamples, Labels, Series, TimeRange, stale_nan};
 use varve_promql::engine::{Cancel, Engine, EngineOptions, Query};
 use varve_promql::value::{QueryOutput, QueryValue, Value};
+use varve_testkit::FaultyStore;
 
 use self::world::{World, named};
+use crate::block_retry::BlockRetry;
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -227,6 +232,39 @@ async fn missing_block_error_names_the_block() {
     let query = Query::instant("m_total", T0 + DAY);
     let output = engine.run(&query, session.source(), session.budget(), Cancel::default()).await;
     let error = output.expect_err("a file of the block is missing");
+    assert_eq!(error.kind, ErrorKind::Corrupt, "{error}");
+    assert!(error.message.contains(&block.id.to_string()), "{error}");
+}
+
+#[tokio::test]
+async fn bucket_outage_during_a_retry_is_not_reported_as_corruption() {
+    let store = FaultyStore::new(Arc::new(InMemory::new()));
+    let config = BucketConfig { max_retries: 0, ..BucketConfig::default() };
+    let bucket = Bucket::from_store(Arc::new(store.clone()), &config, Default::default());
+    let session = World::with_bucket(bucket).session();
+    store.outage(true);
+    let collected = Error::new(ErrorKind::NotFound, "the block was garbage collected");
+    let Err(error) = BlockRetry::default().repin(&session, 0, collected).await else {
+        panic!("the catalog was read during the outage")
+    };
+    assert!(error.kind.is_retryable(), "{error:?}");
+}
+
+#[tokio::test]
+async fn missing_raw_block_of_late_series_is_reported_as_corruption() {
+    let (world, all) = (World::new("lost-replaced-block"), counters());
+    let block = world.add(Resolution::Raw, day(0), &all).await;
+    world.add(Resolution::Hour, day(0), &all).await;
+    world.lose(&block, "samples.parquet").await;
+    let query = Query::instant("sum_over_time(m_total[6h])", T0 + DAY);
+    assert_eq!(world.run(&query).await.1, [Resolution::Hour]);
+
+    let mut late = Series { labels: all[0].labels.clone(), ..Series::default() };
+    late.floats.push(T0 + 20 * HOUR + 7, 1e6, 0);
+    *world.data.head.lock() = vec![late];
+    let (engine, session) = (Engine::new(EngineOptions::default()), world.session());
+    let output = engine.run(&query, session.source(), session.budget(), Cancel::default()).await;
+    let error = output.expect_err("the late sample requires the raw block");
     assert_eq!(error.kind, ErrorKind::Corrupt, "{error}");
     assert!(error.message.contains(&block.id.to_string()), "{error}");
 }

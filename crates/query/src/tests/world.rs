@@ -44,14 +44,18 @@ pub(super) struct World {
 impl World {
     /// Creates an empty environment.
     pub(super) fn new(name: &str) -> Self {
-        let clock = Arc::new(ManualClock::new(2_000_000_000_000));
         let url = format!("memory://{name}");
         let bucket = Bucket::open(&url, &BucketConfig::default(), &Default::default());
+        Self::with_bucket(bucket.expect("the bucket opens"))
+    }
+
+    pub(super) fn with_bucket(bucket: Bucket) -> Self {
+        let clock = Arc::new(ManualClock::new(2_000_000_000_000));
         let config = CatalogConfig {
             max_staleness: HumanDuration::from_millis(0),
             ..CatalogConfig::default()
         };
-        let catalog = Catalog::open(bucket.expect("the bucket opens"), clock.clone(), config);
+        let catalog = Catalog::open(bucket, clock.clone(), config);
         let catalog = Arc::new(catalog.expect("the catalog opens"));
         let (_, topology) = watch::channel(Arc::new(Topology::local(1)));
         let pool = Pool::new(RpcConfig::default(), Arc::new(LocalNetwork::new()));

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use varve_disk::{Crash, SimDisk};
 use varve_runtime::SimScheduler;
+use varve_testkit::PanicWatch;
 use varve_wal::{LogEvent, PartitionLog, SegmentLog, SegmentLogConfig};
 use varve_wire::v1::{RaftBeacon, RaftMessage};
 
@@ -150,7 +151,8 @@ pub(super) fn simulate<F: Future<Output = ()>>(
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
     SimScheduler::new(seed).enter();
-    runtime.block_on(async { scenario(World::new(seed, replicas)).await });
+    let scenario = async { scenario(World::new(seed, replicas)).await };
+    assert_eq!(runtime.block_on(PanicWatch::start().run(scenario)), Ok(()));
 }
 
 /// Opens a WAL that writes on the calling task.

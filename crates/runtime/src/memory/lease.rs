@@ -37,6 +37,10 @@ impl Lease {
     /// Fails if the pool or one of its ancestors is exhausted. The lease is unchanged.
     pub fn grow(&self, bytes: u64) -> Result<(), PoolExhausted> {
         self.pool.try_charge(bytes, self.bytes())?;
+        debug_assert!(
+            self.pool.with_ancestors().all(|pool| pool.used() >= bytes),
+            "Q-3: a reservation of {bytes} bytes was not charged to every level"
+        );
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }

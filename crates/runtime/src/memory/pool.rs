@@ -233,7 +233,7 @@ impl MemoryPool {
         }
     }
 
-    fn with_ancestors(&self) -> impl Iterator<Item = &Self> {
+    pub(super) fn with_ancestors(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |pool| pool.0.parent.as_ref())
     }
 }

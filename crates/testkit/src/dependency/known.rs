@@ -12,13 +12,13 @@ const WITH_GO_PROXY: &str = "install Go (https://go.dev/dl) and allow access to 
 const WITH_MICROMAMBA: &str =
     "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`";
 const WITH_NODE: &str = "install Node.js 20 or later, then run `make test-deps`";
-const AS_ROOT: &str = "run `make test` as root on Linux, with util-linux, iproute2 and e2fsprogs";
+const AS_ROOT: &str = "run the tests as root on Linux, with util-linux, iproute2 and e2fsprogs";
 
 /// Go 1.21 is the first version that can download a newer toolchain.
 const GO: Probe = Probe::run("Go", ">=1.21", &["version"]);
 const NODE_JS: Probe = Probe::version("Node.js", ">=20");
 
-/// The oracle in `tests/oracle`, which is built once per test process.
+/// The oracle in `tests/oracle`, which is built once per test run.
 pub static ORACLE: Dependency = Dependency::new(
     &["go"],
     &[GO, Probe::run("the oracle's modules", ANY_VERSION, &["-C", ORACLE_SOURCE, "list", "-deps"])],
@@ -48,7 +48,7 @@ pub static PROMETHEUS_2: Dependency =
     Dependency::new(&["prometheus"], &[Probe::version("Prometheus", ">=2.42, <3")]);
 /// Prometheus in the version of the oracle.
 pub static PROMETHEUS_3: Dependency =
-    Dependency::new(&["prometheus-3", "prometheus"], &[Probe::version("Prometheus", "~3.17")])
+    Dependency::new(&["prometheus-3", "prometheus"], &[Probe::version("Prometheus 3", "~3.17")])
         .remedy(WITH_GO);
 /// Prometheus' node exporter.
 pub static NODE_EXPORTER: Dependency = Dependency::new(
@@ -59,8 +59,7 @@ pub static NODE_EXPORTER: Dependency = Dependency::new(
 pub static ALERTMANAGER: Dependency = Dependency::new(
     &["alertmanager", "prometheus-alertmanager"],
     &[Probe::version("Alertmanager", ">=0.25, <1")],
-)
-.remedy(WITH_GO);
+);
 /// Thanos.
 pub static THANOS: Dependency =
     Dependency::new(&["thanos"], &[Probe::version("Thanos", "~0.42")]).remedy(WITH_GO);

@@ -8,12 +8,13 @@
 //! thanos.command().arg("query").spawn();
 //! ```
 
+mod cache;
 mod known;
 mod probe;
 mod program;
 mod skip;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 pub use known::*;
@@ -21,10 +22,14 @@ use probe::Probe;
 pub use program::{Program, tools_dir};
 pub use skip::{require_linux, skip_not_root};
 
+use crate::env;
+use crate::tier::Tier;
+
 /// An external program, and the conditions under which tests can use it.
 pub struct Dependency {
     /// The file names under which the program can be installed.
     names: &'static [&'static str],
+    /// The checks of the program. Their subjects identify the dependency.
     probes: &'static [Probe],
     /// The action that makes the dependency available.
     remedy: &'static str,
@@ -54,7 +59,8 @@ impl Dependency {
     ///
     /// # Panics
     /// Panics outside the test's own thread, because another thread can neither name nor end the
-    /// test. Also panics instead of skipping if `VARVE_REQUIRE_DEPENDENCIES` is set.
+    /// test. Also panics in the quick tier, and instead of skipping if `VARVE_REQUIRE_DEPENDENCIES`
+    /// is set.
     pub fn require(&self) -> Option<&Program> {
         let test = skip::current_test();
         self.find().inspect_err(|reason| skip::report(&test, reason, self.remedy)).ok()
@@ -64,13 +70,26 @@ impl Dependency {
     /// adds a comparison. The test does not count as skipped.
     ///
     /// # Panics
-    /// Panics if the program is unavailable and `VARVE_REQUIRE_DEPENDENCIES` is set.
+    /// Panics in the quick tier, and if the program is unavailable and `VARVE_REQUIRE_DEPENDENCIES`
+    /// is set.
     pub fn optional(&self) -> Option<&Program> {
         self.find().inspect_err(|reason| skip::assert_allowed(reason, self.remedy)).ok()
     }
 
     fn find(&self) -> Result<&Program, &String> {
-        self.found.get_or_init(|| self.search(&program::search_path()).map(self.build)).as_ref()
+        let subjects: Vec<&str> = self.probes.iter().map(Probe::subject).collect();
+        assert!(
+            Tier::current() != Tier::Quick,
+            "the test needs {subjects:?}, but the quick tier uses no external program: \
+             exclude the test from that tier in tests/tiers.toml"
+        );
+        let search = || self.search(&program::search_path()).map(self.build);
+        let file_name = subjects.join(",").replace('/', "-");
+        let shared_search = || match env("VARVE_TEST_RUN_DIR") {
+            Some(dir) => cache::get_or_search(&Path::new(&dir).join(file_name), search),
+            None => search(),
+        };
+        self.found.get_or_init(shared_search).as_ref()
     }
 
     /// Returns the first program in `dirs` that passes all probes. The error describes the first

@@ -55,6 +55,10 @@ impl Probe {
         Self { subject, versions, kind: Kind::NodePackage(dir) }
     }
 
+    pub(super) fn subject(&self) -> &'static str {
+        self.subject
+    }
+
     /// Runs the probe. The error is one line that explains why tests cannot use `program`.
     pub(super) fn check(&self, program: &Program) -> Result<(), String> {
         let Self { subject, versions, .. } = *self;

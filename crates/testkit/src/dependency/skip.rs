@@ -1,4 +1,4 @@
-//! Reports skipped tests to `tests/run.sh`, which subtracts them from the passed tests.
+//! Reports skipped tests to the runner in `tests/runner`, which does not count them as passed.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -16,7 +16,7 @@ thread_local! {
 /// Panics in the same cases as [`Dependency::require`](super::Dependency::require).
 pub fn skip_not_root(resource: &str) {
     let reason = format!("failed to create {resource}");
-    report(&current_test(), &reason, "run `make test` as root on Linux");
+    report(&current_test(), &reason, "run the tests as root on Linux");
 }
 
 /// Returns whether the system is Linux. Otherwise reports that the current test is skipped because
@@ -28,7 +28,7 @@ pub fn skip_not_root(resource: &str) {
 pub fn require_linux(feature: &str) -> bool {
     let (test, is_linux) = (current_test(), cfg!(target_os = "linux"));
     if !is_linux {
-        report(&test, &format!("only Linux supports {feature}"), "run `make test` on Linux");
+        report(&test, &format!("only Linux supports {feature}"), "run the tests on Linux");
     }
     is_linux
 }

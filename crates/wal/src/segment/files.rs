@@ -33,6 +33,8 @@ pub(super) struct ActiveSegment {
     pub(super) tail: u64,
     /// Whether the end mark for `tail` has been written.
     marked: bool,
+    /// Whether the file has been synced since `tail` last advanced.
+    has_synced: bool,
 }
 
 impl SegmentFiles {
@@ -50,8 +52,12 @@ impl SegmentFiles {
     /// Records that a batch ending at `end` has been synced.
     pub(super) fn advance(&mut self, end: u64) {
         if let Some(active) = &mut self.active {
-            active.tail = end;
-            active.marked = false;
+            debug_assert!(
+                self.live.last().is_none_or(|old| old.generation < active.segment.generation),
+                "L-5: a batch was added to an old generation"
+            );
+            debug_assert!(active.has_synced, "L-3: a batch is acknowledged without a sync");
+            (active.tail, active.marked, active.has_synced) = (end, false, false);
             self.newest.1 = end;
         }
     }
@@ -67,6 +73,13 @@ impl SegmentFiles {
         };
         let (previous, previous_end) = self.newest;
         let generation = previous + 1;
+        debug_assert!(
+            self.live
+                .iter()
+                .chain(self.active().map(|active| &active.segment))
+                .all(|used| used.generation != generation),
+            "L-1: generation {generation} is used twice"
+        );
         let header = SegmentHeader { generation, previous, previous_end };
         if let Err(error) = file.write_at(0, &[IoSlice::new(&header.encode())]) {
             if !is_full(&error) {
@@ -81,7 +94,7 @@ impl SegmentFiles {
         file.sync_data().map_err(|e| LogError::io("initialize", &path, e))?;
         self.marker.advance(&*self.shared.disk, &self.shared.dir, generation);
         let segment = Arc::new(Segment { generation, path, file });
-        let next = ActiveSegment { segment, tail: FIRST_BATCH, marked: true };
+        let next = ActiveSegment { segment, tail: FIRST_BATCH, marked: true, has_synced: false };
         if let Some(done) = self.active.replace(next) {
             self.live.push(done.segment);
         }
@@ -132,6 +145,13 @@ impl SegmentFiles {
                 && !partitions.values().any(|state| state.index.lock().needs(generation))
         });
         self.free.extend(freed.map(|segment| {
+            debug_assert!(
+                partitions.values().all(|state| {
+                    state.index.lock().locations().all(|at| !Arc::ptr_eq(&at.segment, &segment))
+                }),
+                "L-9: generation {} was freed with unpurged entries",
+                segment.generation
+            );
             let (path, file) = (segment.path.clone(), Arc::clone(&segment.file));
             FreeSegment { path, file }
         }));
@@ -172,13 +192,14 @@ impl SegmentFiles {
     }
 
     /// Syncs the active segment.
-    pub(super) fn sync(&self) -> Result<(), LogError> {
-        let Some(active) = &self.active else { return Ok(()) };
+    pub(super) fn sync(&mut self) -> Result<(), LogError> {
+        let Some(active) = &mut self.active else { return Ok(()) };
         let metrics = &self.shared.config.metrics;
         let start = Instant::now();
         let segment = &active.segment;
         varve_runtime::failpoint!("log.sync");
         segment.file.sync_data().map_err(|e| LogError::io("sync", &segment.path, e))?;
+        active.has_synced = true;
         metrics.sync_seconds.observe(start.elapsed().as_secs_f64());
         metrics.syncs.inc();
         Ok(())

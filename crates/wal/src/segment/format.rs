@@ -42,8 +42,6 @@ pub(crate) const KIND_STATE: u8 = 0x82;
 pub(crate) const KIND_TRUNCATE: u8 = 0x83;
 /// Kind byte of a partition's vote.
 pub(crate) const KIND_VOTE: u8 = 0x84;
-/// The kind bytes that only builds before 0.1.0 wrote, with their names. They must not be reused.
-const RETIRED_KINDS: [(u8, &str); 2] = [(1, "record kind 1"), (0x80, "record kind 0x80")];
 
 /// Payload tag for a payload stored directly after the record header.
 const TAG_INLINE: u8 = 0;
@@ -236,17 +234,12 @@ impl RecordHeader {
         }
     }
 
-    /// Fails with `Format` if the record's kind is retired, and with `Corrupt` if its kind or tag
-    /// is unknown.
+    /// Fails with `Corrupt` if the record's kind or tag is unknown.
     pub(crate) fn check_supported(&self, path: &Path, offset: u64) -> Result<(), LogError> {
         let known = EntryKind::from_u8(self.kind).is_some()
             || (KIND_PURGE..=KIND_VOTE).contains(&self.kind);
         if known && self.tag == TAG_INLINE {
             return Ok(());
-        }
-        if let Some((_, name)) = RETIRED_KINDS.iter().find(|(kind, _)| *kind == self.kind) {
-            let source = Data::WalSegment.retired_layout(name);
-            return Err(LogError::Format { path: path.to_owned(), source });
         }
         let detail = format!("unknown record kind {} or payload tag {}", self.kind, self.tag);
         Err(LogError::Corrupt { path: path.to_owned(), offset, detail })

@@ -68,12 +68,27 @@ impl Index {
         locations: impl Iterator<Item = RecordLocation>,
     ) -> Self {
         let locations: VecDeque<RecordLocation> = locations.collect();
+        debug_assert_eq!(
+            locations.len() as u64,
+            last.index - purged.index,
+            "L-8: recovery accepted a log with missing entries"
+        );
+        debug_assert!(
+            locations.back().is_none_or(|location| location.term == last.term),
+            "L-11: recovery kept a truncated entry in place of {last}"
+        );
         let held_bytes = locations.iter().map(RecordLocation::bytes).sum();
         Self { purged, last, vote, locations, held_bytes, ..Self::default() }
     }
 
     /// Adds a durable entry.
     pub(crate) fn push(&mut self, entry: Entry, location: RecordLocation, tail_limit: usize) {
+        debug_assert!(
+            entry.index == self.last.index.saturating_add(1) && entry.term >= self.last.term,
+            "L-10: {} cannot follow {}",
+            entry.position(),
+            self.last
+        );
         self.last = entry.position();
         self.held_bytes += location.bytes();
         self.locations.push_back(location);
@@ -105,6 +120,7 @@ impl Index {
 
     /// Removes the entries after `last`.
     pub(crate) fn truncate(&mut self, last: Position) {
+        debug_assert!(last.index >= self.purged.index, "L-10: purged entries were truncated");
         let count = self.count_upto(last.index);
         self.truncations += u64::from(count < self.locations.len());
         for location in self.locations.drain(count..) {
@@ -131,6 +147,11 @@ impl Index {
         self.locations
             .binary_search_by_key(&generation, |location| location.segment.generation)
             .is_ok()
+    }
+
+    /// Returns the locations of the unpurged entries.
+    pub(crate) fn locations(&self) -> impl Iterator<Item = &RecordLocation> {
+        self.locations.iter()
     }
 
     /// Returns the highest index up to which entries can be purged while keeping at least the

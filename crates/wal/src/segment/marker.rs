@@ -35,6 +35,7 @@ impl Marker {
     /// Moves the marker to `generation`, whose header must be durable. A marker that lags is
     /// harmless, so the change is not synced and a failure is only logged.
     pub(super) fn advance(&mut self, disk: &dyn Disk, dir: &Path, generation: u64) {
+        debug_assert!(generation > self.0, "L-12: the marker does not advance");
         let path = Self(generation).path(dir);
         match disk.rename(&self.path(dir), &path).or_else(|_| disk.create(&path).map(drop)) {
             Ok(()) => self.0 = generation,

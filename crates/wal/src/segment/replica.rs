@@ -226,7 +226,7 @@ impl PartitionLog for Replica {
     fn subscribe(&self, from: u64) -> mpsc::Receiver<LogEvent> {
         let (sender, receiver) = mpsc::channel(SUBSCRIPTION_EVENTS);
         let (shared, state) = (Arc::clone(&self.shared), Arc::clone(&self.state));
-        tokio::spawn(deliver(shared, state, from.max(1), sender));
+        varve_runtime::spawn(deliver(shared, state, from.max(1), sender));
         receiver
     }
 

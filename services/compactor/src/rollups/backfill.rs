@@ -7,7 +7,7 @@
 
 use varve_block::{BlockEntry, CompactTarget};
 use varve_bucket::Change;
-use varve_bucket::catalog::Cause;
+use varve_bucket::catalog::{Cause, Uploads};
 use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, HashRange};
@@ -47,12 +47,12 @@ impl RollupPass<'_> {
     /// Runs one backfill and returns whether the catalog changed.
     async fn fill(&mut self, Backfill { raw, rollups, .. }: &Backfill) -> Result<bool, Error> {
         let (compactor, tenant) = (self.compactor, self.tenant);
-        let mut new_blocks: Vec<BlockEntry> = Vec::new();
         let all = Job::new(rollups.iter().chain(raw).cloned().collect(), HashRange::ALL);
         let is_awaited = |block: &BlockEntry| self.run.awaits(whole_days(block.range));
         if raw.iter().any(is_awaited) || !self.claims(&all) {
             return Ok(false);
         }
+        let uploads = Uploads::<BlockEntry>::start(&compactor.catalog, tenant, &compactor.scratch);
         for resolution in ROLLUPS {
             let old = || rollups.iter().filter(|block| block.resolution == resolution.ms());
             // Skip a resolution that has no rollup yet. A rollup built from these raw blocks alone
@@ -66,13 +66,14 @@ impl RollupPass<'_> {
                 let target =
                     CompactTarget { resolution, source_version, ..CompactTarget::default() };
                 let output = OutputSpec::new(vec![target], &filter);
-                let build = Box::pin(compactor.build_blocks(tenant, &job, output));
-                match compactor.renew_during(tenant, new_blocks.as_mut_slice(), build).await? {
-                    Ok(blocks) => new_blocks.extend(blocks),
+                let built = Box::pin(compactor.build_blocks(tenant, &job, output)).await?;
+                match built {
+                    Ok(blocks) => uploads.add(blocks).await?,
                     Err(outcome) => return Ok(compactor.record_outcome(outcome, &[], self.run)),
                 }
             }
         }
+        let new_blocks = uploads.finish().await?;
         let outcome = compactor
             .commit_replacement(tenant, Change::replace(Cause::Rollup, new_blocks, &all.blocks))
             .await?;

@@ -5,7 +5,6 @@
 //! survives a leader change or a restart. A leader runs another handover after a [`merge`]. Handovers
 //! run in the background. This module decides when they start, and how long appends wait for them.
 
-mod listing;
 mod merge;
 mod receive;
 mod send;
@@ -142,7 +141,7 @@ impl Ingester {
         let handover = SeriesHandover { started: Instant::now(), pending_until, settled };
         if !removed.is_empty() || !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
             let (ingester, hosted, handover) = (self.clone(), Arc::clone(hosted), handover.clone());
-            tokio::spawn(async move {
+            varve_runtime::spawn(async move {
                 let _guard = guard;
                 let receive = ingester.receive_series(&hosted, &tenant, &removed, &handover);
                 let _ = timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;

@@ -130,7 +130,7 @@ impl Ingester {
         let mut responses = FuturesUnordered::new();
         for member in &group.members {
             if !member.is_removed() {
-                responses.push(self.request_with_retries(group.partition, member, scope));
+                responses.push(self.request_with_retries(member, scope));
             }
         }
         let mut without_data = 0;
@@ -152,13 +152,12 @@ impl Ingester {
     /// so an unreachable member does not delay the response of a newly elected leader.
     async fn request_with_retries(
         &self,
-        partition: u32,
         member: &GroupMember,
         scope: &v1::Scope,
     ) -> Result<HandoverFrames, Status> {
         let (deadline, mut backoff) = (Instant::now() + MEMBER_RETRY_PERIOD, MIN_MEMBER_BACKOFF);
         loop {
-            match self.request_from_member(partition, member, scope).await {
+            match self.request_from_member(member, scope).await {
                 Err(status) if status.code() != Code::NotFound && Instant::now() < deadline => {}
                 response => return response,
             }
@@ -169,7 +168,6 @@ impl Ingester {
 
     async fn request_from_member(
         &self,
-        partition: u32,
         member: &GroupMember,
         scope: &v1::Scope,
     ) -> Result<HandoverFrames, Status> {
@@ -180,12 +178,7 @@ impl Ingester {
         let channel = self.pool.channel(&member.address);
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut client = IngestClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        match client.hand_over(request).await {
-            Ok(response) => return Ok(response.into_inner().boxed()),
-            Err(status) if status.code() == Code::Unimplemented => {}
-            Err(status) => return Err(status),
-        }
-        self.list_series(partition, member, scope).await
+        Ok(client.hand_over(request).await?.into_inner().boxed())
     }
 
     /// Adds the series of a frame to `partition`. Returns `false` if the node has no memory for them.

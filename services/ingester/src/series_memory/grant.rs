@@ -116,7 +116,7 @@ impl Ingester {
     }
 
     /// Returns the series memory of each node in the group of `replica`. A peer that has sent no
-    /// report, such as a node of release 0.1, is assumed to equal this node.
+    /// report yet is assumed to equal this node.
     fn group_memory(
         &self,
         topology: &Topology,

@@ -4,7 +4,6 @@
 
 #[path = "../common/mod.rs"]
 mod common;
-mod formats;
 mod ha_backlog;
 mod moves;
 mod series_handover;

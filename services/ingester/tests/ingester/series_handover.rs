@@ -11,7 +11,6 @@ use varve_model::Labels;
 use varve_runtime::Shutdown;
 use varve_wire::v1::AppendRequest;
 use varve_wire::v1::ingest_server::IngestServer;
-use varve_wire::v1::store_server::StoreServer;
 
 use crate::common::*;
 use crate::ha_backlog::{ALL_PARTITIONS, first_and_fourth_partition, read_partition};
@@ -91,25 +90,6 @@ async fn series_keep_their_places_if_their_partition_is_removed() {
     assert_eq!(refused(&live, (first, 0), 1, 0..8).await, 8);
     assert_eq!(refused(&live, (first, 0), 1, 10..30).await, 0);
     live.stop().await;
-}
-
-/// An ingester that serves only reads rejects the `HandOver` call like release 0.1.0.
-#[tokio::test]
-async fn series_keep_their_places_if_their_earlier_leader_cannot_hand_them_over() {
-    let (old, new) = first_and_fourth_partition();
-    let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
-    let old_live = old_node.start().await;
-    old_live.append(old, &series(10..30, &[0])).await.unwrap();
-    let (routes, server) =
-        (Routes::new(StoreServer::new(old_live.ingester.clone())), Shutdown::new());
-    tokio::spawn(serve_local(Arc::clone(&node.network), routes, server.register(0, "grpc")));
-    let others: Vec<u32> = (0..10).filter(|partition| *partition != new).collect();
-    node.change(|_| Topology::fixed([(here(), vec![new]), (Address::Local, others)], []));
-    let live = node.start().await;
-    assert_eq!(refused(&live, (new, 0), 5, 0..8).await, 8, "new series arrive first");
-    assert_eq!(refused(&live, (new, 0), 5, 10..30).await, 0);
-    live.stop().await;
-    old_live.stop().await;
 }
 
 #[tokio::test]

@@ -10,15 +10,16 @@ use std::sync::Arc;
 use varve_model::rollup::Resolution;
 use varve_model::{Error, Series, TimeRange, TimeRanges};
 use varve_promql::annotations::Annotations;
+use varve_promql::concatenation::Concatenation;
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue, matrix_memory};
 use varve_query::Session;
 
+use super::corrections;
 use super::entry::Entry;
 use super::grid::Grid;
 use super::segment::{self, Segment};
-use super::{corrections, matrix};
 
 /// Maximum number of separate ranges of cached steps in a result. Each gap needs an evaluation.
 const MAX_CACHED_RANGES: usize = 8;
@@ -102,7 +103,7 @@ impl<'a> Assembly<'a> {
         parts.sort_unstable_by_key(|(steps, _)| *steps);
         // The result is a copy of the evaluated series and of some cached series.
         self.reserved.grow(self.reserved.bytes() + matrix_memory(&self.entry.series))?;
-        let value = QueryValue::Matrix(matrix::concatenate(parts));
+        let value = QueryValue::Matrix(Concatenation::of_steps(parts));
         let (mut annotations, segments) = (self.confirmed_annotations(), self.segments());
         if segments.len() > 1 {
             let count = corrections::count(&segments, self.grid.steps.end, self.grid.query.step_ms);

@@ -11,7 +11,6 @@ mod assembly;
 mod corrections;
 mod entry;
 mod grid;
-mod matrix;
 mod metrics;
 mod segment;
 
@@ -20,6 +19,7 @@ use std::sync::Arc;
 
 use foyer::{Cache, CacheBuilder};
 use varve_model::{Error, ErrorKind, TenantId};
+use varve_promql::concatenation::Concatenation;
 use varve_promql::engine::{Engine, Query};
 use varve_promql::source::Reservation;
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue, matrix_memory};
@@ -78,9 +78,7 @@ impl ResultsCache {
             match self.resume(session, &grid, (&key, entry.value()), &evaluate).await {
                 Ok(Some(output)) => return Ok(output),
                 // The whole query may fail with a different error, or need less memory.
-                Err(error)
-                    if !matches!(error.kind, ErrorKind::Execution | ErrorKind::CostLimit) =>
-                {
+                Err(error) if !error.kind.is_execution() && error.kind != ErrorKind::CostLimit => {
                     return Err(error);
                 }
                 Ok(None) | Err(_) => {}
@@ -204,7 +202,9 @@ impl ResultsCache {
             let entry = Entry {
                 data_key: state.key,
                 segments: segment::within(grid, segments.iter().copied(), &steps),
-                series: matrix::concatenate(steps.as_slice().iter().map(|one| (*one, &**series))),
+                series: Concatenation::of_steps(
+                    steps.as_slice().iter().map(|one| (*one, &**series)),
+                ),
                 series_read: output.stats.series,
             };
             self.entries.insert(key.to_owned(), entry);

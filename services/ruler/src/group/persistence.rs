@@ -99,7 +99,7 @@ impl GroupRunner {
         }
     }
 
-    /// Saves the state with its position, from which release 0.1.0 can continue too.
+    /// Saves the state with its position, from which the next owner of the group continues.
     pub(super) fn save_for_handover(&self) {
         let has_evaluated = self.state.lock().evaluated_ms > 0;
         self.save_if(has_evaluated);

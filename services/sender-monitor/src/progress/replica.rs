@@ -126,15 +126,10 @@ impl Replica {
         let (mut has_advanced, mut reported) = (false, BTreeSet::new());
         let level = common_level(reports, now);
         for report in reports {
-            let is_newest = report.newest_ms > self.newest_ms;
-            has_advanced |= is_newest;
+            has_advanced |= report.newest_ms > self.newest_ms;
             self.newest_ms = self.newest_ms.max(report.newest_ms);
             self.seen_ms = self.seen_ms.max(report.seen_ms);
-            let Some(progress) = &report.progress else {
-                // Release 0.1.0 does not report series, so the known series would appear late.
-                self.series.retain(|_, _| !is_newest);
-                continue;
-            };
+            let Some(progress) = &report.progress else { continue };
             self.shares_requests |= !report.writes_alone;
             self.failed_ms = self.failed_ms.max(progress.failed_ms);
             for series in

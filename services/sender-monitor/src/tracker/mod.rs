@@ -141,8 +141,6 @@ struct SavedState {
 
 /// The state of all senders. Dropping it removes the per-sender metrics.
 pub(crate) struct Tracker {
-    /// Time at which this node started tracking.
-    started_ms: i64,
     /// Time of the last poll to which all distributors responded. Silence is known up to this time.
     observed_ms: i64,
     down_after_ms: i64,
@@ -202,7 +200,6 @@ impl Tracker {
             alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
         };
         Self {
-            started_ms: now,
             observed_ms: saved.observed_ms.unwrap_or(saved.saved_ms),
             down_after_ms,
             polled_ms: now,
@@ -228,10 +225,7 @@ impl Tracker {
     /// Records the result of a poll. Silence counts only if all distributors have responded, and only
     /// for the time in which at least one of them was running and reachable.
     pub(crate) fn record_poll(&mut self, Poll { reports, failures }: Poll, now: i64) {
-        let polled_since = reports.iter().map(|(_, report)| match report.polled_since_ms {
-            0 => self.started_ms,
-            since_ms => since_ms,
-        });
+        let polled_since = reports.iter().map(|(_, report)| report.polled_since_ms);
         let polled_since = polled_since.min().filter(|_| failures.is_empty());
         self.record_reports(reports, now);
         let Some(since_ms) = polled_since else { return };

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use varve_auth::{Authenticator, WebConfig};
+use varve_config::Config;
 use varve_tls::{Acceptor, Connector};
 
 use super::listen::Listeners;
 use crate::cli::Failure;
-use crate::config::Config;
 
 /// The TLS configuration of this process. `None` means plaintext.
 pub(super) struct TlsEndpoints {

@@ -14,6 +14,7 @@ use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
 use varve_compactor::{Compactor, Problem, damage_problems};
+use varve_config::{Config, Role};
 use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
@@ -26,7 +27,6 @@ use super::delete::delete_series;
 use super::ingesters::Ingesters;
 use super::ruler::RulerServices;
 use super::{diagnostics, memory, tasks};
-use crate::config::{Config, Role};
 use crate::process_memory::free_bytes;
 
 /// Maximum number of deletion receipts returned.

@@ -16,7 +16,7 @@ pub(super) fn follow_limits(notifier: Arc<Notifier>, mut limits: watch::Receiver
         notifier.set_tenant_alertmanagers(&default.alertmanagers, tenants);
     };
     apply(&mut limits);
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         while limits.changed().await.is_ok() {
             apply(&mut limits);
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use prometheus::Registry;
 use varve_auth::{Authenticator, WebConfig};
+use varve_config::{Config, Role};
 use varve_distributor::{Limits, Overrides};
 use varve_federation::Federation;
 use varve_model::TenantId;
@@ -18,7 +19,6 @@ use varve_runtime::Files;
 
 use super::store_api;
 use crate::cli::{Failure, print_warning};
-use crate::config::{Config, Role};
 
 /// Checks the configuration for `varve config check`.
 ///

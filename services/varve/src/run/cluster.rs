@@ -7,13 +7,13 @@ use prometheus::{Gauge, Registry};
 use tokio::sync::watch;
 use varve_bucket::Bucket;
 use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
+use varve_config::Config;
 use varve_disk::RealDisk;
 use varve_model::format;
 use varve_runtime::{Clock, Shutdown, ShutdownToken};
 
 use super::table_store::BucketTableStore;
 use crate::cli::Failure;
-use crate::config::Config;
 
 /// Interval between updates of the metrics about the cluster's health.
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ pub(super) async fn open(
 /// Runs the cluster membership protocol until shutdown. Stops the process if the node leaves the
 /// cluster or is not allowed to be a member.
 pub(super) async fn run_membership(cluster: Cluster, token: ShutdownToken, process: Shutdown) {
-    tokio::spawn(cluster.clone().monitor_network());
+    varve_runtime::spawn(cluster.clone().monitor_network());
     match cluster.run(token).await {
         Ok(()) => {}
         Err(left @ ClusterError::Left(_)) => {
@@ -112,7 +112,7 @@ pub(super) fn export_metrics(
         "varve_cluster_isolated",
         "1 if this node is cut off from the cluster while other nodes do its work, and 0 otherwise.",
     )?;
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         loop {
             let health = cluster.health();
             problems.set(health.problems as f64);
@@ -125,7 +125,7 @@ pub(super) fn export_metrics(
             tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
         }
     });
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         loop {
             version.set(topology.borrow_and_update().version() as f64);
             active_format.set(format::active().into());

@@ -93,7 +93,7 @@ impl Ingesters {
                 match result {
                     Ok((new, leadership)) => {
                         blocks.extend(new);
-                        responses.extend(leadership.map(|leadership| (address, leadership)));
+                        responses.insert(address, leadership.unwrap_or_default());
                     }
                     Err(cause) => {
                         failures.insert(address, cause);

@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, UdpSocket};
 use varve_bucket::endpoint;
 use varve_cluster::Address;
+use varve_config::{Config, Role};
 use varve_runtime::config::ListenAddress;
 
 use crate::cli::Failure;
-use crate::config::{Config, Role};
 
 const HTTP_PORT: u16 = 9009;
 const GRPC_PORT: u16 = 9095;

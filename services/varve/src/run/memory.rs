@@ -3,10 +3,10 @@
 
 use std::cmp::Reverse;
 
+use varve_config::Config;
 use varve_runtime::memory::{Lease, MemoryPool, MemoryUse, memory_limit, usable_memory};
 use varve_service::{MemoryComponent, MemoryUsage};
 
-use crate::config::Config;
 use crate::process_memory::resident_bytes;
 
 /// The name and the gauge of each component, and the use whose setting limits the component.

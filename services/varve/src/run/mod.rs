@@ -43,6 +43,7 @@ use prometheus::{PullingGauge, Registry};
 use tokio::sync::{oneshot, watch};
 use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
+use varve_config::{Config, Role};
 use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
 use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing, watch_files};
@@ -50,7 +51,6 @@ use varve_service::{ServiceSlot, TenantRegistry, Tenants};
 use varve_telemetry::{ExportSettings, ExportStatus, ProcessCollector, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
-use crate::config::{Config, Role};
 use access::{TlsEndpoints, authenticator};
 use admin::ProcessAdmin;
 pub(crate) use check::check_config;
@@ -205,7 +205,7 @@ pub(crate) async fn serve(
         let connections = (Arc::clone(&connection_slots.http), encryption.http.clone());
         tracing::info!(address = %listener.local_addr()?, "HTTP API is listening");
         let max_age = config.server.max_connection_age.0;
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             varve_api::serve(listener, router, connections, requests, max_age, token.token()).await;
         });
     }
@@ -226,7 +226,7 @@ pub(crate) async fn serve(
         bucket = bucket.reload_on_change(path, variables, client)?;
     }
     let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
-    tokio::spawn(bucket.clone().watch(writes));
+    varve_runtime::spawn(bucket.clone().watch(writes));
     let catalog =
         Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
     let known = Arc::clone(&tenants);
@@ -240,7 +240,7 @@ pub(crate) async fn serve(
         "Memory used by the cached catalog leaves, in bytes.",
         Box::new(move || cached.cache_memory() as f64),
     )?))?;
-    tokio::spawn(Catalog::clone(&catalog).watch_damage());
+    varve_runtime::spawn(Catalog::clone(&catalog).watch_damage());
     let _ = admin.catalog.set(Arc::clone(&catalog));
 
     let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
@@ -256,7 +256,7 @@ pub(crate) async fn serve(
         let token = shutdown.register(STAGE_LISTENERS, name);
         let (routes, local, shutdown) = (routes.clone(), Arc::clone(&local), shutdown.clone());
         let connections = (Arc::clone(&connection_slots.grpc), encryption.grpc.clone());
-        tokio::spawn(async move {
+        varve_runtime::spawn(async move {
             let result = match tcp_listener {
                 Some(listener) => serve_tcp(listener, routes, connections, token).await,
                 None => serve_local(local, routes, token).await,
@@ -268,7 +268,7 @@ pub(crate) async fn serve(
         });
     }
     let token = shutdown.register(STAGE_CACHES, "cluster");
-    tokio::spawn(cluster::run_membership(cluster.clone(), token, shutdown.clone()));
+    varve_runtime::spawn(cluster::run_membership(cluster.clone(), token, shutdown.clone()));
     // Install the handlers before waiting: PID 1 in a container ignores signals that have no
     // handler.
     let mut signal = pin!(stop_signal()?);
@@ -302,10 +302,11 @@ pub(crate) async fn serve(
     let _ = admin.tenant_manager.set(Arc::downgrade(&tenant_manager));
     // Deleted tenants must be known before the roles accept requests.
     let is_loaded = tenant_manager.load().await;
-    let started = roles::start(&shared, &slots, &admin).await?;
+    let mut started = roles::start(&shared, &slots, &admin).await?;
     tenants::spawn(&shared, Arc::clone(&tenant_manager), is_loaded);
-    let services = started.routes.add_service(Arc::clone(&tenant_manager).grpc());
-    routes.complete(services.add_service(diagnostics::service(Arc::clone(&admin))));
+    tenant_manager.add_routes(&mut started.routes);
+    started.routes.add_service(diagnostics::service(Arc::clone(&admin)));
+    routes.complete(started.routes.routes());
     let _ = tenants_slot.set(tenant_manager);
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use tonic::service::Routes;
+use tonic::service::RoutesBuilder;
 use varve_bucket::{CacheConfig, Catalog, FileCache};
 use varve_cluster::MAX_MESSAGE;
 use varve_compactor::{Compactor, Membership};
+use varve_config::{Config, Role};
 use varve_disk::RealDisk;
 use varve_distributor::{Distributor, GrpcPartitions};
 use varve_federation::Federation;
@@ -24,12 +25,11 @@ use super::ruler::{RulerServices, members};
 use super::store::Stores;
 use super::{STAGE_CACHES, STAGE_ROLES, SharedDeps};
 use crate::cli::Failure;
-use crate::config::{Config, Role};
 
 /// The handles of the started roles that the rest of the process needs.
 pub(super) struct StartedRoles {
     /// The gRPC services of the roles.
-    pub(super) routes: Routes,
+    pub(super) routes: RoutesBuilder,
     pub(super) ingester: Option<Ingester>,
     /// The store-gateway's cache of block files.
     pub(super) file_cache: Option<FileCache>,
@@ -68,11 +68,10 @@ pub(super) async fn start(
     admin: &ProcessAdmin,
 ) -> Result<StartedRoles, Failure> {
     let mut stores = Stores::default();
-    let mut routes = Routes::builder();
+    let mut routes = RoutesBuilder::default();
     if shared.config.has(Role::Ingester) {
         let running = ingester(shared).await?;
-        routes.add_service(running.ingest);
-        routes.add_service(running.consensus);
+        routes = running.routes.into();
         let ingester = running.ingester.clone();
         shared.cluster.set_replica_report_fn(move || ingester.held());
         let ingester = running.ingester.clone();
@@ -111,11 +110,11 @@ pub(super) async fn start(
     }
     // The slots are still empty, so `set` cannot fail.
     if let Some((role, writer)) = writer.as_ref().zip(own_writer.as_ref()) {
-        routes.add_service(varve_distributor::service(Arc::clone(writer)));
+        writer.add_routes(&mut routes);
         let _ = role.set(Arc::clone(writer) as Arc<dyn Writer>);
     }
     if let Some((role, querier)) = querier.as_ref().zip(own_querier.as_ref()) {
-        routes.add_service(querier.shards().grpc());
+        querier.shards().add_routes(&mut routes);
         let _ = role.set(Arc::clone(querier) as Arc<dyn Querier>);
     }
     if let (Some(role), Some(writer), Some(querier)) = (rules, own_writer, own_querier) {
@@ -134,7 +133,7 @@ pub(super) async fn start(
     if shared.config.has(Role::Compactor) {
         let _ = admin.compactor.set(start_compactor(shared)?);
     }
-    Ok(StartedRoles { routes: routes.routes(), ingester, file_cache })
+    Ok(StartedRoles { routes, ingester, file_cache })
 }
 
 async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester, Failure> {
@@ -166,10 +165,10 @@ async fn open_file_cache(shared: &SharedDeps) -> Result<FileCache, Failure> {
     let cache = FileCache::open(shared.bucket.clone(), cache).await?;
     let (sender, suspects) = mpsc::channel(MAX_SUSPECTS);
     cache.report_suspects(sender);
-    tokio::spawn(Catalog::clone(&shared.catalog).quarantine_suspects(suspects));
+    varve_runtime::spawn(Catalog::clone(&shared.catalog).quarantine_suspects(suspects));
     let token = shared.shutdown.register(STAGE_CACHES, "file-cache");
     let closing = cache.clone();
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         token.cancelled().await;
         closing.close().await;
     });
@@ -215,7 +214,7 @@ fn start_querier(
     let federation = Federation::new(shared.config.federation.clone(), &shared.registry)?;
     if let Some(federation) = federation.clone() {
         let _ = admin.federation.set(Arc::clone(&federation));
-        tokio::spawn(async move { federation.monitor().await });
+        varve_runtime::spawn(async move { federation.monitor().await });
     }
     let reads = (reader, federation);
     let bucket = shared.catalog.bucket().clone();
@@ -226,16 +225,11 @@ fn start_querier(
         tenants.usage.record_query(tenant, cost.cpu, cost.bytes);
     });
     let (token, running) = (shared.shutdown.register(STAGE_ROLES, "querier"), Arc::clone(&querier));
-    tokio::spawn(async move { running.record_queries(token).await });
+    varve_runtime::spawn(async move { running.record_queries(token).await });
     Ok(querier)
 }
 
 fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
-    let cluster = shared.cluster.clone();
-    shared.catalog.collect_floors_if(move || {
-        let cluster = cluster.clone();
-        async move { cluster.tolerates_floor_gaps().await }
-    });
     let cluster = shared.cluster.clone();
     let membership = move || {
         let nodes = cluster.live_nodes(Role::Compactor.name());
@@ -255,6 +249,6 @@ fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
     let compactor = Arc::new(varve_compactor::start(shared.config.compactor.clone(), deps)?);
     let token = shared.shutdown.register(STAGE_ROLES, "compactor");
     let running = Arc::clone(&compactor);
-    tokio::spawn(async move { running.run(token).await });
+    varve_runtime::spawn(async move { running.run(token).await });
     Ok(compactor)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tonic::{Request, Response, Status};
 use varve_cluster::{RoleMembers, RoleMembersFn};
+use varve_config::Role;
 use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
@@ -20,7 +21,6 @@ use varve_wire::v1;
 
 use super::{STAGE_LISTENERS, SharedDeps, alertmanagers};
 use crate::cli::Failure;
-use crate::config::Role;
 
 /// The services of the ruler role.
 ///
@@ -124,13 +124,15 @@ impl RulerServices {
         let Self { ruler, pushgateway, sender_monitor, store } = self.clone();
         // The ruler and the sender monitor flush the store when they have stopped.
         let token = shared.shutdown.register(STAGE_LISTENERS, "ruler-state");
-        tokio::spawn(async move { token.token().run_until_cancelled(store.run()).await });
+        varve_runtime::spawn(async move {
+            token.token().run_until_cancelled(store.run()).await;
+        });
         let token = shared.shutdown.register(STAGE_LISTENERS, "sender-monitor");
-        tokio::spawn(async move { sender_monitor.run(token).await });
+        varve_runtime::spawn(async move { sender_monitor.run(token).await });
         let token = shared.shutdown.register(STAGE_LISTENERS, "pushgateway");
-        tokio::spawn(async move { pushgateway.run(token).await });
+        varve_runtime::spawn(async move { pushgateway.run(token).await });
         let token = shared.shutdown.register(STAGE_LISTENERS, "ruler");
-        tokio::spawn(async move { ruler.run(token).await });
+        varve_runtime::spawn(async move { ruler.run(token).await });
     }
 
     /// Returns the current problems with rules, Alertmanagers, pushed metrics and senders.

@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 use varve_api::Delivery;
 use varve_cluster::serve_external;
+use varve_config::Config;
 use varve_runtime::Connections;
 use varve_service::{Querier, RequestPool, Rules};
 use varve_thanos_api::Endpoint;
@@ -14,7 +15,6 @@ use varve_tls::Acceptor;
 
 use super::{STAGE_LISTENERS, SharedDeps};
 use crate::cli::Failure;
-use crate::config::Config;
 
 /// Returns the TLS acceptor of the StoreAPI, or `None` if TLS is disabled.
 ///
@@ -45,7 +45,7 @@ pub(super) fn start(
     let shutdown = shared.shutdown.clone();
     tracing::info!(address = %listener.local_addr()?, "Thanos StoreAPI is listening");
     let served = serve_external(listener, routes, (connections, tls), token);
-    tokio::spawn(async move {
+    varve_runtime::spawn(async move {
         if let Err(error) = served.await {
             tracing::error!(%error, "Thanos StoreAPI server failed");
             shutdown.fail(format!("Thanos StoreAPI server failed: {error}"));

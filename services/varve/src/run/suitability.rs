@@ -2,10 +2,10 @@
 
 use varve_bucket::{Bucket, BucketError};
 use varve_cluster::{Cluster, TableStore};
+use varve_config::Role;
 use varve_wire::v1::ClusterProblem;
 
 use super::table_store::BucketTableStore;
-use crate::config::Role;
 
 /// Checks the store in the background. The live ingester with the lowest number runs the periodic
 /// checks for the whole cluster, because an ingester has write access.
@@ -15,9 +15,11 @@ pub(super) fn spawn_checks(bucket: &Bucket, cluster: &Cluster) {
         let first = cluster.live_nodes(Role::Ingester.name()).into_keys().next();
         first.is_some() && first == cluster.node()
     };
-    tokio::spawn(bucket.clone().watch_suitability(is_checker));
+    varve_runtime::spawn(bucket.clone().watch_suitability(Box::new(is_checker)));
     let bucket = bucket.clone();
-    tokio::spawn(async move { bucket.wait_for_first_check().await });
+    varve_runtime::spawn(async move {
+        bucket.wait_for_first_check().await;
+    });
 }
 
 /// Returns an error if this process would found a cluster on an unsuitable store, and otherwise

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use varve_auth::Authenticator;
 use varve_bucket::ObjectPath;
+use varve_config::{Config, Role};
 use varve_distributor::Overrides;
 use varve_ingester::Ingester;
 use varve_model::{Error, TenantId};
@@ -19,7 +20,6 @@ use super::admin::ProcessAdmin;
 use super::ruler::members;
 use super::{STAGE_LISTENERS, SharedDeps};
 use crate::cli::Failure;
-use crate::config::{Config, Role};
 
 /// Creates the registry of this process's tenants. The limits and the users can change at run time.
 pub(super) fn registry(
@@ -67,7 +67,7 @@ pub(super) fn manager(
 /// Starts the periodic work of the tenant manager.
 pub(super) fn spawn(shared: &SharedDeps, manager: Arc<TenantManager>, is_loaded: bool) {
     let token = shared.shutdown.register(STAGE_LISTENERS, "tenants");
-    tokio::spawn(async move { manager.run(is_loaded, token).await });
+    varve_runtime::spawn(async move { manager.run(is_loaded, token).await });
 }
 
 #[async_trait]

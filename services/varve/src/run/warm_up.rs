@@ -23,7 +23,7 @@ pub(super) async fn warm_up(catalog: Catalog, cache: Option<FileCache>, max_wait
         return;
     }
     let (responded, first_response) = oneshot::channel::<()>();
-    let task = tokio::spawn(async move {
+    let task = varve_runtime::spawn(async move {
         let started = Instant::now();
         let tenants = match catalog.tenants_to_warm_up().await {
             Ok(tenants) => tenants,

@@ -33,7 +33,7 @@ pub(super) async fn limits(shared: &SharedDeps) -> watch::Receiver<Arc<Overrides
     let unlimited = || first.with_retention_of(&Overrides::default());
     let initial = read.ok().and_then(Result::ok).unwrap_or_else(unlimited);
     let (sender, receiver) = watch::channel(Arc::new(initial));
-    tokio::spawn(follow(configured, first, bucket, sender));
+    varve_runtime::spawn(follow(configured, first, bucket, sender));
     receiver
 }
 

@@ -8,10 +8,9 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use varve_config::Config;
 use varve_disk::{Disk, RealDisk, write_file_atomic};
 use varve_kubernetes::{ApiServerConfig, Client};
-
-use crate::config::Config;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// Maximum size of a node object.

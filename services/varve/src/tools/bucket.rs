@@ -4,13 +4,13 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
+use varve_config::Config;
 use varve_migrate::commands::{self, Context};
 use varve_model::TenantId;
 use varve_runtime::{Clock, Files, SystemClock};
 
 use super::{context, writing_context};
 use crate::cli::{Failure, RunFlags, print, print_warning};
-use crate::config::Config;
 use crate::run::retention;
 
 /// Subcommands of `varve tools bucket`.

@@ -11,9 +11,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clap::Subcommand;
+use futures::FutureExt;
 use prometheus::Registry;
 use varve_bucket::{Bucket, BucketConfig, Catalog, Objstore};
 use varve_cluster::{LocalNetwork, Pool, activate_stored_format};
+use varve_config::Config;
 use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
 use varve_model::date::parse_rfc3339_or_date;
@@ -23,7 +25,6 @@ use varve_runtime::SystemClock;
 use varve_runtime::config::Settings;
 
 use crate::cli::{Failure, print, print_warning};
-use crate::config::Config;
 use crate::run::BucketTableStore;
 
 /// Subcommands of `varve tools`.
@@ -53,13 +54,13 @@ impl ToolsCommand {
     pub(crate) fn execute(self) -> Result<(), Failure> {
         crate::failpoints::configure()?;
         let runtime = crate::allocator::runtime()?;
-        match self {
-            Self::Import(flags) => runtime.block_on(import::run(*flags)),
-            Self::UndoImport(flags) => runtime.block_on(undo_import::run(flags)),
-            Self::Export(flags) => runtime.block_on(export::run(flags)),
-            Self::Compare(flags) => runtime.block_on(compare::run(flags)),
-            Self::Bucket { command } => runtime.block_on(bucket::run(command)),
-        }
+        runtime.block_on(match self {
+            Self::Import(flags) => import::run(*flags).boxed_local(),
+            Self::UndoImport(flags) => undo_import::run(flags).boxed_local(),
+            Self::Export(flags) => export::run(flags).boxed_local(),
+            Self::Compare(flags) => compare::run(flags).boxed_local(),
+            Self::Bucket { command } => bucket::run(command).boxed_local(),
+        })
     }
 }
 

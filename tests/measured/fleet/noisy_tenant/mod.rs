@@ -42,7 +42,7 @@ fn noisy_tenant_does_not_affect_quiet_tenants() {
 fn run(fleet: &mut Environment, schedule: &Schedule) -> Report {
     let overload =
         schedule.spans(Fault::Overload).next().expect("the schedule has an overload").clone();
-    let probe = Probe::start(fleet.client_link.address, fleet.origin_ms);
+    let probe = Probe::start(fleet.client_link.address(), fleet.origin_ms);
     fleet.follow(schedule, overload.start);
     let status_ms = wait_for_cause(fleet, schedule, overload.end).map(|time| time - overload.start);
     fleet.follow(schedule, overload.end);

@@ -62,9 +62,8 @@ impl Draft {
         let range = TimeRange::new(start.unwrap_or_default(), end.unwrap_or_default());
         let of_base = self.base.blocks(range).await?;
         let is_same = |b: &&BlockEntry| !self.windows.contains_key(&window_end(b.range.end));
-        let changed = self.windows.values().flat_map(|window| &window.all.blocks);
         let clean: HashSet<Ulid> = clean.blocks.iter().map(|block| block.id).collect();
-        let all = of_base.iter().filter(is_same).chain(changed);
+        let all = of_base.iter().filter(is_same).chain(self.loaded_blocks());
         let all: Vec<&BlockEntry> = all.filter(|block| !clean.contains(&block.id)).collect();
         old.retain(|listed| !all.iter().any(|block| block.may_be_affected_by(&listed.deletion)));
         Ok(old.into_iter().map(|listed| listed.id).collect())
@@ -77,6 +76,12 @@ impl Draft {
             found.for_each(|listed| listed.clean_version = version);
             window.rewritten = true;
         }
+        debug_assert!(
+            self.deletions.iter().filter(|listed| erasure.finished.contains(&listed.id)).all(
+                |listed| !self.loaded_blocks().any(|b| b.may_be_affected_by(&listed.deletion))
+            ),
+            "C-12: a deletion is dropped while a block may hold its samples"
+        );
         self.deletions.retain(|listed| !erasure.finished.contains(&listed.id));
         self.deletions.extend(erasure.new);
         Ok(())

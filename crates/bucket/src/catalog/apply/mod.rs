@@ -21,6 +21,7 @@ use varve_model::window_end;
 
 use super::error::{CatalogError, Result};
 use super::format::{Leaf, LeafRef, Manifest};
+use super::overlap::rollups_overlap;
 use super::snapshot::Snapshot;
 use super::tenant::Inner;
 use super::{Cause, Change, ListedDeletion};
@@ -103,6 +104,16 @@ impl Draft {
     /// Returns the version that the draft is based on.
     pub(super) fn base(&self) -> &Snapshot {
         &self.base
+    }
+
+    /// Returns the blocks that the draft's changes have added.
+    pub(super) fn added_blocks(&self) -> impl Iterator<Item = &BlockEntry> {
+        self.windows.values().flat_map(|window| &window.added.blocks)
+    }
+
+    /// Returns the blocks of the loaded windows, including the draft's changes.
+    fn loaded_blocks(&self) -> impl Iterator<Item = &BlockEntry> {
+        self.windows.values().flat_map(|window| &window.all.blocks)
     }
 
     async fn window(&mut self, window: i64) -> Result<&mut Window> {
@@ -219,6 +230,12 @@ impl Draft {
             }];
             self.insert(Leaf { blocks, ..Leaf::empty(window_end(entry.range.end)) }).await?;
         }
+        debug_assert!(
+            change.add.iter().all(|new| {
+                !self.loaded_blocks().any(|other| other.id != new.id && rollups_overlap(new, other))
+            }),
+            "C-11: an added rollup overlaps another rollup"
+        );
         if let Cause::Ship(cut) = change.cause {
             self.insert(Leaf { cuts: vec![cut], ..Leaf::empty(cut.window_end) }).await?;
         }
@@ -233,10 +250,12 @@ impl Draft {
         Ok(ApplyOutcome::Applied)
     }
 
-    /// Merges the block entries and cuts of `new` into its window, skipping duplicates.
+    /// Adds the block entries and cuts of `new`, which must not be listed yet, to its window.
     async fn insert(&mut self, new: Leaf) -> Result<()> {
         let window = self.window(new.window_end).await?;
+        let expected_len = window.all.len() + new.len();
         window.all.merge(&new);
+        debug_assert_eq!(window.all.len(), expected_len, "C-2: a block or cut is committed twice");
         window.added.merge(&new);
         Ok(())
     }

@@ -66,28 +66,15 @@ impl QueryOutput {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use proptest::prelude::*;
 
     use super::*;
-    use crate::source::{MemoryBudget, OverBudget};
-
-    struct Unlimited;
-
-    impl MemoryBudget for Unlimited {
-        fn reserve(&self, _: usize) -> Result<(), OverBudget> {
-            Ok(())
-        }
-
-        fn release(&self, _: usize) {}
-    }
+    use crate::source::unlimited_budget;
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(0..6_u8, 0..200)) {
-            let budget: Arc<dyn MemoryBudget> = Arc::new(Unlimited);
-            let mut reserved = Reservation::new(&budget, 0).unwrap();
+            let mut reserved = Reservation::new(&unlimited_budget(), 0).unwrap();
             let _ = QueryOutput::decode(&Query::range("x", 0, 30, 10), &mut &*bytes, &mut reserved);
         }
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use varve_model::{Error, Labels, ResetHint, Series};
 
 use super::requests::Slot;
-use crate::annotations::{Annotations, Severity};
+use crate::annotations::{Annotations, RECONCILED_BUCKETS, Severity};
 use crate::ast::AggregateOp;
 use crate::engine::Query;
 use crate::eval::aggregate::aggregate_results;
@@ -19,8 +19,6 @@ use crate::part::DROP_NAME_LABEL;
 use crate::plan::{Aggregation, Node, PlannedPart};
 use crate::value::{QueryOutput, QueryValue};
 
-/// A substring of every annotation about incompatible histogram buckets.
-const CUSTOM_BUCKETS: &str = "custom buckets";
 /// The factor by which a sum may be smaller than its largest partial sum. Each partial sum is
 /// rounded, so a smaller sum has too few correct digits.
 const MAX_CANCELLATION: f64 = (1 << 20) as f64;
@@ -139,7 +137,7 @@ fn row(node: &Node, mut series: Series) -> Row {
 /// Returns whether a sum may have dropped a group or reconciled its histograms. The outcome then
 /// depends on all series of the group.
 fn reports_conflict(annotations: &Annotations) -> bool {
-    annotations.has(Severity::Warning) || annotations.any_contains(CUSTOM_BUCKETS)
+    annotations.has(Severity::Warning) || annotations.has_info(RECONCILED_BUCKETS)
 }
 
 /// Adds up partial sums. Returns `None` if the result may be inexact.

@@ -29,7 +29,6 @@ use crate::annotations::Annotations;
 use crate::ast::Expr;
 use crate::engine::{Query, is_query_error};
 use crate::plan::{Node, NodeId, Plan, PlannedPart, Restrictions};
-use crate::source::STORED_MEMBER_LABEL;
 use crate::value::{QueryOutput, QueryValue};
 
 /// The way in which one attempt divides a query.
@@ -141,7 +140,9 @@ async fn receive(
             }
             (Ok(_), Err(_)) => {}
             (Err(error), _) if !is_query_error(&error) => return Err(error),
-            (Err(error), _) if requests.rejects_guests && error.message == STORED_MEMBER_LABEL => {
+            (Err(error), _)
+                if requests.rejects_guests && error.kind == ErrorKind::RejectedLabel =>
+            {
                 return Err(ctx.restart(Restart::WithGuestCheck));
             }
             // Several members can fail, and only their series show which error Prometheus reports.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{BoxStream, StreamExt};
-use varve_model::{Error, ErrorKind, HashRange};
+use varve_model::{Error, HashRange};
 
 use super::label_check::LabelCheck;
 use super::report::Report;
@@ -182,7 +182,7 @@ pub(crate) fn aggregate<'a>(
             // The query may have several errors, and only an evaluation in query order finds the
             // error that Prometheus reports. An unsharded query may also need less memory, because
             // each concurrent shard can hold the state of all groups.
-            Err(error) if error.kind == ErrorKind::Execution => {
+            Err(error) if error.kind.is_execution() => {
                 Err(ctx.restart(Restart::Unsharded(Some(error))))
             }
             result => result.map(Some),

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
-use varve_model::{Column, DAY_MS, Error, HashRange, LabelMap, Series};
+use varve_model::{Column, DAY_MS, Error, HashRange, Series, TimeRange};
 
 use super::report::Report;
 use super::{dispatch, encode_query};
 use crate::annotations::Annotation;
 use crate::ast::Expr;
 use crate::codec::{Codec, malformed};
+use crate::concatenation::Concatenation;
 use crate::engine::Query;
 use crate::eval::attempt::{self, Restart, Strategy};
 use crate::eval::context::{Context, Environment, MemoryGuard};
@@ -140,13 +141,13 @@ impl Split<'_> {
     ) -> Result<QueryValue, Error> {
         let Days { query, plan, .. } = self.days;
         let guard = ctx.reserve(0, 0)?;
-        let mut all = Concatenation { plan, series: LabelMap::default(), series_read: 0, guard };
+        let mut all = Progress { plan, series: Concatenation::default(), series_read: 0, guard };
         match self.shards.shards > self.fragments.len() && !plan.shardable().is_empty() {
             true => self.shard_each_fragment(env, ctx, &mut all).await?,
             false => self.dispatch_fragments(ctx, &mut all).await?,
         }
         // A series was counted once for each fragment that read it.
-        let Concatenation { series, mut series_read, guard: _guard, .. } = all;
+        let Progress { series, mut series_read, guard: _guard, .. } = all;
         if query.exact_series_count || (1..series_read).contains(&query.limits.series) {
             if plan.converts_histograms {
                 return Err(ctx.restart(Restart::Unsplit));
@@ -156,7 +157,7 @@ impl Split<'_> {
             series_read = try_join_all(counts).await?.into_iter().sum();
         }
         ctx.count(0, &Counts { series: series_read, ..Counts::new(plan.root.grid.steps) })?;
-        result::matrix(ctx, series.into_values().collect()).await
+        result::matrix(ctx, series.into_unsorted()).await
     }
 
     /// Coordinates the fragments one after another, and shards their aggregations by hash range.
@@ -164,7 +165,7 @@ impl Split<'_> {
         &self,
         env: &Environment<'_>,
         ctx: &Context<'_>,
-        all: &mut Concatenation<'_>,
+        all: &mut Progress<'_>,
     ) -> Result<(), Error> {
         for steps in &self.fragments {
             let (query, sharder) = (self.days.query_for(steps), Arc::clone(self.days.sharder));
@@ -183,7 +184,7 @@ impl Split<'_> {
     async fn dispatch_fragments(
         &self,
         ctx: &Context<'_>,
-        all: &mut Concatenation<'_>,
+        all: &mut Progress<'_>,
     ) -> Result<(), Error> {
         let (mut tasks, mut grids) = (Vec::new(), Vec::new());
         for steps in &self.fragments {
@@ -248,15 +249,15 @@ pub(super) async fn encode(
 }
 
 /// The result of the fragments so far.
-struct Concatenation<'a> {
+struct Progress<'a> {
     plan: &'a Plan,
-    series: LabelMap<Series>,
+    series: Concatenation,
     /// The sum of the numbers of series that the fragments read.
     series_read: u64,
     guard: MemoryGuard,
 }
 
-impl Concatenation<'_> {
+impl Progress<'_> {
     /// Adds the side effects of the fragment with the given steps to the query.
     fn add_effects(
         &mut self,
@@ -289,17 +290,14 @@ impl Concatenation<'_> {
         ctx.check()?;
         // A fragment may start with a step that belongs to the previous fragment.
         let start_ms = self.plan.root.grid.time(steps.start);
-        let own = |times: &[i64]| times.partition_point(|time| *time < start_ms)..times.len();
-        let (floats, histograms) = (own(&fragment.floats.times), own(&fragment.histograms.times));
-        let is_new = !self.series.contains_key(&fragment.labels);
+        let own = TimeRange::new(start_ms.saturating_sub(1), i64::MAX);
+        let samples = fragment.floats.indices(own).len() + fragment.histograms.indices(own).len();
+        let is_new = !self.series.contains(&fragment.labels);
         let bytes = fragment.memory() - if is_new { 0 } else { fragment.labels.memory() };
-        let mut guard = ctx.reserve(bytes, (floats.len() + histograms.len()) as u64)?;
+        let mut guard = ctx.reserve(bytes, samples as u64)?;
         guard.assign(self.plan.root.id);
         self.guard.merge(guard);
-        let new = || Series { labels: fragment.labels.clone(), ..Series::default() };
-        let series = self.series.entry(fragment.labels.clone()).or_insert_with(new);
-        series.floats.append(&fragment.floats, floats);
-        series.histograms.append(&fragment.histograms, histograms);
+        self.series.append(fragment, own);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use varve_model::Error;
+use varve_model::{Error, ErrorKind};
 
 use super::label_check::LabelCheck;
 use super::report::Report;
@@ -71,7 +71,7 @@ pub(crate) async fn run(
                 continue;
             }
             Some(_) => None,
-            None if ctx.is_promql_error(&error) => Some(error.message),
+            None if error.kind == ErrorKind::Execution => Some(error.message),
             None => return Err(error),
         };
         (false, message).encode(&mut out);

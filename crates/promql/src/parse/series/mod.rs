@@ -51,21 +51,6 @@ pub fn parse_series_desc(input: &str) -> Result<(Labels, Vec<SequenceValue>), Pa
     Ok((labels, scanner.values()?))
 }
 
-/// Parses a metric such as `name{label="value"}` into its labels.
-///
-/// # Errors
-/// Fails if `input` is not a single metric.
-pub fn parse_metric(input: &str) -> Result<Labels, ParseError> {
-    let options = Options::all();
-    let mut parser = Parser::new(input, &options)?;
-    let (labels, end) = parser.metric()?;
-    if input[end..].trim().is_empty() {
-        return Ok(labels);
-    }
-    let span = Span { start: end as u32, end: input.len() as u32 };
-    Err(ParseError::new(input, span, "unexpected text after the metric"))
-}
-
 impl Parser<'_> {
     /// Parses a metric name and label set. Returns the labels and their end offset, without reading
     /// further.

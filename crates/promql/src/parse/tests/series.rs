@@ -1,6 +1,6 @@
 //! Tests for parsing series descriptions.
 
-use super::super::{SequenceValue, parse_metric, parse_series_desc};
+use super::super::{SequenceValue, parse_series_desc};
 
 /// Parses a description and formats its values. `_` is a missing sample, and histograms are shown
 /// as count/sum/schema/spans.
@@ -87,11 +87,4 @@ fn invalid_series_descriptions_are_rejected() {
     for input in cases {
         assert!(parse_and_format(input).is_err(), "{input}");
     }
-}
-
-#[test]
-fn parse_metric_rejects_trailing_values() {
-    let metric = parse_metric("up{a=\"b\"} ").map(|m| m.to_string());
-    assert_eq!(metric.as_deref(), Ok("{__name__=\"up\", a=\"b\"}"));
-    assert!(parse_metric("up 1").is_err());
 }

@@ -13,6 +13,7 @@ use ulid::Ulid;
 use varve_disk::{Crash, SimDisk};
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::{ManualClock, SimScheduler};
+use varve_testkit::PanicWatch;
 
 use super::model::Model;
 use super::read::BlockCache;
@@ -148,16 +149,20 @@ impl World {
                 self.disk.set_capacity(self.disk.used() + free);
             }
         }
-        let steps = self.steps.clone();
+        let panics = PanicWatch::start();
+        let (steps, thread_panics) = (self.steps.clone(), panics.clone());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             // Skip sleeps whenever the runtime is otherwise idle.
             .start_paused(true)
-            .on_thread_start(move || steps.enter())
+            .on_thread_start(move || {
+                steps.enter();
+                thread_panics.enter();
+            })
             .build()
             .unwrap();
         self.trace_event(|| format!("boot {boot}, {crash:?}"));
-        let result = runtime.block_on(self.run_boot());
+        let result = runtime.block_on(panics.run(self.run_boot())).flatten();
         if self.disk.has_crashed() {
             self.events.count("crashes during an operation");
         }

@@ -3,6 +3,7 @@
 mod server;
 
 use varve_cluster::{Channel, Cluster, MAX_MESSAGE};
+use varve_config::Role;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_querier::{MAX_LOAD_MINUTES, merge_activity, parse_query_id};
 use varve_wire::nodes::node_label;
@@ -13,7 +14,6 @@ use varve_wire::v1::{
 };
 
 pub(super) use self::server::service;
-use crate::config::Role;
 
 fn client(channel: Channel) -> DiagnosticsClient<Channel> {
     DiagnosticsClient::new(channel).max_decoding_message_size(MAX_MESSAGE)

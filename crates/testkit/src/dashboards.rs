@@ -1,7 +1,7 @@
 //! Forty queries typical of Kubernetes dashboards.
 //!
 //! The queries were chosen before the first measurement. Do not change them: tuning queries to the
-//! results would bias the comparison. All of them return data for the series that `varve-load`
+//! results would bias the comparison. All of them return data for the series that [`load`](crate::load)
 //! generates.
 
 /// The query of one dashboard panel.
@@ -20,7 +20,7 @@ const fn range(hours: u32, step: u32, expr: &'static str) -> Panel {
 }
 
 /// Returns a panel with an instant query.
-pub(super) const fn instant(expr: &'static str) -> Panel {
+pub const fn instant(expr: &'static str) -> Panel {
     Panel { expr, hours: 0, step: 0 }
 }
 
@@ -154,18 +154,18 @@ impl Panel {
 }
 
 /// Returns the path and query string of an instant query. The time is rounded down to seconds.
-pub(super) fn instant_path(expr: &str, time_ms: i64) -> String {
+pub fn instant_path(expr: &str, time_ms: i64) -> String {
     format!("/api/v1/query?query={}&time={}", escape(expr), time_ms / 1000)
 }
 
 /// Returns the path and query string of a range query with a step in seconds.
-pub(super) fn range_path(expr: &str, start_ms: i64, end_ms: i64, step: u32) -> String {
+pub fn range_path(expr: &str, start_ms: i64, end_ms: i64, step: u32) -> String {
     let (query, start, end) = (escape(expr), start_ms / 1000, end_ms / 1000);
     format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}")
 }
 
 /// Percent-encodes text for use in a query string.
-pub(super) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let encode = |b: u8| match b {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b'.' => char::from(b).to_string(),
         _ => format!("%{b:02X}"),

@@ -1,7 +1,4 @@
 //! The top-level settings, which combine the settings types of all roles.
-//!
-//! The tests in `tests/system/reference` include this file to derive its schema, so it must not
-//! import other modules of the binary.
 
 use std::path::PathBuf;
 
@@ -14,13 +11,13 @@ use varve_runtime::LogFormat;
 use varve_runtime::config::{ByteSize, DeprecatedKey, HumanDuration, ListenAddress, Variables};
 
 /// The renamed keys that still load, with a warning. RELEASE.md defines how long they stay.
-pub(crate) const DEPRECATED_KEYS: &[DeprecatedKey] = &[];
+pub const DEPRECATED_KEYS: &[DeprecatedKey] = &[];
 
 /// A component that a process can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Role {
+pub enum Role {
     /// Validates writes and forwards them to ingesters.
     Distributor,
     /// Stores recent samples and ships them to the bucket.
@@ -46,12 +43,12 @@ impl Role {
     ];
 
     /// Returns the name of the role, as used on the command line.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         Self::ALL.iter().find(|(_, role)| *role == self).map_or("", |(name, _)| name)
     }
 
     /// Parses a role name, or `all` for every role.
-    pub(crate) fn parse(word: &str) -> Result<Vec<Self>, String> {
+    pub fn parse(word: &str) -> Result<Vec<Self>, String> {
         if word == "all" {
             return Ok(Self::ALL.map(|(_, role)| role).to_vec());
         }
@@ -65,13 +62,14 @@ impl Role {
 
 /// The complete configuration of a process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct Config {
+#[expect(missing_docs, reason = "the reference describes a section with the comment of its type")]
+pub struct Config {
     /// Roles that this process runs.
     pub roles: Vec<Role>,
     /// Directory for all local data of this process, such as the WAL and caches.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub data_dir: PathBuf,
     pub server: ServerConfig,
     pub auth: varve_auth::Section,
@@ -102,13 +100,13 @@ pub(crate) struct Config {
 
 /// Listeners, HTTP API options and graceful shutdown.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct ServerConfig {
+pub struct ServerConfig {
     /// Listen address of the HTTP API, such as `:9009` or `localhost:9009`. If empty, Varve listens
     /// on port 9009 of 127.0.0.1 and, with a remote bucket, of the network interface that connects
     /// to the bucket.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub http_listen: Option<ListenAddress>,
     /// Listen address for gRPC between Varve processes. If empty, Varve listens on the network
     /// interface used to connect to the bucket, on port 9095 or on a free port if 9095 is in use.
@@ -118,7 +116,7 @@ pub(crate) struct ServerConfig {
     pub advertise_address: String,
     /// Path of a web configuration file with TLS settings and basic auth users for the HTTP API.
     /// The format matches Prometheus' `--web.config.file`. The file is reloaded when it changes.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub web_config_file: Option<PathBuf>,
     /// Maximum size of a write request body before decompression. The per-tenant limit
     /// `max_request_bytes` may be lower.
@@ -131,7 +129,7 @@ pub(crate) struct ServerConfig {
     /// Name of the HTTP header that specifies the tenant. `X-Scope-OrgID` and `THANOS-TENANT` are
     /// always accepted too. A request fails with 400 if these headers or its path specify different
     /// tenants.
-    #[cfg_attr(test, schemars(with = "String"))]
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub tenant_header: varve_api::TenantHeader,
     /// Whether to use the basic auth user name as the tenant ID if neither a header nor the path
     /// specifies a tenant. Use this for senders that cannot set headers. Unless authentication is
@@ -142,15 +140,15 @@ pub(crate) struct ServerConfig {
     pub path_prefix: String,
     /// Origins whose web pages may use the query routes, such as `https://grafana.example.org`. `*`
     /// allows all origins. No other route accepts requests from pages of another origin.
-    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub cors_origins: Vec<varve_api::AllowedOrigin>,
     /// Public host names that a loopback listener accepts without authentication. `*` allows all
     /// names. Set this behind a proxy on the same machine that forwards the `Host` header.
-    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub allowed_hosts: Vec<varve_api::AllowedHost>,
     /// Addresses or networks of proxies, such as `10.0.0.0/8`. Logs take the client address from the
     /// `X-Forwarded-For` header of these proxies.
-    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     pub trusted_proxies: Vec<varve_api::Network>,
     /// Whether the `delete_series` and `clean_tombstones` endpoints are enabled, like Prometheus'
     /// `--web.enable-admin-api`.
@@ -169,26 +167,26 @@ pub(crate) struct ServerConfig {
 
 /// Logging to standard error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct LogConfig {
+pub struct LogConfig {
     /// Log filter: a level such as `info`, optionally with per-module levels as in
     /// `warn,varve_head=debug`.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub filter: String,
     /// Log format: `text` or `json`.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub format: LogFormat,
 }
 
 /// The object storage bucket that holds all blocks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct BucketSection {
+pub struct BucketSection {
     /// URL of the bucket: `file:///path`, `s3://bucket/prefix`, `az://container/prefix`,
     /// `gs://bucket/prefix` or `memory://name`. If empty, a directory inside `data_dir` is used.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub url: String,
     /// Path of a Thanos `objstore.yml` that describes the bucket and its credentials, as an
     /// alternative to `bucket.url`. The file is read at startup.
@@ -202,12 +200,12 @@ pub(crate) struct BucketSection {
 
 /// Per-tenant limits and retention.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct LimitsSection {
+pub struct LimitsSection {
     /// Path of a limits file with the keys `defaults` and `tenants`. If set, it replaces
     /// `limits.inline`. The file is reloaded when it changes.
-    #[cfg_attr(test, schemars(extend("x-basic" = true)))]
+    #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub file: Option<PathBuf>,
     /// The limits that apply if `limits.file` is not set.
     pub inline: OverridesConfig,

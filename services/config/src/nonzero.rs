@@ -4,7 +4,7 @@
 //! request, return empty results or start a busy loop. A section that has its own `validate` method
 //! checks further settings there.
 
-use super::Config;
+use crate::Config;
 
 impl Config {
     /// Returns an error that names the first of these settings that is 0.

@@ -3,19 +3,19 @@
 use varve_runtime::config::ByteSize;
 use varve_runtime::memory::{FULL_ALERT_QUEUES, MemoryUse, usable_memory};
 
-use super::Config;
+use crate::Config;
 
 /// Divisor for the share of the memory that series get even if the other settings leave less.
 const MIN_SERIES_SHARE_DIVISOR: u64 = 4;
 
 impl Config {
     /// Returns the names of the roles of this process.
-    pub(crate) fn role_names(&self) -> Vec<&'static str> {
+    pub fn role_names(&self) -> Vec<&'static str> {
         self.roles.iter().map(|role| role.name()).collect()
     }
 
     /// Returns the configured limit of one use, in bytes.
-    pub(crate) fn memory_limit_of(&self, purpose: MemoryUse) -> u64 {
+    pub fn memory_limit_of(&self, purpose: MemoryUse) -> u64 {
         let Self { distributor, ingester, querier, store_gateway: gateway, .. } = self;
         let limit = match purpose {
             MemoryUse::Series => ingester.max_series_memory,
@@ -44,7 +44,7 @@ impl Config {
     }
 
     /// Returns the bytes that are guaranteed to the included uses of this process's roles.
-    pub(crate) fn guaranteed_memory(&self, is_included: impl Fn(MemoryUse) -> bool) -> u64 {
+    pub fn guaranteed_memory(&self, is_included: impl Fn(MemoryUse) -> bool) -> u64 {
         let roles = self.role_names();
         let uses = MemoryUse::ALL.into_iter().filter(|u| u.applies_to(&roles) && is_included(*u));
         uses.map(|u| u.guaranteed(self.memory_limit_of(u))).fold(0, u64::saturating_add)
@@ -52,7 +52,7 @@ impl Config {
 
     /// Gives the series the memory that no other use needs, unless their limit is set. Returns a
     /// warning if the settings guarantee more memory than the process has.
-    pub(crate) fn divide_memory(&mut self) -> Option<String> {
+    pub fn divide_memory(&mut self) -> Option<String> {
         let usable = usable_memory();
         if self.ingester.max_series_memory.0 == 0 {
             let others = self.guaranteed_memory(|purpose| purpose != MemoryUse::Series);

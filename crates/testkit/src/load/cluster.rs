@@ -34,7 +34,7 @@ pub struct LoadPlan {
 
 impl LoadPlan {
     /// Groups the pod numbers by request, and returns the groups of one connection.
-    pub(super) fn batches<'a>(&self, numbers: &'a [u32], connection: usize) -> Vec<&'a [u32]> {
+    pub fn batches<'a>(&self, numbers: &'a [u32], connection: usize) -> Vec<&'a [u32]> {
         let pods = (self.request_samples / POD_SERIES).max(1);
         numbers.chunks(pods).skip(connection).step_by(self.connections).collect()
     }

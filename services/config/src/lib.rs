@@ -1,6 +1,5 @@
 //! The process configuration: one strict YAML file, which flags and environment variables override.
 
-mod command;
 mod memory;
 mod nonzero;
 mod retention;
@@ -14,36 +13,46 @@ use varve_bucket::{BucketConfig, Objstore};
 use varve_cluster::Address;
 use varve_distributor::{Overrides, OverridesConfig};
 use varve_runtime::Files;
-use varve_runtime::config::{DeprecatedKey, Settings, Variables, parse_expanded_settings, to_yaml};
+use varve_runtime::config::{
+    ConfigError, DeprecatedKey, Settings, Variables, parse, parse_expanded_settings, to_yaml,
+};
 
-pub(crate) use self::command::ConfigCommand;
-use self::settings::{BucketSection, DEPRECATED_KEYS};
-pub(crate) use self::settings::{Config, Role};
-use crate::cli::Failure;
+pub use self::settings::{
+    BucketSection, Config, DEPRECATED_KEYS, LimitsSection, LogConfig, Role, ServerConfig,
+};
+
+/// An error whose message is shown to the user.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The content of a configuration file. The file can be a pipe, so it is read only once.
-pub(crate) struct ConfigFile<'a> {
+pub struct ConfigFile<'a> {
     path: &'a Path,
     text: String,
 }
 
 impl<'a> ConfigFile<'a> {
-    pub(crate) fn read(path: &'a Path) -> Result<Self, Failure> {
+    /// Reads the file at `path`.
+    pub fn read(path: &'a Path) -> Result<Self, Failure> {
         let text = std::fs::read_to_string(path)
             .map_err(|e| format!("failed to read configuration file {}: {e}", path.display()))?;
         Ok(Self { path, text })
     }
 
     /// Parses the content. Unknown keys are rejected, and deprecated keys produce warnings.
-    pub(crate) fn parse(&self, variables: &mut Variables) -> Result<Settings<Config>, Failure> {
+    pub fn parse(&self, variables: &mut Variables) -> Result<Settings<Config>, Failure> {
         parse_file(self.path, &self.text, DEPRECATED_KEYS, variables)
             .map_err(|e| format!("invalid configuration file {e}").into())
     }
 }
 
 impl Config {
+    /// Parses settings that do not come from a file.
+    pub fn from_yaml(yaml: &str) -> Result<Self, ConfigError> {
+        parse(yaml)
+    }
+
     /// Reads `bucket.objstore_config_file`, if it is set. Returns its warnings.
-    pub(crate) fn read_objstore(&mut self) -> Result<Vec<String>, Failure> {
+    pub fn read_objstore(&mut self) -> Result<Vec<String>, Failure> {
         let Some(path) = &self.bucket.objstore_config_file else { return Ok(Vec::new()) };
         if !self.bucket.url.is_empty() {
             return Err("set only one of bucket.url (--bucket-url) and \
@@ -55,9 +64,9 @@ impl Config {
         Ok(warnings)
     }
 
-    /// Checks the constraints that the types do not enforce. `run/check.rs` has the checks that
-    /// read files.
-    pub(crate) fn validate(&self) -> Result<(), Failure> {
+    /// Checks the constraints that the types do not enforce. The binary has the checks that read
+    /// files.
+    pub fn validate(&self) -> Result<(), Failure> {
         if self.roles.is_empty() {
             return Err("`roles` must contain at least one role".into());
         }
@@ -90,20 +99,20 @@ impl Config {
     }
 
     /// Returns `server.advertise_address`, if it is set.
-    pub(crate) fn advertise_address(&self) -> Result<Option<Address>, String> {
+    pub fn advertise_address(&self) -> Result<Option<Address>, String> {
         let address = Some(&self.server.advertise_address).filter(|address| !address.is_empty());
         let parsed = address.map(|address| address.parse::<Address>()).transpose();
         parsed.map_err(|e| format!("invalid server.advertise_address: {e}"))
     }
 
     /// Returns whether this process runs `role`.
-    pub(crate) fn has(&self, role: Role) -> bool {
+    pub fn has(&self, role: Role) -> bool {
         self.roles.contains(&role)
     }
 
     /// Loads the per-tenant limits from `limits.file`, or else from `limits.inline`. Calls `warn`
     /// for each deprecated key in the file, and for limits that are probably mistakes.
-    pub(crate) fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
+    pub fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
         let mut variables = self.variables.clone();
         let config = match &self.limits.file {
             None => self.limits.inline.clone(),
@@ -143,7 +152,7 @@ impl Config {
     }
 
     /// Returns the bucket URL, or the path of the default local bucket.
-    pub(crate) fn bucket_url(&self) -> String {
+    pub fn bucket_url(&self) -> String {
         if let Some(objstore) = &self.bucket.objstore {
             objstore.url().to_owned()
         } else if self.bucket.url.is_empty() {
@@ -154,7 +163,7 @@ impl Config {
     }
 
     /// Returns a warning if `bucket.url` looks like a bucket name, but selects a local directory.
-    pub(crate) fn missing_scheme_warning(&self) -> Option<String> {
+    pub fn missing_scheme_warning(&self) -> Option<String> {
         let url = &self.bucket.url;
         let is_explicit = url.is_empty() || url.contains(":/") || url.starts_with(['/', '.']);
         (!is_explicit).then(|| {
@@ -167,29 +176,29 @@ impl Config {
     }
 
     /// Returns the client settings of the bucket, including the settings of its objstore file.
-    pub(crate) fn bucket_client(&self) -> BucketConfig {
+    pub fn bucket_client(&self) -> BucketConfig {
         let BucketSection { client, objstore, .. } = &self.bucket;
         objstore.as_ref().map_or_else(|| client.clone(), |objstore| objstore.client(client))
     }
 
     /// Returns the directory of the store-gateway's disk cache.
-    pub(crate) fn cache_dir(&self) -> PathBuf {
+    pub fn cache_dir(&self) -> PathBuf {
         self.store_gateway.cache.disk_dir.clone().unwrap_or_else(|| self.data_dir.join("cache"))
     }
 
     /// Returns the directory of the ingester's WAL and sealed files.
-    pub(crate) fn ingester_dir(&self) -> PathBuf {
+    pub fn ingester_dir(&self) -> PathBuf {
         self.data_dir.join("ingester")
     }
 
     /// Returns the directory for local copies of catalogs.
-    pub(crate) fn catalog_dir(&self) -> PathBuf {
+    pub fn catalog_dir(&self) -> PathBuf {
         self.data_dir.join("catalog")
     }
 
     /// Returns the configuration as YAML, with provider options, headers and passwords masked.
     /// Expanded values are shown as they are written in the file.
-    pub(crate) fn to_public_yaml(&self) -> Result<String, Failure> {
+    pub fn to_public_yaml(&self) -> Result<String, Failure> {
         let mut masked = self.clone();
         if masked.limits.file.is_some() {
             // These limits are not in effect, so they were not checked for passwords.
