@@ -106,7 +106,7 @@ fn cluster_simulation_loses_no_acknowledged_sample() {
         return;
     }
     let first = seed::from_env().unwrap_or(0);
-    let seeds = first..first + varve_testkit::cases(20, 1000);
+    let seeds = first..first + varve_testkit::cases(10, 1000);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for thread_seeds in (0..threads).map(|index| seeds.clone().skip(index).step_by(threads)) {

@@ -11,6 +11,7 @@ use foyer::{Cache, CacheBuilder};
 use prometheus::IntGauge;
 use varve_model::{HashRange, TenantId, WINDOW_MS};
 use varve_promql::source::Selection;
+use varve_runtime::Opaque;
 
 use crate::series_index::SeriesIndex;
 
@@ -43,9 +44,9 @@ impl SeriesKey {
 /// The series cache of a process.
 #[derive(Clone)]
 pub(crate) struct SeriesCache {
-    entries: Cache<SeriesKey, Arc<SeriesIndex>>,
+    entries: Opaque<Cache<SeriesKey, Arc<SeriesIndex>>>,
     /// The selects that were recently too large to run without shards.
-    large: Cache<SeriesKey, ()>,
+    large: Opaque<Cache<SeriesKey, ()>>,
     bytes: IntGauge,
 }
 
@@ -57,8 +58,8 @@ impl SeriesCache {
         let builder =
             builder.with_shards(1).with_weighter(|_, index: &Arc<SeriesIndex>| weight(index));
         Self {
-            entries: builder.build(),
-            large: CacheBuilder::new(MAX_LARGE_SELECTS).build(),
+            entries: Opaque::new(builder.build()),
+            large: Opaque::new(CacheBuilder::new(MAX_LARGE_SELECTS).build()),
             bytes,
         }
     }

@@ -1,6 +1,14 @@
 #!/bin/sh
 # Imitates a program with Rust's test harness, for the tests in runner.rs.
 PATH=/usr/bin:/bin
+
+use_one_cpu_second() {
+  until times >times.txt && read -r user_time _ <times.txt && [ "${user_time#0m0}" = "$user_time" ]; do
+    count=0
+    while [ $count -lt 10000 ]; do count=$((count + 1)); done
+  done
+}
+
 case "$*" in
   --list*--ignored)
     echo 'passes::ignored: test'
@@ -12,8 +20,7 @@ case "$*" in
     exit
     ;;
   *skips) echo 'SKIPPED skips | a program is missing | install it' >&2 ;;
-  # The kernel kills the child when it has used one CPU second.
-  *server) (ulimit -t 1 && while :; do :; done) ;;
+  *server) (use_one_cpu_second) ;;
   *panics) echo 'the cause' && exit 101 ;;
   *crashes) kill -KILL $$ ;;
   *hangs) exec sleep 600 ;;

@@ -59,7 +59,7 @@ impl Run {
 #[test]
 fn tiers_select_their_tests() {
     let config = r#"
-        tiers.first = { tests = ["fake::passes::*", "!*::{b,c}", "*::c"] }
+        tiers.first = { tests = ["fake::passes::*", "!*::{b,c}", "*::passes::c"] }
         tiers.rest = { tests = ["fake::passes::*"], without = ["first"] }
         tiers.all = { tests = ["fake::passes::*"], include_ignored = true }"#;
     let all = run(config, &["first,rest,all"]);
@@ -100,7 +100,7 @@ fn cpu_time_includes_servers_and_counts_against_the_budget() {
     unenforced.assert(true, &[]);
     assert!(unenforced.times("t")[0].0 >= 0.9, "{}", unenforced.output);
     run(&config(0.1), &["--enforce-budgets", "t"]).assert(false, &["exceeds 2 times"]);
-    run(&config(0.9), &["--enforce-budgets", "t"]).assert(true, &[]);
+    run(&config(1.0), &["--enforce-budgets", "t"]).assert(true, &[]);
 }
 
 #[test]

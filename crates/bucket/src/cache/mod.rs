@@ -26,9 +26,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use varve_block::{BlockEntry, BlockError, BlockFiles};
 use varve_model::TenantId;
-use varve_runtime::FairSemaphore;
 use varve_runtime::config::ByteSize;
 use varve_runtime::memory::MemoryUse;
+use varve_runtime::{FairSemaphore, Opaque};
 
 use self::fetch::Fetch;
 use crate::catalog::BlockKey;
@@ -102,7 +102,7 @@ pub struct FileCache(Arc<Inner>);
 struct Inner {
     bucket: Bucket,
     config: CacheConfig,
-    pages: HybridCache<String, Bytes>,
+    pages: Opaque<HybridCache<String, Bytes>>,
     /// The queued and in-flight fetches, by page key.
     fetching: Mutex<HashMap<String, Arc<Fetch>>>,
     /// The queue for requests to the bucket.
@@ -131,7 +131,7 @@ impl FileCache {
                     memory.with_engine_config(engine).build().await
                 }
             };
-            let pages = built.map_err(|e| fail(e.to_string()))?;
+            let pages = Opaque::new(built.map_err(|e| fail(e.to_string()))?);
             let (fetching, suspects) = Default::default();
             // Each queued fetch has a reader, so the queue's length needs no limit.
             let requests = FairSemaphore::new(config.max_concurrent_fetches, usize::MAX);

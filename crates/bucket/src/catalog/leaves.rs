@@ -10,7 +10,7 @@ use bytes::Bytes;
 use foyer::{Cache, CacheBuilder};
 
 use varve_model::TenantId;
-use varve_runtime::trace;
+use varve_runtime::{Opaque, trace};
 
 use super::damage::Suspects;
 use super::error::Result;
@@ -36,7 +36,7 @@ pub(super) fn estimate_memory(leaf: &LeafRef) -> u64 {
 
 pub(crate) struct Leaves {
     bucket: Bucket,
-    cache: Cache<paths::ObjectPath, Arc<Leaf>>,
+    cache: Opaque<Cache<paths::ObjectPath, Arc<Leaf>>>,
     /// The copies on local disk, if the process keeps any.
     pub(crate) files: OnceLock<LeafFiles>,
     pub(crate) suspects: Suspects,
@@ -51,7 +51,7 @@ impl Leaves {
             };
             256 + leaf.blocks.iter().map(entry).sum::<usize>() + leaf.cuts.len() * 24
         };
-        let cache = CacheBuilder::new(capacity).with_weighter(weight).build();
+        let cache = Opaque::new(CacheBuilder::new(capacity).with_weighter(weight).build());
         Self { bucket, cache, files: OnceLock::new(), suspects: Suspects::default() }
     }
 

@@ -24,6 +24,7 @@ use varve_promql::engine::{Engine, Query};
 use varve_promql::source::Reservation;
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue, matrix_memory};
 use varve_query::{DataState, Session, ShippedDataKey};
+use varve_runtime::Opaque;
 
 use self::assembly::Assembly;
 use self::entry::Entry;
@@ -38,7 +39,7 @@ const MAX_ENTRY_DIVISOR: usize = 16;
 /// The results cache of a process.
 pub(crate) struct ResultsCache {
     engine: Engine,
-    entries: Cache<String, Entry>,
+    entries: Opaque<Cache<String, Entry>>,
     metrics: CacheMetrics,
 }
 
@@ -46,7 +47,8 @@ impl ResultsCache {
     /// Creates a cache with a capacity of `bytes`.
     pub(crate) fn new(engine: Engine, bytes: usize, metrics: CacheMetrics) -> Self {
         let weight = |key: &String, entry: &Entry| key.len() + entry.memory();
-        Self { engine, entries: CacheBuilder::new(bytes).with_weighter(weight).build(), metrics }
+        let entries = Opaque::new(CacheBuilder::new(bytes).with_weighter(weight).build());
+        Self { engine, entries, metrics }
     }
 
     /// Returns the memory used by the cached results, in bytes.

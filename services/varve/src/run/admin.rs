@@ -18,7 +18,7 @@ use varve_config::{Config, Role};
 use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
-use varve_runtime::Shutdown;
+use varve_runtime::{Opaque, Shutdown};
 use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Settings};
 use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
@@ -32,38 +32,41 @@ use crate::process_memory::free_bytes;
 /// Maximum number of deletion receipts returned.
 const MAX_RECEIPTS: usize = 1000;
 
-/// The [`Admin`] implementation of this process. Its `OnceLock` fields are set during startup.
+/// A component that is set during startup.
+type Slot<T> = Opaque<OnceLock<T>>;
+
+/// The [`Admin`] implementation of this process.
 pub(crate) struct ProcessAdmin {
     pub(crate) config: Config,
     pub(crate) overrides: watch::Receiver<Arc<Overrides>>,
     /// The listen address of the HTTP API.
     pub(crate) listen: SocketAddr,
     /// Set once the cluster table is open.
-    pub(crate) cluster: OnceLock<Cluster>,
+    pub(crate) cluster: Slot<Cluster>,
     /// Set once this process has joined the cluster.
-    pub(crate) topology: OnceLock<watch::Receiver<Arc<Topology>>>,
+    pub(crate) topology: Slot<watch::Receiver<Arc<Topology>>>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
     pub(crate) trace_export: ExportStatus,
     pub(crate) ready: AtomicBool,
     /// Set once the bucket is open.
-    pub(crate) catalog: OnceLock<Arc<Catalog>>,
+    pub(crate) catalog: Slot<Arc<Catalog>>,
     /// Set once the compactor has started, if this process has that role.
-    pub(crate) compactor: OnceLock<Arc<Compactor>>,
+    pub(crate) compactor: Slot<Arc<Compactor>>,
     /// Set once the distributor has started, if this process runs one.
-    pub(crate) distributor: OnceLock<Arc<Distributor>>,
+    pub(crate) distributor: Slot<Arc<Distributor>>,
     /// Set once the querier has started, if this process runs one.
-    pub(crate) querier: OnceLock<Arc<varve_querier::Service>>,
+    pub(crate) querier: Slot<Arc<varve_querier::Service>>,
     /// Set once the querier has started, if federation is configured.
-    pub(crate) federation: OnceLock<Arc<varve_federation::Federation>>,
+    pub(crate) federation: Slot<Arc<varve_federation::Federation>>,
     /// Set once the ruler has started, if this process has that role.
-    pub(crate) ruler: OnceLock<RulerServices>,
+    pub(crate) ruler: Slot<RulerServices>,
     /// Set once the ingester has started, if this process has that role.
-    pub(crate) ingester: OnceLock<Ingester>,
+    pub(crate) ingester: Slot<Ingester>,
     /// Set once the store-gateway has started, if this process has that role.
-    pub(crate) gateway: OnceLock<varve_store_gateway::Gateway>,
+    pub(crate) gateway: Slot<varve_store_gateway::Gateway>,
     /// Set once the tenant manager, which owns this value, has been created.
-    pub(crate) tenant_manager: OnceLock<Weak<varve_tenants::TenantManager>>,
+    pub(crate) tenant_manager: Slot<Weak<varve_tenants::TenantManager>>,
     pub(crate) shutdown: Shutdown,
 }
 

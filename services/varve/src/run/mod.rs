@@ -46,7 +46,7 @@ use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tc
 use varve_config::{Config, Role};
 use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
-use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing, watch_files};
+use varve_runtime::{Clock, Opaque, Shutdown, SystemClock, init_tracing, watch_files};
 use varve_service::{ServiceSlot, TenantRegistry, Tenants};
 use varve_telemetry::{ExportSettings, ExportStatus, ProcessCollector, TraceExport};
 
@@ -150,21 +150,21 @@ pub(crate) async fn serve(
         config: config.clone(),
         listen: http_address,
         overrides: overrides.clone(),
-        cluster: OnceLock::new(),
-        topology: OnceLock::new(),
+        cluster: Opaque::new(OnceLock::new()),
+        topology: Opaque::new(OnceLock::new()),
         pool: Arc::clone(&pool),
         registry: registry.clone(),
         trace_export,
         ready: AtomicBool::new(false),
-        catalog: OnceLock::new(),
-        compactor: OnceLock::new(),
-        distributor: OnceLock::new(),
-        querier: OnceLock::new(),
-        federation: OnceLock::new(),
-        ruler: OnceLock::new(),
-        ingester: OnceLock::new(),
-        gateway: OnceLock::new(),
-        tenant_manager: OnceLock::new(),
+        catalog: Opaque::new(OnceLock::new()),
+        compactor: Opaque::new(OnceLock::new()),
+        distributor: Opaque::new(OnceLock::new()),
+        querier: Opaque::new(OnceLock::new()),
+        federation: Opaque::new(OnceLock::new()),
+        ruler: Opaque::new(OnceLock::new()),
+        ingester: Opaque::new(OnceLock::new()),
+        gateway: Opaque::new(OnceLock::new()),
+        tenant_manager: Opaque::new(OnceLock::new()),
         shutdown: shutdown.clone(),
     });
     let tenants = tenants::registry(&config, overrides.clone(), authenticator.clone());
