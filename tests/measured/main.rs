@@ -1,7 +1,7 @@
 //! System tests that measure memory or overload a process. Speed is measured in `benches/`.
 //!
-//! Each test needs the machine to itself. Cargo runs test programs sequentially, and [`exclusive_machine`]
-//! serializes the tests in this program.
+//! Each test needs the machine to itself, so `tests/tiers.toml` lists these tests as exclusive. With
+//! plain `cargo test`, [`exclusive_machine`] serializes them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
