@@ -60,20 +60,6 @@ impl Connection {
         headers: &str,
         body: &[u8],
     ) -> io::Result<Response> {
-        let response = self.exchange(method, path, headers, body);
-        if response.is_err() {
-            self.stream = None;
-        }
-        response
-    }
-
-    fn exchange(
-        &mut self,
-        method: &str,
-        path: &str,
-        headers: &str,
-        body: &[u8],
-    ) -> io::Result<Response> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
