@@ -271,14 +271,14 @@ groups:
           summary: "A sender and a Varve rule record the same metric."
           description: "Queries to {{ $labels.job }} count some recorded metrics twice. Run `varve cluster status` to see the tenants and metrics."
           runbook_url: docs/operations/runbooks.md#varvemetricrecordedtwice
-      - alert: VarveRulesWaiting
-        expr: sum by (job) (varve_ruler_waiting_groups{cause!="cluster"}) > 0
-        for: 10m
+      - alert: VarveRulesBehind
+        expr: max by (job) (varve_ruler_max_delay_seconds) > 300
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Rules are waiting for their input."
-          description: "{{ $value }} rule groups of {{ $labels.job }} are waiting for the backlog of a sender or for another group, so their alerts do not change."
-          runbook_url: docs/operations/runbooks.md#varveruleswaiting
+          summary: "Rules are behind their schedule."
+          description: "A rule of {{ $labels.job }} is {{ $value | humanizeDuration }} behind, so its alerts fire late. Run `varve cluster status` to see the cause."
+          runbook_url: docs/operations/runbooks.md#varverulesbehind
       - alert: VarveRulesNotLoaded
         expr: max by (job) (varve_ruler_failed_rule_files + varve_ruler_kubernetes_invalid_objects + varve_ruler_kubernetes_failed_listings) > 0
         for: 15m

@@ -15,6 +15,8 @@ interface Rule {
   evaluationTime: number;
   lastEvaluation: string;
   labels: Record<string, string>;
+  /** The input that the next evaluation waits for, and the time at which it was due. */
+  waiting?: { for: string; since: string };
 }
 
 export interface Group {
@@ -22,8 +24,6 @@ export interface Group {
   /** The rule file. For a group that is evaluated per label value, it ends in `(label="value")`. */
   file: string;
   rules: Rule[];
-  /** The input that the next evaluation waits for, and the time at which it was due. */
-  waiting?: { for: string; since: string };
 }
 
 /** A rule in its group. A rule of a `for_each` group has one copy for each label value. */
@@ -59,8 +59,8 @@ function stateOf({ health, state: alertState }: Rule): HTMLElement {
   return health === "ok" ? state(alertState ?? "ok", "good") : state("not evaluated", "idle");
 }
 
-/** Describes the input that a group waits for, or returns `undefined` if it is not waiting. */
-function waitOf({ waiting }: Group): HTMLElement | undefined {
+/** Describes the input that a rule waits for, or returns `undefined` if it is not waiting. */
+function waitOf({ waiting }: Rule): HTMLElement | undefined {
   if (!waiting) return undefined;
   const waited = age((Date.now() - Date.parse(waiting.since)) / 1000);
   return h("p", null, state("waiting", "warn"), ` for ${waiting.for} (${waited})`);
@@ -95,11 +95,11 @@ export const clusterOf = ({ rule, each }: RuleCopy): string | undefined =>
       : rule.labels.cluster;
 
 /** Returns a rank that is lower for a rule that needs more attention. */
-function rank({ group, rule }: RuleCopy): number {
+function rank({ rule }: RuleCopy): number {
   const active = rule.labels.severity === "none" ? undefined : rule.state;
   return [
     rule.health === "err",
-    !!group.waiting,
+    !!rule.waiting,
     active === "firing",
     active === "pending",
     rule.health === "unknown",
@@ -125,14 +125,14 @@ export function ruleTable(
     .filter(({ rule }) => filters.state === "all" || rule.state === filters.state)
     // A rule without a cluster matches every cluster filter.
     .filter((copy) => [cluster, undefined].includes(clusterOf(copy)) || cluster === "")
-    .filter(({ group: { name, file, waiting }, rule }) =>
+    .filter(({ group: { name, file }, rule }) =>
       matches(
         rule.name,
         rule.query,
         name,
         file,
         rule.lastError ?? "",
-        waiting ? `waiting for ${waiting.for}` : "",
+        rule.waiting ? `waiting for ${rule.waiting.for}` : "",
         ...Object.entries(rule.labels).flat(),
       ),
     )
@@ -178,7 +178,7 @@ function rows(copies: RuleCopy[], expansion: Expansion): Row[] {
 }
 
 function cells(copies: RuleCopy[], title: Child, origin: Child): Child[] {
-  const { group, rule } = copies[0]!;
+  const { rule } = copies[0]!;
   const alike = copies.filter((copy) => rank(copy) === rank(copies[0]!)).length;
   const at = Date.parse(rule.lastEvaluation);
   const isEvaluated = rule.health !== "unknown";
@@ -195,7 +195,7 @@ function cells(copies: RuleCopy[], title: Child, origin: Child): Child[] {
           { class: "error", title: rule.lastError },
           h("div", { class: copies.length > 1 && "excerpt" }, rule.lastError),
         ),
-      waitOf(group),
+      waitOf(rule),
     ],
     origin,
     isEvaluated ? h("span", { title: dateTime(at) }, `${age((Date.now() - at) / 1000)} ago`) : "–",

@@ -22,32 +22,68 @@ pub trait Senders: Send + Sync {
     async fn forget_sender(&self, sender: Sender) -> Result<(), Error>;
 }
 
-/// The clusters that have stopped sending, by tenant and `cluster` label value.
+/// The progress of the senders of all tenants, as of one poll of the distributors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct InactiveClusters {
-    /// The clusters whose senders are tracked but have no recent samples.
-    pub stale: BTreeSet<(TenantId, String)>,
-    /// The clusters whose last sender was forgotten on request, with the time of that request in
-    /// milliseconds since the epoch.
-    pub forgotten: BTreeMap<(TenantId, String), i64>,
+pub struct Progress {
+    /// The time after which this progress is outdated, in milliseconds since the epoch. Varve may have
+    /// had an outage since the poll.
+    pub valid_until_ms: i64,
+    /// The tenants that have, or recently had, a sender.
+    pub tenants: BTreeMap<TenantId, TenantProgress>,
 }
 
-/// The time up to which the senders of one tenant have delivered their samples. Times are in
-/// milliseconds since the epoch.
+/// The progress of the senders of one tenant. A cluster is a value of the `cluster` label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TenantProgress {
-    /// The time after which this progress is outdated, because Varve may have had an outage.
-    pub valid_until_ms: i64,
-    /// The timestamp of the first sample that has not arrived, by `cluster` label value. A cluster
-    /// without senders has no entry.
-    pub clusters: BTreeMap<String, i64>,
-    /// The slowest sender that has not recovered from an outage of Varve, and the timestamp of its
-    /// first sample that has not arrived. The sender is described for an operator.
-    pub recovering: Option<(String, i64)>,
-    /// The `cluster` label values that cannot come from an exporter, because their series arrive in
-    /// requests of their own.
+    /// The senders from which samples are expected, sorted by cluster.
+    pub senders: Vec<SenderProgress>,
+    /// The clusters whose senders are monitored but have no recent samples.
+    pub stale: BTreeSet<String>,
+    /// The clusters whose last sender was forgotten on request, with the time of that request in
+    /// milliseconds since the epoch.
+    pub forgotten: BTreeMap<String, i64>,
+    /// The clusters that cannot come from an exporter, because their series arrive in requests of
+    /// their own.
     pub independent: BTreeSet<String>,
 }
 
-/// The progress of the senders of all tenants. A tenant without senders has no entry.
-pub type Progress = BTreeMap<TenantId, TenantProgress>;
+/// The progress of one replica or shard. A sample counts as delivered if any sender with the same
+/// `cluster` and `prometheus` labels has delivered it. Times are in milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SenderProgress {
+    /// The `cluster` label of the sender's series.
+    pub cluster: String,
+    /// The `prometheus` label of the sender's series.
+    pub prometheus: String,
+    /// The name of the sender for an operator, such as `Prometheus "k8s" in cluster "eu"`.
+    pub name: String,
+    /// The timestamp from which more than an eighth of the series lack a sample. The sender is
+    /// *behind* for evaluations at or after this time.
+    pub missing_ms: i64,
+    /// The timestamp from which seven eighths of the series lack a sample.
+    pub reached_ms: i64,
+    /// The longest interval of a series in milliseconds, or 0 if no interval is known.
+    pub interval_ms: i64,
+    /// Whether `missing_ms` is older than the normal delay of remote write.
+    pub is_overdue: bool,
+    /// Whether other series with the same two labels arrive on time, from another queue or shard.
+    pub is_partial: bool,
+    /// Whether the sender is a short-lived job in a cluster that has other senders.
+    pub is_auxiliary: bool,
+    /// The time until which all rules wait for the sender's backlog after an outage of Varve, or 0.
+    pub recovery_until_ms: i64,
+    /// Whether no sender of the cluster is on time.
+    pub is_stalled: bool,
+    /// The last time at which `is_stalled` was set, or 0.
+    pub stalled_ms: i64,
+}
+
+impl TenantProgress {
+    /// Returns the senders of one cluster, or all senders if `cluster` is `None`.
+    pub fn senders_of(&self, cluster: Option<&str>) -> &[SenderProgress] {
+        let Some(cluster) = cluster else { return &self.senders };
+        let start = self.senders.partition_point(|sender| sender.cluster.as_str() < cluster);
+        let end = self.senders.partition_point(|sender| sender.cluster.as_str() <= cluster);
+        &self.senders[start..end]
+    }
+}

@@ -150,7 +150,8 @@ impl Planner<'_> {
         if sender.samples_rank(rank)
             && let Ok(pairs) = raw.labels(budget)?
         {
-            self.record_progress(plan, number, progress::series_id(&pairs), raw);
+            let id = progress::series_id(&pairs, &self.limits.ha_replica_labels);
+            self.record_progress(plan, number, id, raw);
         }
         let (partition, server) = (u32::from(partition), sender.server);
         let route = Route { partition, server, sender: Some(number) };
@@ -173,7 +174,7 @@ impl Planner<'_> {
                 return Ok(None);
             }
         };
-        let progress_id = progress::series_id(&pairs);
+        let progress_id = progress::series_id(&pairs, &self.limits.ha_replica_labels);
         let mut identity =
             Identity::extract(self.tenant, &mut pairs, &self.limits.ha_replica_labels);
         if self.is_internal {

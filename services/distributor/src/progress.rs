@@ -16,10 +16,12 @@ const MAX_SERIES: usize = 128;
 /// Time without writes after which a series leaves the sample.
 const MAX_IDLE_MS: i64 = 10 * 60_000;
 
-/// Returns the ID of a series from its labels as they were sent.
-pub(crate) fn series_id(pairs: &[(&str, &str)]) -> u64 {
+/// Returns the ID of a series from its labels as they were sent. The ID omits the replica labels, so
+/// both replicas of an HA pair have the same sample.
+pub(crate) fn series_id(pairs: &[(&str, &str)], replica_labels: &[String]) -> u64 {
+    let is_shared = |(name, _): &&(&str, &str)| replica_labels.iter().all(|label| label != name);
     let hash = |(name, value): &(&str, &str)| xxh64(value.as_bytes(), xxh64(name.as_bytes(), 0));
-    pairs.iter().map(hash).fold(0, u64::wrapping_add)
+    pairs.iter().filter(is_shared).map(hash).fold(0, u64::wrapping_add)
 }
 
 /// Returns the highest sampling level that includes the series. Each level includes half of the
@@ -100,7 +102,7 @@ mod tests {
 
     fn write(sample: &mut SeriesSample, series: impl Iterator<Item = u32>, now_ms: i64) {
         for number in series {
-            let id = series_id(&[("__name__", "up"), ("instance", &number.to_string())]);
+            let id = series_id(&[("__name__", "up"), ("instance", &number.to_string())], &[]);
             let progress = v1::SeriesProgress { id, newest_ms: now_ms, ..Default::default() };
             sample.record(progress, now_ms);
         }

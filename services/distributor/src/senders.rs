@@ -107,6 +107,7 @@ impl Sender {
                 level: stats.sample.level().into(),
                 series: stats.sample.series(),
                 failed_ms: stats.failed_ms,
+                ids_omit_replica: true,
             }),
             ..v1::Sender::default()
         }

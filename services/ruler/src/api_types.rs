@@ -18,7 +18,7 @@ impl GroupKey {
 
 impl From<&GroupRunner> for v1::RuleGroup {
     fn from(runner: &GroupRunner) -> Self {
-        let wait = runner.wait().map(|wait| (wait.input, wait.since_ms));
+        let wait = runner.wait().map(|(wait, since_ms)| (wait.input, since_ms));
         let (waiting_for, waiting_since_ms) = wait.unwrap_or_default();
         Self { waiting_for, waiting_since_ms, ..runner.current_state().into() }
     }
@@ -45,7 +45,11 @@ impl From<GroupState> for v1::RuleGroup {
 }
 
 fn rule_to_api(rule: &Rule, state: RuleState) -> v1::Rule {
+    let wait = state.wait().map(|wait| (wait.input.clone(), state.next_ms));
+    let (waiting_for, waiting_since_ms) = wait.unwrap_or_default();
     let mut api_rule = v1::Rule {
+        waiting_for,
+        waiting_since_ms,
         name: rule.name.clone(),
         query: rule.expr.clone(),
         labels: rule.labels.clone().into_iter().collect(),

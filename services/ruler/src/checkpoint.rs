@@ -2,9 +2,10 @@
 //!
 //! A position changes with every evaluation, so each process saves the positions of all its groups
 //! as one object, its *checkpoint*. The next owner of a group continues from its position, and
-//! groups that read the output of the group wait for it.
+//! the rules that read its output learn which of its rules are behind.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -12,16 +13,14 @@ use serde::{Deserialize, Serialize};
 use varve_ruler_state::{StateStore, Upload};
 use varve_runtime::random_bytes;
 
-use crate::missing_results::MissingResults;
 use crate::rules::GroupKey;
 use crate::state::Output;
 
 const NAME_PREFIX: &str = "checkpoint-";
-/// Interval between saves while no group is late.
+/// Interval between saves while no backlog changes.
 const SAVE_INTERVAL_MS: i64 = 5_000;
-/// Time by which a group may be overdue without counting as late. It exceeds the time until other
-/// rulers see a new position.
-pub(crate) const ON_TIME_MS: i64 = 15_000;
+/// Time without a save after which a process counts as stopped.
+const STOPPED_AGE_MS: i64 = 3 * SAVE_INTERVAL_MS;
 /// Time without a save after which a process is no longer expected to advance its groups.
 const MAX_LIVE_AGE_MS: i64 = 60_000;
 /// Time without a save after which a checkpoint is deleted. Its groups have new owners by then.
@@ -40,10 +39,53 @@ pub(crate) struct Position {
     /// The first missed slot that has not been caught up.
     pub(crate) missed_since_ms: Option<i64>,
     pub(crate) output: Option<Output>,
-    /// The results that the group has not caught up on yet.
-    pub(crate) missing: MissingResults,
+    /// The rules that are behind.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) backlogs: Vec<Backlog>,
+    /// The clusters whose samples were missing in recent results of the recording rules.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) incomplete: BTreeMap<String, IncompleteResults>,
     /// The names of the recording rules whose last result was partly refused.
     pub(crate) refused: BTreeSet<String>,
+}
+
+/// The slots that one rule has yet to evaluate. Times are in milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Backlog {
+    /// The index of the rule in its group.
+    pub(crate) index: usize,
+    pub(crate) name: String,
+    /// The slot from which all slots are missing.
+    pub(crate) next_ms: Option<i64>,
+    /// The missed slots before `next_ms`, which the rule is repeating.
+    pub(crate) repeats: Option<Range<i64>>,
+    /// Whether the rule waits for its input.
+    pub(crate) is_waiting: bool,
+    /// The IDs of the rules through which the rule waits.
+    pub(crate) chain: Vec<u64>,
+    /// The time until which all readers wait, after an outage of Varve or of a ruler.
+    pub(crate) recovery_until_ms: i64,
+}
+
+impl Backlog {
+    pub(crate) fn first_slot(&self) -> i64 {
+        self.repeats.as_ref().map(|slots| slots.start).or(self.next_ms).unwrap_or_default()
+    }
+
+    pub(crate) fn contains(&self, slot: i64) -> bool {
+        self.next_ms.is_some_and(|next_ms| next_ms <= slot)
+            || self.repeats.as_ref().is_some_and(|slots| slots.contains(&slot))
+    }
+}
+
+/// The effect of results that were recorded without the samples of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct IncompleteResults {
+    /// The evaluation timestamp from which readers see complete results again.
+    pub(crate) until_timestamp: i64,
+    /// The time from which the alerts of the cluster may resolve in any case.
+    pub(crate) deadline_ms: i64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -67,8 +109,8 @@ struct Inner {
     saved_ms: i64,
     /// Whether a group was added or removed since the last save.
     has_other_groups: bool,
-    /// Whether a late group has advanced since the last save.
-    has_late_progress: bool,
+    /// Whether the backlogs of a group have changed since the last save.
+    has_other_backlogs: bool,
     /// The versions and contents of the other checkpoints, by name.
     others: BTreeMap<String, (i64, Arc<Checkpoint>)>,
     /// The time since which this process has been in contact with the majority.
@@ -82,12 +124,14 @@ impl Checkpoints {
     }
 
     /// Sets the position of a group that this process evaluates.
-    pub(crate) fn set(&self, key: &GroupKey, position: Position, now: i64) {
-        let mut inner = self.inner.lock();
-        let was_late = |old: &Position| old.next_ms < now - ON_TIME_MS;
-        inner.has_late_progress |= inner.own.groups.get(&key.id()).is_some_and(was_late);
-        inner.has_other_groups |= inner.own.groups.insert(key.id(), position).is_none();
-        inner.handed_over.remove(&key.id());
+    pub(crate) fn set(&self, key: &GroupKey, position: Position) {
+        let (id, mut inner) = (key.id(), self.inner.lock());
+        inner.handed_over.remove(&id);
+        match inner.own.groups.get(&id).map(|old| old.backlogs != position.backlogs) {
+            Some(has_changed) => inner.has_other_backlogs |= has_changed,
+            None => inner.has_other_groups = true,
+        }
+        inner.own.groups.insert(id, position);
     }
 
     /// Removes the position of a group that no longer exists.
@@ -106,14 +150,18 @@ impl Checkpoints {
 
     /// Returns the most advanced position of a group in any checkpoint.
     pub(crate) fn latest(&self, id: &str) -> Option<Position> {
-        self.inner.lock().latest(id, i64::MIN).cloned()
+        self.inner.lock().latest(id, i64::MIN).map(|(position, _)| position.clone())
     }
 
-    /// Reads the position of a group that a running process evaluates, or is about to take over.
-    pub(crate) fn live<T>(&self, id: &str, now: i64, read: impl Fn(&Position) -> T) -> Option<T> {
+    /// Reads the position of a group that a running process evaluates, or is about to take over. The
+    /// second argument of `read` is whether the position comes from such a process.
+    pub(crate) fn live(&self, id: &str, now: i64, read: impl FnOnce(&Position, bool)) {
         let inner = self.inner.lock();
         let is_starting = inner.connected_ms.is_none_or(|since| now - since < MAX_LIVE_AGE_MS);
-        inner.latest(id, if is_starting { i64::MIN } else { now - MAX_LIVE_AGE_MS }).map(read)
+        let since = if is_starting { i64::MIN } else { now - MAX_LIVE_AGE_MS };
+        if let Some((position, saved_ms)) = inner.latest(id, since) {
+            read(position, saved_ms > now - STOPPED_AGE_MS);
+        }
     }
 
     /// Returns the IDs of the groups in all checkpoints.
@@ -162,9 +210,9 @@ impl Checkpoints {
             old.for_each(|(name, _)| store.delete(name));
         }
         inner.remove_handed_over(now - MAX_LIVE_AGE_MS);
-        // Other rulers may be waiting for a group that is catching up.
-        let is_catching_up = std::mem::take(&mut inner.has_late_progress);
-        let is_due = is_catching_up || (now - inner.saved_ms).abs() >= SAVE_INTERVAL_MS;
+        // Other rulers may be waiting for a rule that is behind.
+        let is_due = std::mem::take(&mut inner.has_other_backlogs)
+            || (now - inner.saved_ms).abs() >= SAVE_INTERVAL_MS;
         drop(inner);
         if is_due {
             self.save(store, now);
@@ -180,11 +228,13 @@ impl Inner {
         }
     }
 
-    /// Returns the most advanced position in the checkpoints that were saved after `since`.
-    fn latest(&self, id: &str, since: i64) -> Option<&Position> {
+    /// Returns the most advanced position in the checkpoints that were saved after `since`, with the
+    /// time of its last update.
+    fn latest(&self, id: &str, since: i64) -> Option<(&Position, i64)> {
+        let own_ms = self.handed_over.get(id).copied().unwrap_or(i64::MAX);
         let others = self.others.values().filter(|(version, _)| *version > since);
-        let all = others.map(|(_, checkpoint)| &**checkpoint).chain([&self.own]);
-        let positions = all.filter_map(|checkpoint| checkpoint.groups.get(id));
-        positions.max_by_key(|position| (position.evaluated_ms, position.next_ms))
+        let all = others.map(|(version, at)| (&**at, *version)).chain([(&self.own, own_ms)]);
+        let positions = all.filter_map(|(at, saved_ms)| Some((at.groups.get(id)?, saved_ms)));
+        positions.max_by_key(|(at, saved_ms)| (at.evaluated_ms, *saved_ms))
     }
 }

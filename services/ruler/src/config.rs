@@ -43,12 +43,13 @@ pub struct Config {
     /// How far back the ruler catches up on missed rule evaluations. Evaluations are missed when no
     /// ruler is running or a query fails. Must not exceed the `out_of_order_window` limit.
     pub catch_up_window: HumanDuration,
-    /// Time without samples after which a sender is considered down. The `SenderDown` alert then
-    /// fires. After an outage of Varve, rules stop waiting for a sender that stays silent this long.
+    /// Minimum time without samples after which a sender is down and `SenderDown` fires. Also the
+    /// maximum wait of a `for_each: cluster` rule that reads both late and current series, and the wait
+    /// for a sender that stays silent after an outage of Varve.
     pub sender_down_after: HumanDuration,
-    /// Maximum time for which rules wait for a sender that is behind, if that delays the rules of
-    /// other senders. This applies after an outage of Varve, and to the servers and queues of one
-    /// cluster. Rules then continue without the missing samples. 0 disables these waits.
+    /// Maximum time for which a rule waits for late series, or an alert keeps firing because its cluster
+    /// is behind. The `for_each: cluster` rules of a cluster whose senders are all behind wait without
+    /// a limit. 0 disables all other waits.
     pub max_sender_wait: HumanDuration,
     /// Increase in a sender's series count within an hour that fires the `SenderCardinalitySpike`
     /// alert. The count must also have grown by at least 50%. 0 disables the alert.
@@ -60,7 +61,8 @@ pub struct Config {
     /// it fails with 413. Must be greater than 0 and at most 256MiB.
     pub max_push_group_size: ByteSize,
     /// Maximum number of rule groups evaluated concurrently. Other groups are queued fairly
-    /// per tenant, and one tenant gets at most about seven eighths.
+    /// per tenant, and one tenant gets at most about seven eighths. Half as many groups can repeat
+    /// missed evaluations in addition.
     pub concurrency: usize,
     /// Maximum memory for the pending, firing and recently resolved alerts of all tenants. One tenant
     /// gets at most seven eighths. A rule that would exceed it fails and creates no alerts, but its

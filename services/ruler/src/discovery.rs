@@ -295,13 +295,6 @@ impl Ruler {
         groups.filter(|group| is_limited(&group.key)).map(|group| weight(&group.config)).sum()
     }
 
-    /// Returns the [`Group::regex_memory`] of the tenant's loaded groups other than `key`.
-    pub(crate) async fn other_regex_memory(&self, key: &GroupKey) -> usize {
-        let cache = self.discovery.lock().await;
-        let others = cache.groups.values().filter(|g| g.key.tenant == key.tenant && g.key != *key);
-        others.map(|group| group.regex_memory()).sum()
-    }
-
     /// Compiles and adds a group. If the group is invalid, its previous version is kept.
     fn add_group(
         &self,

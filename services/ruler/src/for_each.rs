@@ -116,10 +116,10 @@ impl LabelValues {
     pub(crate) async fn refresh(&mut self, query: &LabelQuery<'_>) -> Result<(), Error> {
         let LabelQuery { shared, key: LabelKey { tenant, sources, label }, .. } = *query;
         let now = shared.clock.now_ms();
-        let inactive = shared.inactive_clusters.borrow().clone();
-        let inactive = inactive.filter(|_| label == CLUSTER_LABEL).unwrap_or_default();
-        let stale = inactive.stale.into_iter().filter(|(owner, _)| sources.contains(owner));
-        let stale: BTreeSet<String> = stale.map(|(_, cluster)| cluster).collect();
+        let progress = shared.progress();
+        let of_sources = sources.iter().filter_map(|source| progress.tenants.get(source));
+        let clusters: Vec<_> = of_sources.filter(|_| label == CLUSTER_LABEL).collect();
+        let stale: BTreeSet<String> = clusters.iter().flat_map(|of| &of.stale).cloned().collect();
         self.kept.clone_from(&stale);
         self.restore(query);
 
@@ -133,9 +133,8 @@ impl LabelValues {
         checks.retain(|value, _| values.contains(value));
         let mut due = Vec::new();
         for value in values {
-            let forgotten =
-                |source: &TenantId| inactive.forgotten.get(&(source.clone(), value.clone()));
-            let forgotten_ms = sources.iter().filter_map(forgotten).max().copied();
+            let forgotten_ms =
+                clusters.iter().filter_map(|of| of.forgotten.get(&value)).max().copied();
             if checks.get(&value).is_none_or(|check| check.is_due(forgotten_ms, now)) {
                 due.push((value, forgotten_ms));
             }
@@ -188,8 +187,8 @@ impl LabelQuery<'_> {
 
     /// Returns whether the series of a cluster arrive in requests of their own.
     fn is_independent(&self, cluster: &str) -> bool {
-        let all = self.shared.progress.borrow().clone().unwrap_or_default();
-        let mut progress = self.key.sources.iter().filter_map(|source| all.get(source));
+        let all = self.shared.progress();
+        let mut progress = self.key.sources.iter().filter_map(|source| all.tenants.get(source));
         progress.any(|progress| progress.independent.contains(cluster))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `discovery` collects the rule groups from files, the bucket and `kubernetes`. Each group is
 //! owned by one ruler of the cluster (`supervisor`), which evaluates it in a dedicated task (`group`)
-//! at times derived from its name (`schedule`). The alerts (`state`) and the position (`checkpoint`)
+//! at times derived from its name (`schedule`). A rule waits if its input is `late`.
+//! The alerts (`state`) and the position (`checkpoint`)
 //! of a group survive restarts and changes of owner.
 //! `docs/query/rules.md` lists the differences from Prometheus.
 
@@ -17,10 +18,10 @@ mod failing_rules;
 mod for_each;
 mod group;
 mod kubernetes;
+mod late;
 mod limits;
 mod listing;
 mod metrics;
-mod missing_results;
 mod removed;
 mod rule_quota;
 mod ruler;

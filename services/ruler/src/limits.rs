@@ -18,8 +18,6 @@ const FIELDS_PER_RULE: usize = 16;
 const ACTION_BYTES_PER_FIELD: usize = 8;
 /// Memory that a ruler needs for each rule of a group's [`weight`], in bytes.
 const MEMORY_PER_RULE: usize = 16 << 10;
-/// Memory for compiled regular expressions per rule of `max_rules`, in bytes.
-const REGEX_BYTES_PER_RULE: usize = 2 << 10;
 
 /// The limits of one tenant. A count of 0 means no limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,19 +76,6 @@ impl RuleLimits {
             return Err(format!(
                 "the tenant would exceed its limit of {limit} rules (max_rules), where a group counts \
                  as at least {MIN_GROUP_WEIGHT} rules and large rules count several times"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Checks that the tenant's groups may keep regular expressions of `bytes` bytes compiled.
-    pub(crate) fn check_regex_memory(self, bytes: usize) -> Result<(), String> {
-        if exceeds(bytes / REGEX_BYTES_PER_RULE, self.max_rules) {
-            return Err(format!(
-                "the regular expressions for metric names in the tenant's rules would need {bytes} \
-                 bytes of memory, the limit is {REGEX_BYTES_PER_RULE} bytes for each of {} rules \
-                 (max_rules)",
-                self.max_rules
             ));
         }
         Ok(())

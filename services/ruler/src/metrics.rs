@@ -4,14 +4,16 @@ use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 
-use crate::group::{Cause, Wait};
+use crate::late::Cause;
 
 pub(crate) struct Metrics {
     pub(crate) evaluations: IntCounterVec,
     pub(crate) group_duration: Histogram,
     pub(crate) lag: Histogram,
     pub(crate) missed: IntCounter,
+    pub(crate) unsent_alerts: IntCounter,
     pub(crate) groups: IntGauge,
+    pub(crate) delay: IntGauge,
     waiting: IntGaugeVec,
     pub(crate) active_alerts: IntGauge,
     pub(crate) alert_bytes: IntGauge,
@@ -46,9 +48,14 @@ impl Metrics {
             "Total number of group evaluations skipped because earlier ones took too long.",
         )?;
         registry.register(Box::new(missed.clone()))?;
+        let unsent_alerts = IntCounter::new(
+            "varve_ruler_unsent_alerts_total",
+            "Total number of alerts that began and ended in missed evaluations, and were never sent.",
+        )?;
+        registry.register(Box::new(unsent_alerts.clone()))?;
         let waiting = Opts::new(
             "varve_ruler_waiting_groups",
-            "Number of rule groups whose evaluation waits for input, by cause (cluster, outage or group).",
+            "Number of rule groups with a rule that waits for input, by cause (cluster, outage or group).",
         );
         let waiting = IntGaugeVec::new(waiting, &["cause"])?;
         registry.register(Box::new(waiting.clone()))?;
@@ -64,6 +71,11 @@ impl Metrics {
                 "Delay between the scheduled and the actual start of rule group evaluations.",
             )?,
             missed,
+            unsent_alerts,
+            delay: gauge(
+                "varve_ruler_max_delay_seconds",
+                "Time by which the oldest rule evaluation that has yet to run is overdue.",
+            )?,
             groups: gauge(
                 "varve_ruler_groups",
                 "Number of rule groups that this process evaluates.",
@@ -102,8 +114,7 @@ impl Metrics {
     }
 
     /// Sets the number of waiting groups.
-    pub(crate) fn set_waiting(&self, waits: impl Iterator<Item = Wait>) {
-        let causes: Vec<Cause> = waits.map(|wait| wait.cause).collect();
+    pub(crate) fn set_waiting(&self, causes: &[Cause]) {
         let labels =
             [(Cause::Cluster, "cluster"), (Cause::Outage, "outage"), (Cause::Group, "group")];
         for (cause, label) in labels {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join, join5};
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
@@ -18,16 +18,17 @@ use varve_ruler_state::StateStore;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{Caller, InactiveClusters, Progress, Querier, TenantRegistry, Writer};
+use varve_service::{Caller, Progress, Querier, TenantRegistry, Writer};
 use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
-use crate::group::{AlertQuota, Cause, Shared};
+use crate::group::{AlertQuota, Shared};
 use crate::kubernetes::{self, Selection};
+use crate::late::Cause;
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
-use crate::rules::{GroupKey, Kind, MetadataFeatures};
+use crate::rules::{GroupKey, Kind, MetadataFeatures, RuleGraph};
 use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
@@ -42,8 +43,8 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 const UPLOADED_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a reload waits for the first synchronization.
 const STARTUP_WAIT: Duration = Duration::from_secs(15);
-/// Time after which a group that waits for an outage or another group is reported as a problem.
-const REPORTED_WAIT_MS: i64 = 120_000;
+/// Delay from which a group is reported as a problem. It equals the threshold of `VarveRulesBehind`.
+const REPORTED_DELAY_MS: i64 = 300_000;
 
 /// The dependencies of a [`Ruler`].
 pub struct Deps {
@@ -65,12 +66,8 @@ pub struct Deps {
     pub pool: Arc<Pool>,
     /// The source of evaluation times.
     pub clock: Arc<dyn Clock>,
-    /// The clusters whose `for_each: cluster` groups are kept or removed. The receiver holds
-    /// `None` until they have been determined for the first time.
-    pub inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
-    /// The progress of the senders, which is `None` until it is known, and a signal that requests an
-    /// early update.
-    pub progress: (watch::Receiver<Option<Arc<Progress>>>, Arc<Notify>),
+    /// The progress of the senders, which is `None` until it is known.
+    pub progress: watch::Receiver<Option<Arc<Progress>>>,
     /// The usage counters and the deleted tenants.
     pub tenants: Arc<TenantRegistry>,
     /// The limits on the rules and alerts of each tenant.
@@ -143,10 +140,9 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         clock: deps.clock,
         metrics: Metrics::new(&deps.registry)?,
         permits: FairSemaphore::new(config.concurrency, usize::MAX),
+        repeat_permits: FairSemaphore::new(config.concurrency.div_ceil(2), usize::MAX),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
-        inactive_clusters: deps.inactive_clusters,
-        progress: deps.progress.0,
-        progress_wanted: deps.progress.1,
+        progress: deps.progress,
         tenants: deps.tenants,
         limits: deps.limits,
         alert_quota: AlertQuota::new(MemoryPool::of_process(
@@ -154,16 +150,17 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
             config.max_alert_memory.0,
         )),
         output_memory: MemoryPool::of_process(MemoryUse::RuleOutput, config.max_output_memory.0),
-        groups: Mutex::default(),
+        graph: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
-        cycle_cache: Mutex::default(),
         external_labels: config.labels().map_err(StartError::Config)?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
         resend_delay: config.resend_delay.as_ms(),
         catch_up_window: config.catch_up_window.as_ms(),
         max_wait: config.max_sender_wait.as_ms(),
+        down_after: config.sender_down_after.as_ms(),
+        default_interval: config.evaluation_interval.as_ms(),
     });
     Ok(Ruler {
         selections: kubernetes::selections(&config.kubernetes),
@@ -187,8 +184,8 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 }
 
 impl Ruler {
-    /// Returns one problem for each failing Alertmanager, each error in loading the rules, each input
-    /// that groups have long been waiting for, each tenant that has reached a limit on alerts,
+    /// Returns one problem for each failing Alertmanager, each error in loading the rules, each cause
+    /// of rules that are behind, each tenant that has reached a limit on alerts,
     /// each failing rule, and each recorded metric that a sender also writes.
     pub fn problems(&self) -> Vec<ClusterProblem> {
         let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
@@ -215,23 +212,23 @@ impl Ruler {
                 "fix the error; the rules are reloaded automatically",
             )
         });
-        // A cluster that is behind has its own alerts and problems.
-        let reported_ms = self.shared.clock.now_ms() - REPORTED_WAIT_MS;
-        let waits = self.supervisor.runners().into_iter().filter_map(|runner| {
-            let wait =
-                runner.wait().filter(|w| w.cause != Cause::Cluster && w.since_ms < reported_ms)?;
-            Some(format!(
-                "rules of tenant {} are waiting for {}",
-                runner.group().key.tenant,
-                wait.input
-            ))
+        let behind =
+            self.supervisor.runners().into_iter().filter(|at| at.delay_ms() > REPORTED_DELAY_MS);
+        let waits = behind.filter_map(|runner| {
+            let GroupKey { tenant, name, .. } = &runner.group().key;
+            Some(match runner.wait().map(|(wait, _)| wait) {
+                // The sender or the input rule is reported instead.
+                Some(wait) if wait.cause == Cause::Group => return None,
+                Some(wait) => format!("rules of tenant {tenant} are waiting for {}", wait.input),
+                None => format!("rule group {name:?} of tenant {tenant} has overdue evaluations"),
+            })
         });
         let waits = waits.collect::<BTreeSet<_>>().into_iter().map(|summary| {
             problem(
-                "inputs of rules are late",
+                "rules are behind",
                 summary,
                 "alerts keep their state, and recorded series end until the rules have caught up",
-                "check the Senders page; the wait ends after ruler.max_sender_wait at the latest",
+                "check the Alerts and Senders pages; see the runbook for VarveRulesBehind",
             )
         });
         let limited = self.limited_tenants().map(|summary| {
@@ -272,10 +269,9 @@ impl Ruler {
         Box::pin(async move {
             let sync = async {
                 self.resume_groups().await;
-                // Evaluating a group whose cluster is behind would resolve its alerts. If a channel is
-                // closed, continue without its value.
+                // Evaluating a group whose cluster is behind would resolve its alerts. If the channel
+                // is closed, continue without its value.
                 let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
-                let _ = self.shared.inactive_clusters.clone().wait_for(Option::is_some).await;
                 let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
                 loop {
                     self.sync_groups().await;
@@ -340,7 +336,9 @@ impl Ruler {
         if self.shared.store.has_several_tenants(alerting.map(|group| group.key.tenant.as_str())) {
             self.notifier.label_tenants();
         }
-        *self.shared.groups.lock() = groups;
+        if !Arc::ptr_eq(&self.shared.groups(), &groups) {
+            *self.shared.graph.lock() = Arc::new(RuleGraph::new(groups));
+        }
         self.supervisor.assign().await;
     }
 }

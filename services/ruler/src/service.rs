@@ -118,27 +118,19 @@ impl Ruler {
             .map_err(refused)
     }
 
-    /// Checks that an uploaded group compiles within the memory of its request and of its tenant.
+    /// Checks that an uploaded group compiles within the memory of its request.
     async fn check_compiles(
         &self,
         key: GroupKey,
         config: &GroupConfig,
         memory: &RequestMemory,
     ) -> Result<(), Error> {
-        let (options, others) =
-            (self.shared.storage.parse_options(), self.other_regex_memory(&key).await);
+        let options = self.shared.storage.parse_options();
         let compile = || {
             config.charge(&options, memory)?;
             Group::new(key.clone(), config, &self.config, &options).map_err(Error::invalid)
         };
-        let refused =
-            |cause| Error::invalid(format!("failed to upload group {:?}: {cause}", key.name));
-        match run_cpu_intensive(key.tenant.as_str(), compile).await?.regex_memory() {
-            0 => Ok(()),
-            own => {
-                (self.shared.limits)(&key.tenant).check_regex_memory(others + own).map_err(refused)
-            }
-        }
+        run_cpu_intensive(key.tenant.as_str(), compile).await.map(drop)
     }
 
     /// Reads the tenant's uploaded groups from the bucket, keyed by namespace.

@@ -12,6 +12,7 @@ use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
 use xxhash_rust::xxh64::xxh64;
 
+use crate::checkpoint::Backlog;
 use crate::rules::Signature;
 
 /// Maximum size of a state object, enough for several hundred thousand alerts.
@@ -33,6 +34,8 @@ pub(crate) struct SavedState {
     pub(crate) missed_since_ms: Option<i64>,
     /// The output of the last evaluation. Release 0.1.0 does not save it.
     pub(crate) output: Option<Output>,
+    /// The rules that are behind. Release 0.2.0 saves only `missed_since_ms`.
+    pub(crate) backlogs: Vec<Backlog>,
 }
 
 /// A description of the samples that one evaluation has written.
@@ -107,6 +110,8 @@ struct StateObject {
     rules: Vec<RuleEntry>,
     missed_since_ms: Option<i64>,
     output: Option<Output>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    backlogs: Vec<Backlog>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -120,7 +125,7 @@ struct RuleEntry {
 
 impl From<SavedState> for StateObject {
     fn from(state: SavedState) -> Self {
-        let SavedState { group, evaluated_ms, rules, missed_since_ms, output } = state;
+        let SavedState { group, evaluated_ms, rules, missed_since_ms, output, backlogs } = state;
         let mut object = Self {
             group,
             evaluated_ms,
@@ -128,6 +133,7 @@ impl From<SavedState> for StateObject {
             rules: Vec::new(),
             missed_since_ms,
             output,
+            backlogs,
         };
         for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
             let identity = &signature.identity;
@@ -144,15 +150,22 @@ impl From<SavedState> for StateObject {
 
 impl From<StateObject> for SavedState {
     fn from(object: StateObject) -> Self {
-        let StateObject { group, evaluated_ms, mut alerts, rules, missed_since_ms, output } =
-            object;
+        let StateObject {
+            group,
+            evaluated_ms,
+            mut alerts,
+            rules,
+            missed_since_ms,
+            output,
+            backlogs,
+        } = object;
         let rule = |RuleEntry { signature, key, removed_ms }| {
             let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
             let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
             RuleAlerts { signature, removed_ms, alerts }
         };
         let rules = rules.into_iter().map(rule).collect();
-        Self { group, evaluated_ms, rules, missed_since_ms, output }
+        Self { group, evaluated_ms, rules, missed_since_ms, output, backlogs }
     }
 }
 

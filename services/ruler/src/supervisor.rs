@@ -76,7 +76,7 @@ impl Supervisor {
         }
         if rulers.is_current && !new.is_empty() {
             self.shared.refresh_state().await;
-            // All groups report their position before any of them waits for its inputs.
+            // All groups report their position before any rule checks its input.
             let restore =
                 |group: &Arc<Group>| GroupRunner::restore(&self.shared, group, rulers.term);
             let runners: Vec<_> = new.into_iter().map(restore).collect();
@@ -122,7 +122,11 @@ impl Supervisor {
 
     fn update_metrics(&self, runners: &[Arc<GroupRunner>]) {
         let (metrics, (alerts, bytes)) = (&self.shared.metrics, self.shared.alert_quota.total());
-        metrics.set_waiting(runners.iter().filter_map(|runner| runner.wait()));
+        let causes: Vec<_> = runners.iter().filter_map(|at| Some(at.wait()?.0.cause)).collect();
+        metrics.set_waiting(&causes);
+        metrics
+            .delay
+            .set(runners.iter().map(|runner| runner.delay_ms()).max().unwrap_or(0) / 1_000);
         metrics.active_alerts.set(alerts as i64);
         metrics.alert_bytes.set(bytes as i64);
         metrics

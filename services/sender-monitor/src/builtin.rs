@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use varve_alerting::alerts::{self, Alerts, Condition};
+use varve_alerting::alerts::{self, Alerts, Condition, Conditions};
 use varve_model::{Error, Labels, TenantId};
 use varve_promql::value::{InstantSample, QueryValue};
 use varve_service::{Querier, internal_query};
@@ -12,6 +12,9 @@ use crate::{Options, collision, growth, liveness};
 
 /// Maximum number of problems for the alerts of one name in one tenant.
 const MAX_PROBLEMS: usize = 200;
+
+/// Alert conditions that currently hold, by tenant.
+pub(crate) type ConditionsByTenant = BTreeMap<String, Conditions>;
 
 /// A built-in alert.
 pub(crate) struct BuiltinAlert {
@@ -34,7 +37,7 @@ pub(crate) const ALERTS: [BuiltinAlert; 4] = [
         name: liveness::BEHIND_ALERT,
         group: "senders are behind",
         impact: "dashboards and alerts have no recent data from this sender",
-        remedy: "check the Senders page for refused samples",
+        remedy: "check the Senders page for refused samples, and the sender's queues and clock",
     },
     BuiltinAlert {
         name: collision::ALERT,

@@ -1,14 +1,14 @@
 //! Tracks the senders that write to the cluster and alerts on their problems.
 //!
-//! One node with the ruler role (the owner) polls all distributors for per-sender statistics
-//! and evaluates the built-in alerts. It saves its state in the state store, so that the next owner
-//! can continue. Other nodes fetch the sender list from the owner. In addition, every ruler follows
-//! the `progress` of the senders, which its rules wait for.
+//! Every ruler polls all distributors into its own `table` of senders, from which its rules learn
+//! which senders are behind. One ruler (the owner) also evaluates the built-in alerts, serves the
+//! sender list, and saves the table so that it is known after an outage.
+//! `docs/decisions/0056-rules-follow-senders.md` gives the reasons.
 //!
 //! | Alert | Condition | Module |
 //! |---|---|---|
-//! | `SenderDown` | No samples arrive. | `liveness` |
-//! | `SenderBehind` | Only old samples arrive. | `liveness` |
+//! | `SenderDown` | An expected sample is missing, and no request arrives. | `liveness` |
+//! | `SenderBehind` | The samples arrive too late for the rules. | `liveness` |
 //! | `SenderLabelCollision` | Several clusters use the same external labels. | `collision` |
 //! | `SenderCardinalitySpike` | The series count grows quickly. | `growth` |
 
@@ -19,9 +19,10 @@ mod growth;
 mod liveness;
 mod metrics;
 mod monitor;
-mod progress;
+mod owner;
 mod rate_history;
 mod rpc;
-mod tracker;
+mod saved;
+mod table;
 
 pub use monitor::{Deps, Options, SenderMonitor};

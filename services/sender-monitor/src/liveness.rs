@@ -1,89 +1,50 @@
-//! Detects senders that have stopped sending (`SenderDown`) or send only old samples
-//! (`SenderBehind`).
+//! Detects senders that have stopped sending (`SenderDown`) or that delay rules (`SenderBehind`).
 
 use std::collections::BTreeMap;
 
-use varve_model::TenantId;
 use varve_model::date::CivilTime;
-use varve_service::InactiveClusters;
-use varve_wire::v1;
 
-use crate::builtin;
-use crate::tracker::ConditionsByTenant;
+use crate::builtin::{self, ConditionsByTenant};
+use crate::table::{Sender, SenderId, SenderTable};
 
 pub(crate) const DOWN_ALERT: &str = "SenderDown";
 pub(crate) const BEHIND_ALERT: &str = "SenderBehind";
 
-/// The combined status of the replicas of one Prometheus server. The server is healthy if at least
-/// one replica is.
-#[derive(Default)]
-struct ServerStatus {
-    is_up: bool,
-    seen_ms: i64,
-    newest_ms: i64,
-}
-
-/// Returns the alerts for servers that are down, or behind by more than `down_after_ms`.
-pub(crate) fn find(senders: &[v1::Sender], now: i64, down_after_ms: i64) -> ConditionsByTenant {
-    let mut servers: BTreeMap<(&str, &str, &str), ServerStatus> = BTreeMap::new();
-    for sender in senders {
-        let v1::Sender { tenant, cluster, prometheus, .. } = sender;
-        // A sender without external labels may be a one-off test, so it never alerts.
-        if !cluster.is_empty() || !prometheus.is_empty() {
-            let server = servers.entry((tenant, cluster, prometheus)).or_default();
-            server.is_up |= !sender.down;
-            server.seen_ms = server.seen_ms.max(sender.seen_ms);
-            server.newest_ms = server.newest_ms.max(sender.newest_ms);
-        }
+/// Returns at most one alert for the replicas and shards that share their `cluster` and `prometheus`
+/// labels. A sender is behind if it has kept writing while it delayed rules for `down_after_ms`.
+pub(crate) fn find(table: &SenderTable, now: i64, down_after_ms: i64) -> ConditionsByTenant {
+    let mut servers: BTreeMap<_, Vec<(&SenderId, &Sender)>> = BTreeMap::new();
+    for (id, sender) in table.senders().filter(|(id, _)| id.is_identified()) {
+        servers.entry((&id.tenant, id.server())).or_default().push((id, sender));
     }
     let mut conditions = ConditionsByTenant::new();
-    for ((tenant, cluster, prometheus), ServerStatus { is_up, seen_ms, newest_ms }) in servers {
-        let (kind, problem, since_ms) = match is_up {
-            false => ((DOWN_ALERT, "critical"), "No samples have been received", seen_ms),
-            true if seen_ms - newest_ms <= down_after_ms => continue,
-            true => ((BEHIND_ALERT, "warning"), "Samples are missing", newest_ms),
+    for ((tenant, server), senders) in servers {
+        let is_any_up = senders.iter().any(|(_, sender)| !table.is_down(sender));
+        let lost = senders.iter().filter(|(id, sender)| {
+            table.is_down(sender)
+                && !(sender.delivery.is_replaced && is_any_up)
+                && !sender.is_short_lived_job(id)
+        });
+        let behind = senders.iter().find(|(_, sender)| {
+            sender.delivery.behind_since_ms.is_some_and(|ms| sender.seen_ms - ms >= down_after_ms)
+        });
+        let (kind, problem, since_ms) = match (lost.max_by_key(|(_, at)| at.seen_ms), behind) {
+            (Some((id, sender)), _) => {
+                let name = if is_any_up { id.describe() } else { id.describe_server() };
+                let problem = format!("No samples have been received from {name}");
+                ((DOWN_ALERT, "critical"), problem, sender.seen_ms)
+            }
+            (None, Some((id, sender))) => {
+                let problem = format!("Samples are missing from {}", id.describe_server());
+                ((BEHIND_ALERT, "warning"), problem, sender.delivery.missing_ms)
+            }
+            (None, None) => continue,
         };
-        let summary = format!(
-            "{problem} from {} since {}Z. Alerts on its data keep their current state.",
-            describe(cluster, prometheus),
-            CivilTime::from_unix(since_ms.div_euclid(1_000))
-        );
-        let seconds = (now - since_ms) / 1_000;
-        let alert = builtin::alert(kind, (cluster, prometheus), summary, seconds.to_string());
-        conditions.entry(tenant.to_owned()).or_default().extend(alert);
+        let since = CivilTime::from_unix(since_ms.div_euclid(1_000));
+        let summary = format!("{problem} since {since}Z. Rules that read its series are delayed.");
+        let seconds = now.saturating_sub(since_ms) / 1_000;
+        let alert = builtin::alert(kind, server, summary, seconds.to_string());
+        conditions.entry(tenant.clone()).or_default().extend(alert);
     }
     conditions
-}
-
-/// Returns the name of a server for an operator, such as `Prometheus "k8s" in cluster "eu"`.
-pub(crate) fn describe(cluster: &str, prometheus: &str) -> String {
-    match (cluster, prometheus) {
-        ("", "") => "a sender without external labels".to_owned(),
-        (_, "") => format!("cluster {cluster:?}"),
-        ("", _) => format!("Prometheus {prometheus:?}"),
-        _ => format!("Prometheus {prometheus:?} in cluster {cluster:?}"),
-    }
-}
-
-/// Returns the clusters that have stopped sending. A cluster is stale if its newest sample, over all
-/// its senders, is older than `since_ms`.
-pub(crate) fn inactive_clusters(status: &v1::SendersResponse, since_ms: i64) -> InactiveClusters {
-    let newest = latest_by_cluster(&status.senders, |sender| sender.newest_ms);
-    let mut forgotten = latest_by_cluster(&status.forgotten, |sender| sender.seen_ms);
-    forgotten.retain(|cluster, _| !newest.contains_key(cluster));
-    let stale = newest.into_iter().filter(|(_, newest_ms)| *newest_ms < since_ms);
-    InactiveClusters { stale: stale.map(|(cluster, _)| cluster).collect(), forgotten }
-}
-
-fn latest_by_cluster(
-    senders: &[v1::Sender],
-    time: impl Fn(&v1::Sender) -> i64,
-) -> BTreeMap<(TenantId, String), i64> {
-    let mut latest = BTreeMap::new();
-    for sender in senders.iter().filter(|sender| !sender.cluster.is_empty()) {
-        let Ok(tenant) = TenantId::new(&sender.tenant) else { continue };
-        let latest_ms = latest.entry((tenant, sender.cluster.clone())).or_insert(i64::MIN);
-        *latest_ms = time(sender).max(*latest_ms);
-    }
-    latest
 }

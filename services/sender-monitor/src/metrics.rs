@@ -1,6 +1,14 @@
-//! Per-sender metrics. Only the node that tracks the senders (the owner) exports values.
+//! Per-sender metrics. Only the owner exports values.
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, IntCounterVec, IntGauge, Opts, Registry};
+
+use crate::owner::Owner;
+use crate::table::SenderTable;
 
 /// The labels that identify a sender.
 ///
@@ -9,32 +17,27 @@ use prometheus::{GaugeVec, IntCounterVec, IntGauge, Opts, Registry};
 /// of Varve's.
 const LABELS: [&str; 4] = ["tenant", "sender_cluster", "sender_prometheus", "sender_replica"];
 
-#[derive(Clone)]
-pub(crate) struct Metrics {
-    pub(crate) lag: GaugeVec,
-    pub(crate) samples: IntCounterVec,
-    pub(crate) refused: IntCounterVec,
-    pub(crate) collisions: IntGauge,
-    pub(crate) growth: GaugeVec,
+/// A collector that reads the sender table at each scrape.
+pub(crate) struct SenderMetrics {
+    table: Arc<Mutex<SenderTable>>,
+    owner: Arc<Mutex<Option<Owner>>>,
+    /// Describes the metrics. Each scrape fills new ones.
+    template: Metrics,
+}
+
+struct Metrics {
+    lag: GaugeVec,
+    samples: IntCounterVec,
+    refused: IntCounterVec,
+    collisions: IntGauge,
+    growth: GaugeVec,
 }
 
 impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let counter = |name: &str, help: &str, labels: &[&str]| {
-            let counter = IntCounterVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok::<_, prometheus::Error>(counter)
-        };
-        let gauge = |name: &str, help: &str, labels: &[&str]| {
-            let gauge = GaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok::<_, prometheus::Error>(gauge)
-        };
-        let collisions = IntGauge::new(
-            "varve_sender_label_collisions",
-            "Number of external label sets that are used by more than one cluster.",
-        )?;
-        registry.register(Box::new(collisions.clone()))?;
+    fn new() -> Result<Self, prometheus::Error> {
+        let counter =
+            |name, help, labels: &[&str]| IntCounterVec::new(Opts::new(name, help), labels);
+        let gauge = |name, help, labels: &[&str]| GaugeVec::new(Opts::new(name, help), labels);
         Ok(Self {
             lag: gauge(
                 "varve_sender_lag_seconds",
@@ -49,36 +52,65 @@ impl Metrics {
             refused: counter(
                 "varve_sender_refused_samples_total",
                 "Total number of samples from the sender that were refused, by reason.",
-                &["tenant", "sender_cluster", "sender_prometheus", "sender_replica", "reason"],
+                &[&LABELS[..], &["reason"]].concat(),
             )?,
-            collisions,
+            collisions: IntGauge::new(
+                "varve_sender_label_collisions",
+                "Number of external label sets that are used by more than one cluster.",
+            )?,
             growth: gauge(
                 "varve_sender_series_growth",
                 "Increase in the sender's series count over the last hour, if above the alert \
                  threshold.",
-                &["tenant", "sender_cluster", "sender_prometheus"],
+                &LABELS[..3],
             )?,
         })
     }
 
-    /// Removes the series of one sender, including its counters for the refusal `reasons`.
-    pub(crate) fn remove<'a>(&self, sender: [&str; 4], reasons: impl Iterator<Item = &'a String>) {
-        // An error only means that the series does not exist.
-        let _ = self.lag.remove_label_values(&sender);
-        let _ = self.samples.remove_label_values(&sender);
-        let [tenant, cluster, prometheus, replica] = sender;
-        for reason in reasons {
-            let values = [tenant, cluster, prometheus, replica, reason];
-            let _ = self.refused.remove_label_values(&values);
-        }
+    fn collectors(&self) -> [&dyn Collector; 5] {
+        [&self.lag, &self.samples, &self.refused, &self.collisions, &self.growth]
     }
 
-    /// Removes the series of all senders.
-    pub(crate) fn reset(&self) {
-        self.lag.reset();
-        self.samples.reset();
-        self.refused.reset();
-        self.collisions.set(0);
-        self.growth.reset();
+    fn fill(&self, table: &SenderTable, owner: &Owner) {
+        for sender in table.status().senders {
+            let labels = [&sender.tenant, &sender.cluster, &sender.prometheus, &sender.replica];
+            let lag_ms = table.polled_ms.saturating_sub(sender.newest_ms);
+            self.lag.with_label_values(&labels).set(lag_ms as f64 / 1_000.0);
+            self.samples.with_label_values(&labels).inc_by(sender.samples);
+            for (reason, count) in &sender.refused {
+                self.refused.with_label_values(&[&labels[..], &[reason]].concat()).inc_by(*count);
+            }
+        }
+        self.collisions.set(owner.collisions.values().flatten().count() as i64);
+        for (tenant, spikes) in &owner.spikes {
+            for (labels, spike) in spikes {
+                let labels = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
+                self.growth.with_label_values(&labels).set(spike.value.parse().unwrap_or(0.0));
+            }
+        }
+    }
+}
+
+impl SenderMetrics {
+    pub(crate) fn register(
+        table: &Arc<Mutex<SenderTable>>,
+        owner: &Arc<Mutex<Option<Owner>>>,
+        registry: &Registry,
+    ) -> Result<(), prometheus::Error> {
+        let (table, owner) = (Arc::clone(table), Arc::clone(owner));
+        registry.register(Box::new(Self { table, owner, template: Metrics::new()? }))
+    }
+}
+
+impl Collector for SenderMetrics {
+    fn desc(&self) -> Vec<&Desc> {
+        self.template.collectors().into_iter().flat_map(Collector::desc).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let Ok(metrics) = Metrics::new() else { return Vec::new() };
+        let table = self.table.lock();
+        self.owner.lock().iter().for_each(|owner| metrics.fill(&table, owner));
+        metrics.collectors().into_iter().flat_map(Collector::collect).collect()
     }
 }

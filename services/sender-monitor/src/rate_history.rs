@@ -1,5 +1,5 @@
 //! A sender's ingestion rate for each minute of the last hour. The history is not saved, so it
-//! restarts when another node begins to track the senders.
+//! restarts with the process.
 
 use std::collections::VecDeque;
 
@@ -37,6 +37,13 @@ impl RateHistory {
             }
             self.0.push_back(Minute { index, samples, seconds });
         }
+    }
+
+    /// Returns the samples per second in the current and the previous minute.
+    pub(crate) fn recent_rate(&self) -> f64 {
+        let recent = self.0.iter().rev().take(2);
+        let seconds: f64 = recent.clone().map(|minute| minute.seconds).sum();
+        recent.map(|minute| minute.samples).sum::<u64>() as f64 / seconds.max(1.0)
     }
 
     /// Returns the samples per second of each minute, oldest first.

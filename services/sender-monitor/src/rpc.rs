@@ -10,8 +10,10 @@ use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::v1::writers_client::WritersClient;
 use varve_wire::{status, v1};
 
-/// Timeout for fetching senders, so that one unresponsive node does not stall polling.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for fetching the senders from the owner.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for polling a distributor, so that one unresponsive node does not delay the rules.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of polling all distributors.
 #[derive(Default)]
@@ -23,14 +25,8 @@ pub(crate) struct Poll {
 }
 
 /// Fetches the sender statistics of all `distributors` concurrently.
-pub(crate) async fn poll_distributors(
-    pool: &Pool,
-    distributors: &[Address],
-    with_progress: bool,
-    timeout: Duration,
-) -> Poll {
-    let request = v1::SendersRequest { with_progress };
-    let poll = |address| poll_distributor(pool, address, request, timeout);
+pub(crate) async fn poll_distributors(pool: &Pool, distributors: &[Address]) -> Poll {
+    let poll = |address| poll_distributor(pool, address);
     let responses = join_all(distributors.iter().map(poll));
     let mut poll = Poll::default();
     for (address, response) in distributors.iter().zip(responses.await) {
@@ -42,22 +38,18 @@ pub(crate) async fn poll_distributors(
     poll
 }
 
-async fn poll_distributor(
-    pool: &Pool,
-    address: &Address,
-    request: v1::SendersRequest,
-    timeout: Duration,
-) -> Result<v1::SendersResponse, Error> {
+async fn poll_distributor(pool: &Pool, address: &Address) -> Result<v1::SendersResponse, Error> {
     let mut client =
         WritersClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE);
-    let response = with_timeout(timeout, client.senders(request)).await;
+    let request = v1::SendersRequest { with_progress: true };
+    let response = with_timeout(POLL_TIMEOUT, client.senders(request)).await;
     Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner())
 }
 
 /// Fetches the senders of all tenants from the owner.
 pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<v1::SendersResponse, Error> {
     let mut client = ruler_client(pool, owner)?;
-    let response = with_timeout(TIMEOUT, client.watched(v1::SendersRequest::default())).await;
+    let response = with_timeout(OWNER_TIMEOUT, client.watched(v1::SendersRequest::default())).await;
     Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
 }
 

@@ -5,10 +5,10 @@ use varve_model::{Error, LabelMap, METRIC_NAME, Matcher};
 use varve_promql::value::{InstantSample, Value};
 use varve_service::OutputSample;
 
-use super::output::{ALERTS_FOR_STATE, Output};
 use super::report::Report;
 use crate::group::{Shared, alert_samples};
 use crate::rules::Group;
+use crate::rules::{ALERTS_FOR_STATE, Output};
 use crate::storage::RuleResult;
 
 /// The pending, firing and recently resolved alerts of a rule.

@@ -11,9 +11,9 @@ use varve_service::{NamedLimit, OutputSample, WriteLimits};
 
 use super::alerts::AlertState;
 use super::buffer::Buffer;
-use super::output::Output;
 use super::report::Report;
 use crate::group::Shared;
+use crate::rules::Output;
 use crate::rules::{Group, Kind};
 use crate::storage::{RangeResult, RuleResult};
 

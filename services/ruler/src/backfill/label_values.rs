@@ -4,9 +4,9 @@ use futures::TryStreamExt;
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
 use varve_service::{LabelOrigin, SeriesQuery, label_origin};
 
-use super::output::ALERTS_FOR_STATE;
 use super::run::Run;
 use crate::for_each::{CLUSTER_LABEL, LabelKey};
+use crate::rules::ALERTS_FOR_STATE;
 use crate::storage::SourceReader;
 
 /// Time for which a value stays active after its last sample.

@@ -12,7 +12,6 @@ mod alerts;
 mod buffer;
 mod evaluator;
 mod label_values;
-mod output;
 mod replace;
 mod report;
 mod run;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use varve_model::{Error, MatchOp, Matcher, TenantId, TimeRange};
 
-use super::output::Output;
 use super::run::Run;
 use super::selection::SelectedRule;
 use crate::Ruler;
 use crate::discovery::GroupDefinition;
+use crate::rules::Output;
 
 /// Maximum number of selectors in one deletion. The catalog limits their total size.
 const MAX_SELECTORS: usize = 200;

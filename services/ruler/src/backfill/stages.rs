@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use varve_model::{Error, METRIC_NAME, Matcher};
-use varve_promql::parse::{Options, parse_expr};
+use varve_model::Error;
 
-use super::output::Output;
 use super::report::Report;
 use super::selection::SelectedRule;
-use crate::rules::Kind;
+use crate::rules::Dependency;
 
 /// Rules that do not read each other's output.
 pub(super) type Stage = Vec<Arc<SelectedRule>>;
-
-/// The suffixes under which `promql-native-histograms-as-classic` exposes a recorded histogram.
-const METRIC_SUFFIXES: [&str; 4] = ["", "_bucket", "_count", "_sum"];
 
 /// Returns the stages in the order of their evaluation. A rule that reads its own output, directly
 /// or through other rules, is reported and skipped, and so are the rules that read it.
@@ -25,7 +20,7 @@ pub(super) fn plan(
     rules: Vec<Arc<SelectedRule>>,
     report: &mut Report<'_>,
 ) -> Result<Vec<Stage>, Error> {
-    let dependencies = dependencies(&rules)?;
+    let dependencies = dependencies(&rules);
     let (mut stages, mut is_planned) = (Vec::new(), vec![false; rules.len()]);
     loop {
         let is_ready =
@@ -55,24 +50,15 @@ pub(super) fn plan(
 ///
 /// A rule that does not name a metric can still read it, for example through a regular expression
 /// or a template. Such a dependency counts only if it creates no cycle.
-fn dependencies(rules: &[Arc<SelectedRule>]) -> Result<Vec<Vec<usize>>, Error> {
-    let outputs: Vec<_> = rules.iter().map(|rule| Output::of(rule.rule())).collect();
+fn dependencies(rules: &[Arc<SelectedRule>]) -> Vec<Vec<usize>> {
     let (mut dependencies, mut possible) = (vec![Vec::new(); rules.len()], Vec::new());
-    let readers = rules.iter().enumerate().filter(|(_, rule)| rule.group.reads_own_tenant());
-    for (reader, rule) in readers.map(|(index, rule)| (index, rule.rule())) {
-        let expr =
-            parse_expr(&rule.expr, &Options::all()).map_err(|e| Error::invalid(e.to_string()))?;
-        let (selectors, reads_any) =
-            (expr.selectors(), expr.calls("info") || rule.kind.has_queries());
-        for (writer, outputs) in outputs.iter().enumerate() {
-            let is_read = |test: fn(&Output<'_>, &[Matcher]) -> bool| {
-                outputs.iter().any(|output| selectors.iter().any(|s| test(output, &s.matchers)))
-            };
-            let is_recorded = matches!(rules[writer].rule().kind, Kind::Record(_));
-            if is_read(is_named_by) {
-                dependencies[reader].push(writer);
-            } else if is_read(is_matched_by) || (reads_any && is_recorded) {
-                possible.push((reader, writer));
+    for (reader, rule) in rules.iter().enumerate().filter(|(_, at)| at.group.reads_own_tenant()) {
+        let inputs = rule.rule().inputs();
+        for (writer, other) in rules.iter().enumerate() {
+            match inputs.dependency(other.rule()) {
+                Some(Dependency::Certain) => dependencies[reader].push(writer),
+                Some(Dependency::Possible) => possible.push((reader, writer)),
+                None => {}
             }
         }
     }
@@ -83,17 +69,7 @@ fn dependencies(rules: &[Arc<SelectedRule>]) -> Result<Vec<Vec<usize>>, Error> {
             dependencies[reader].push(writer);
         }
     }
-    Ok(dependencies)
-}
-
-fn is_named_by(output: &Output<'_>, selector: &[Matcher]) -> bool {
-    let names_metric = |m: &Matcher| m.name() == METRIC_NAME && m.value() == output.metric;
-    selector.iter().any(names_metric) && output.may_match(output.metric, selector)
-}
-
-fn is_matched_by(output: &Output<'_>, selector: &[Matcher]) -> bool {
-    let matches = |suffix: &&str| output.may_match(&[output.metric, suffix].concat(), selector);
-    METRIC_SUFFIXES.iter().any(matches)
+    dependencies
 }
 
 /// Returns whether rule `from` is rule `to`, or depends on it directly or indirectly.
@@ -110,6 +86,7 @@ fn reaches(dependencies: &[Vec<usize>], from: usize, to: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use varve_model::TenantId;
+    use varve_promql::parse::Options;
 
     use super::*;
     use crate::Config;

@@ -50,9 +50,12 @@ impl Usage {
         }
     }
 
-    fn of_group(state: &GroupState) -> Self {
-        let rules = state.group.rules.iter().zip(&state.rules);
-        let current = rules.map(|(rule, state)| Self::of_rule(Some(rule), &state.alerts));
+    /// Measures the live alerts of a group, or the copies that repeated evaluations use.
+    fn of_group(state: &GroupState, is_live: bool) -> Self {
+        let current = state.group.rules.iter().zip(&state.rules).map(|(rule, state)| {
+            let copy = state.repeat.as_ref().filter(|_| !is_live).map(|repeat| &repeat.state);
+            Self::of_rule(Some(rule), &copy.unwrap_or(state).alerts)
+        });
         let removed = state.removed.iter().map(|rule| Self::of_rule(None, &rule.alerts));
         current.chain(removed).fold(Self::default(), |sum, part| sum.replace(Self::default(), part))
     }
@@ -125,25 +128,27 @@ impl Drop for Share {
     }
 }
 
-/// The share of one group. A catch-up has its own version of the group's alerts, which replaces the
-/// live version afterward. The larger version counts.
+/// The share of one group. Repeated evaluations have their own version of the alerts, which replaces
+/// the live version afterward. The larger version counts.
 pub(super) struct GroupShare {
     share: Share,
     live: Usage,
-    replayed: Usage,
+    repeated: Usage,
 }
 
 impl GroupShare {
     pub(super) fn new(quota: &Arc<AlertQuota>, state: &GroupState) -> Self {
-        let (live, replayed) = Default::default();
-        let mut group = Self { share: Share::new(quota, &state.group.key.tenant), live, replayed };
-        group.measure(state, true);
+        let (live, repeated) = Default::default();
+        let mut group = Self { share: Share::new(quota, &state.group.key.tenant), live, repeated };
+        group.measure(state);
         group
     }
 
-    /// Measures all alerts of the live state or of the catch-up.
-    pub(super) fn measure(&mut self, state: &GroupState, is_live: bool) {
-        self.update(is_live, |_| Usage::of_group(state));
+    /// Measures all alerts of the group.
+    pub(super) fn measure(&mut self, state: &GroupState) {
+        let is_repeating = state.rules.iter().any(|rule| rule.repeat.is_some());
+        self.repeated = if is_repeating { Usage::of_group(state, false) } else { Usage::default() };
+        self.update(true, |_| Usage::of_group(state, true));
     }
 
     /// Records that the alerts of one rule have changed.
@@ -151,16 +156,11 @@ impl GroupShare {
         self.update(is_live, |usage| usage.replace(old, new));
     }
 
-    /// Records that the catch-up has ended.
-    pub(super) fn end_replay(&mut self) {
-        self.update(false, |_| Usage::default());
-    }
-
     fn update(&mut self, is_live: bool, change: impl FnOnce(Usage) -> Usage) {
-        let usage = if is_live { &mut self.live } else { &mut self.replayed };
+        let usage = if is_live { &mut self.live } else { &mut self.repeated };
         *usage = change(*usage);
-        let Self { live, replayed, .. } = *self;
-        let (active, bytes) = (live.active.max(replayed.active), live.bytes.max(replayed.bytes));
+        let Self { live, repeated, .. } = *self;
+        let (active, bytes) = (live.active.max(repeated.active), live.bytes.max(repeated.bytes));
         self.share.set(Usage { active, bytes });
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use varve_model::LabelSet;
 
-use super::{GroupRunner, GroupState};
-use crate::rules::{Group, Kind};
+use super::{GroupRunner, GroupState, RuleState};
+use crate::rules::{Group, Rule};
 
 /// The recorded series of one evaluation.
 #[derive(Clone, Debug)]
@@ -18,14 +18,23 @@ pub(crate) struct LastOutput {
 }
 
 impl LastOutput {
-    /// Returns the output of the evaluation that has just finished.
-    pub(super) fn of(state: &GroupState) -> Self {
-        let series = state.group.rules.iter().zip(&state.rules).map(|(rule, at)| match rule.kind {
-            Kind::Record(_) => Arc::clone(&at.written),
-            Kind::Alert { .. } => Arc::default(),
-        });
-        let group = Arc::clone(&state.group);
-        Self { group, slot_ms: state.evaluated_ms, series: series.collect() }
+    /// Returns the output of the pass that has just finished, or `None` unless the recording rules
+    /// without an error have evaluated the same slot and ended their earlier series.
+    pub(super) fn of(state: &GroupState) -> Option<Self> {
+        let rules = || state.group.rules.iter().zip(&state.rules);
+        let healthy = || rules().filter(|(rule, at)| rule.is_recording() && at.error.is_none());
+        let time_ms = healthy().filter_map(|(_, at)| at.written_ms).max()?;
+        let series = |(rule, at): (&Rule, &RuleState)| match rule.is_recording() {
+            true => Arc::clone(&at.written),
+            false => Arc::default(),
+        };
+        healthy().all(|(_, at)| at.written_ms == Some(time_ms) && at.previous_ms.is_none()).then(
+            || Self {
+                group: Arc::clone(&state.group),
+                slot_ms: time_ms + state.group.offset,
+                series: rules().map(series).collect(),
+            },
+        )
     }
 
     /// Returns the timestamp of the samples.
@@ -38,8 +47,6 @@ impl GroupRunner {
     /// Returns the last output, if this runner has evaluated the current definition for `slot_ms` or
     /// later.
     pub(crate) fn output_since(&self, slot_ms: i64) -> Option<LastOutput> {
-        let state = self.state.lock();
-        let is_current = state.evaluated_ms >= slot_ms && state.previous_output.is_none();
-        state.recorded.as_ref().filter(|_| is_current).cloned()
+        self.state.lock().recorded.as_ref().filter(|output| output.slot_ms >= slot_ms).cloned()
     }
 }

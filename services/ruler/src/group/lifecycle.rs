@@ -1,146 +1,246 @@
-//! The task of a group: evaluates its slots in order, as their input arrives.
+//! The task of a group: evaluates each rule for the newest slot whose input has arrived.
+//!
+//! A *pass* visits all rules in order. It starts in every slot, and whenever the input of a waiting
+//! rule has changed. A rule that has missed slots repeats them concurrently (`repeat`).
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
+use varve_runtime::FairPermit;
 
-use super::GroupRunner;
-use super::catch_up::{CatchUp, Replay};
-use super::state::Gap;
+use super::evaluation::{Evaluation, batches};
+use super::rule_state::Delay;
+use super::{GroupRunner, LastOutput};
 use crate::rules::Group;
 
-/// Time for which catching up may delay the first live evaluation after an interruption, if the
-/// group reads no rule output. The remaining slots are caught up between live evaluations.
-const MAX_RESUME_DELAY_MS: i64 = 5_000;
-/// Number of consecutive evaluations that may take longer than the interval before the group skips
-/// slots instead of catching up.
-const MAX_CAUGHT_UP_OVERRUNS: u32 = 2;
+/// Time for which the repeated evaluations of a pass may delay its live evaluations.
+const MAX_RESUME_DELAY: Duration = Duration::from_secs(5);
+/// Interval between checks of whether a writer has advanced. The checks read no series.
+pub(super) const INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which an evaluation in progress may continue after the task was stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of one pass.
+struct Pass<'a> {
+    group: &'a Group,
+    /// The newest slot that was due when the pass started.
+    newest: i64,
+    /// Whether the pass is the first one in `newest`.
+    is_new_slot: bool,
+    resume_deadline: Option<Instant>,
+    permit: Option<FairPermit>,
+    /// The time spent in the queue and in queries.
+    busy: Duration,
+    /// The indexes of the evaluated rules.
+    evaluated: Vec<usize>,
+}
 
 impl GroupRunner {
     /// Evaluates the group until `stop` is canceled, then saves its state.
     pub(crate) async fn run_until(&self, stop: CancellationToken) {
         let timed_out = async {
             stop.cancelled().await;
-            tokio::time::sleep(STOP_TIMEOUT).await;
+            sleep(STOP_TIMEOUT).await;
+        };
+        let follow_definitions = async {
+            stop.run_until_cancelled(self.shared.ready()).await;
+            while !stop.is_cancelled() {
+                let group = self.apply_definition();
+                tokio::select! {
+                    biased;
+                    () = self.follow_schedule(&group, &stop) => {}
+                    () = self.repeat_missed_slots(&group) => {}
+                }
+            }
         };
         tokio::select! {
-            () = self.follow_schedule(&stop) => {}
+            () = follow_definitions => {}
             () = timed_out => {}
         }
         self.save_for_handover();
     }
 
-    /// Returns the first slot after the last evaluation, or the upcoming slot of a new group.
-    pub(super) fn first_slot(&self) -> i64 {
-        let (state, now) = (self.state.lock(), self.shared.clock.now_ms());
-        let start = if state.evaluated_ms == 0 { now } else { state.evaluated_ms.min(now) };
-        state.group.schedule.first_after(start)
-    }
-
-    async fn follow_schedule(&self, stop: &CancellationToken) {
-        let now = || self.shared.clock.now_ms();
-        let until = |deadline: i64| move || !stop.is_cancelled() && now() < deadline;
-        if stop.run_until_cancelled(self.shared.ready()).await.is_none() {
-            return;
+    /// Switches the state to the latest definition of the group, and returns that definition.
+    /// Definitions change only here, so never during a pass.
+    fn apply_definition(&self) -> Arc<Group> {
+        let (group, mut state) = (self.group(), self.state.lock());
+        if !Arc::ptr_eq(&state.group, &group) {
+            state.switch_to(&group, self.shared.clock.now_ms());
+            self.shared.adopt_alerts(&mut state);
+            drop(state);
+            self.save();
+            self.report_position();
         }
-        // `next` is the first slot that is neither evaluated nor part of the catch-up.
-        let mut next = self.first_slot();
-        let mut catch_up = self.unfinished_catch_up(next);
-        let (mut is_resuming, mut overruns) = (false, 0);
-        loop {
-            let horizon = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = self.changed.notified() => {
-                    let group = self.apply_definition(catch_up.as_ref());
-                    next = group.schedule.first_after(now().min(next - 1));
-                    self.report_position(next);
-                    continue;
-                }
-                horizon = self.wait_for_senders(next) => horizon,
-            };
-            let group = Arc::clone(&self.state.lock().group);
-            let Group { schedule, interval, .. } = *group;
-            let slot = schedule.last(horizon);
-            if next < slot {
-                let catch_up = catch_up.get_or_insert_with(|| CatchUp::new(self.state()));
-                catch_up.add(schedule, next..slot, now() - self.shared.catch_up_window);
-                self.open_gap();
-                self.record_missing_results(&(next..slot), |_, _| true);
-                self.record_interruption(next);
-                is_resuming = true;
-            }
-            let mut replay = Replay::Finished;
-            if is_resuming {
-                let may_continue = until(now() + self.max_resume_delay(&group));
-                replay = self.catch_up(&mut catch_up, slot, may_continue).await;
-            }
-            self.wait_for_groups(slot, until(now() + self.shared.max_wait)).await;
-            if stop.is_cancelled() {
-                return;
-            }
-
-            let (before, started_ms) = (self.state(), now());
-            let is_missed = !self.evaluate(&self.state, slot, true).await;
-            // An unfinished catch-up also repeats the first live evaluation, to write staleness
-            // markers for the series that ended with it.
-            if is_missed || (is_resuming && catch_up.is_some()) {
-                catch_up.get_or_insert_with(|| CatchUp::new(before)).slots.push_back(slot);
-            }
-            is_resuming = self.state.lock().evaluated_ms != slot;
-            next = schedule.after(slot);
-            self.record_failed_results(&group, slot..next).await;
-            overruns = if !is_missed && now() - started_ms > interval { overruns + 1 } else { 0 };
-            if overruns > MAX_CAUGHT_UP_OVERRUNS {
-                // As in Prometheus, a group that is too slow for its interval skips slots.
-                let reached = schedule.last(slot + (now() - started_ms)).max(next);
-                self.shared.metrics.missed.inc_by(((reached - next) / interval).unsigned_abs());
-                next = reached;
-            }
-            self.record_missed(catch_up.as_ref());
-            self.save_paced().await;
-            // Other groups wait for a catch-up only while it makes progress. Otherwise, their rules
-            // fail for the slots whose input is missing.
-            let is_stuck = is_missed || replay == Replay::Failed;
-            let replaying = catch_up.as_ref().and_then(|c| c.slots.front()).filter(|_| !is_stuck);
-            self.report_position(replaying.copied().unwrap_or(next));
-            let deadline = started_ms + (next - slot);
-            self.catch_up(&mut catch_up, next, until(deadline)).await;
-        }
-    }
-
-    /// Returns the time for which catching up may delay live evaluation. A group that reads rule
-    /// output would compute wrong results if it evaluated its slots out of order.
-    fn max_resume_delay(&self, group: &Group) -> i64 {
-        match group.reads_from(group) || !self.input_groups().is_empty() {
-            true => self.shared.max_wait.max(MAX_RESUME_DELAY_MS),
-            false => MAX_RESUME_DELAY_MS,
-        }
-    }
-
-    /// Switches the live state and the catch-up state to the latest definition of the group, and
-    /// returns it. Definitions change only here, so never during an evaluation.
-    fn apply_definition(&self, catch_up: Option<&CatchUp>) -> Arc<Group> {
-        let (group, now) = (self.group(), self.shared.clock.now_ms());
-        let mut state = self.state.lock();
-        state.switch_to(&group, now);
-        self.shared.adopt_alerts(&mut state);
-        if let Some(mut replayed) = catch_up.map(|catch_up| catch_up.state.lock()) {
-            replayed.switch_to(&group, now);
-            replayed.previous_output = None;
-        }
-        drop(state);
-        self.save();
         group
     }
 
-    /// Records that no rule of the group was evaluated.
-    fn open_gap(&self) {
-        for rule in &mut self.state.lock().rules {
-            rule.gap.get_or_insert(Gap::Open);
+    /// Runs passes until the task is stopped or the definition has changed.
+    async fn follow_schedule(&self, group: &Group, stop: &CancellationToken) {
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = self.changed.notified() => return,
+                () = self.next_pass(group) => {}
+            }
+            self.run_pass(group).await;
+        }
+    }
+
+    /// Waits until a slot is due or a waiting rule has a reason to check its input again.
+    async fn next_pass(&self, group: &Group) {
+        loop {
+            let (now, next_ms) = (self.shared.clock.now_ms(), self.state.lock().next_ms);
+            let has_waits = self.state.lock().rules.iter().any(|rule| rule.wait().is_some());
+            if now >= next_ms || (has_waits && self.has_changed_input(group)) {
+                break;
+            }
+            let remaining = Duration::from_millis((next_ms - now).unsigned_abs());
+            sleep(if has_waits { remaining.min(INPUT_CHECK_INTERVAL) } else { remaining }).await;
+        }
+        let now = self.shared.clock.now_ms();
+        if self.state.lock().mark_interrupted(now, self.shared.max_wait) {
+            self.report_position();
+        }
+        // The progress is outdated if this process was frozen.
+        let mut progress = self.shared.progress.clone();
+        let _ = progress.wait_for(|at| at.as_ref().is_none_or(|at| at.valid_until_ms > now)).await;
+    }
+
+    fn has_changed_input(&self, group: &Group) -> bool {
+        let (input, state) = (self.late_input(group), self.state.lock());
+        let mut rules = state.rules.iter().enumerate();
+        !input.is_cluster_removed()
+            && rules.any(|(i, rule)| {
+                rule.wait().is_some_and(|at| input.has_changed(i, at, rule.next_ms))
+            })
+    }
+
+    async fn run_pass(&self, group: &Group) {
+        let (started, started_ms) = (Instant::now(), self.shared.clock.now_ms());
+        let newest = group.schedule.last(started_ms);
+        let ranges = {
+            let state = self.state.lock();
+            // Rules may have been added, moved or removed since the last pass.
+            self.alert_share.lock().measure(&state);
+            batches(&state)
+        };
+        let mut pass = Pass {
+            group,
+            newest,
+            is_new_slot: newest >= self.state.lock().next_ms,
+            resume_deadline: None,
+            permit: None,
+            busy: Duration::ZERO,
+            evaluated: Vec::new(),
+        };
+        for range in ranges {
+            self.run_batch(&mut pass, range).await;
+        }
+        pass.permit = None;
+        self.finish_pass(&pass, (started_ms, started.elapsed()));
+        self.end_removed_metrics(group, newest).await;
+        self.save_paced().await;
+        self.report_position();
+        self.repeat_wanted.notify_one();
+    }
+
+    /// Checks the input of the rules in `range`, which do not read each other, and evaluates them.
+    async fn run_batch(&self, pass: &mut Pass<'_>, range: Range<usize>) {
+        let (group, newest) = (pass.group, pass.newest);
+        let (input, mut due) = (self.late_input(group), Vec::new());
+        for (i, rule) in
+            self.state.lock().rules.iter().enumerate().take(range.end).skip(range.start)
+        {
+            let has_changed =
+                || rule.wait().is_some_and(|at| input.has_changed(i, at, rule.next_ms));
+            if rule.next_ms <= newest && (pass.is_new_slot || has_changed()) {
+                due.push((i, rule.next_ms));
+                // A slow rule lets the other groups go first.
+                pass.permit.take_if(|_| rule.is_slow());
+            }
+        }
+        if due.is_empty() || input.is_cluster_removed() {
+            return;
+        }
+        self.acquire_permit(pass).await;
+        // The rules by slot and completeness. Those that have missed no slot come first.
+        let mut selected = BTreeMap::<(bool, i64, bool), Vec<usize>>::new();
+        let input = self.late_input(group);
+        for (i, next_ms) in due {
+            let decision = input.decide(i, (next_ms, newest)).await;
+            let rule = &mut self.state.lock().rules[i];
+            rule.record_decision(decision.slot, decision.wait);
+            if let Some(slot) = decision.slot {
+                selected.entry((slot > next_ms, slot, decision.is_complete)).or_default().push(i);
+            }
+        }
+        self.report_backlogs();
+        for ((has_missed, slot, is_complete), rules) in selected {
+            if has_missed {
+                self.await_repeats(pass, &rules).await;
+            }
+            let late_clusters = &input.late_clusters(slot, is_complete);
+            let lag_ms = (self.shared.clock.now_ms() - slot).max(0);
+            if pass.evaluated.is_empty() {
+                self.shared.metrics.lag.observe(lag_ms as f64 / 1_000.0);
+            }
+            let evaluation = Evaluation { group, slot, is_live: true, late_clusters };
+            pass.busy += self.evaluate(evaluation, &rules, &input).await;
+            pass.evaluated.extend(rules);
+            self.report_backlogs();
+        }
+    }
+
+    async fn acquire_permit(&self, pass: &mut Pass<'_>) {
+        if pass.permit.is_none() {
+            let started = Instant::now();
+            pass.permit = self.shared.permits.acquire(pass.group.key.tenant.as_str()).await.ok();
+            pass.busy += started.elapsed();
+        }
+    }
+
+    /// Gives `rules` some time to repeat their missed slots, so that most rules see all slots in order.
+    async fn await_repeats(&self, pass: &mut Pass<'_>, rules: &[usize]) {
+        let deadline =
+            *pass.resume_deadline.get_or_insert_with(|| Instant::now() + MAX_RESUME_DELAY);
+        let is_repeating = || {
+            let state = self.state.lock();
+            rules.iter().any(|i| state.rules[*i].repeat.as_ref().is_some_and(|at| !at.has_failed))
+        };
+        pass.permit = None;
+        self.repeat_wanted.notify_one();
+        while is_repeating() && timeout_at(deadline, self.repeated.notified()).await.is_ok() {}
+        self.acquire_permit(pass).await;
+    }
+
+    fn finish_pass(&self, pass: &Pass<'_>, (started_ms, duration): (i64, Duration)) {
+        let (Group { schedule, interval, .. }, mut state) = (pass.group, self.state.lock());
+        (state.evaluated_ms, state.next_ms) =
+            (pass.newest, state.next_ms.max(schedule.after(pass.newest)));
+        if pass.evaluated.is_empty() {
+            return;
+        }
+        self.shared.metrics.group_duration.observe(duration.as_secs_f64());
+        (state.started_ms, state.duration) = (started_ms, duration);
+        if let Some(output) = LastOutput::of(&state) {
+            state.recorded = Some(output);
+        }
+        // As in Prometheus, a group that is too slow for its interval skips slots.
+        let skipped_ms = schedule.last(self.shared.clock.now_ms()) - schedule.after(pass.newest);
+        if pass.busy.as_millis() > interval.unsigned_abs().into() && skipped_ms > 0 {
+            self.shared.metrics.missed.inc_by((skipped_ms / interval).unsigned_abs());
+            state.next_ms += skipped_ms;
+            for i in &pass.evaluated {
+                let rule = &mut state.rules[*i];
+                if !matches!(rule.delay, Some(Delay::Unavailable)) {
+                    rule.next_ms += skipped_ms;
+                }
+            }
         }
     }
 }

@@ -2,21 +2,23 @@
 
 mod adoption;
 mod alert_quota;
-mod catch_up;
-mod cycle_cache;
 mod evaluation;
-mod failure;
 mod last_output;
 mod lifecycle;
 mod notification;
+mod outcome;
 mod output_quota;
 mod persistence;
+mod repeat;
 mod results;
+mod rule_state;
 mod staleness;
 mod state;
+mod update;
 mod waiting;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -26,25 +28,24 @@ use varve_model::Labels;
 use varve_ruler_state::StateStore;
 use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
-use varve_service::{InactiveClusters, Progress, TenantRegistry};
+use varve_service::{Progress, TenantRegistry};
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
 use crate::duplicates::DuplicateCheck;
 use crate::limits::RuleLimitsFn;
 use crate::metrics::Metrics;
-use crate::missing_results::MissingResults;
-use crate::rules::{Group, GroupKey, MetadataFeatures, Rule};
+use crate::rules::{Group, GroupKey, MetadataFeatures, Rule, RuleGraph};
 use crate::storage::Storage;
 use adoption::StateCache;
 pub(crate) use alert_quota::AlertQuota;
 use alert_quota::GroupShare;
-use cycle_cache::CycleCache;
 pub(crate) use last_output::LastOutput;
 use persistence::LastSave;
 pub(crate) use results::alert_samples;
-pub(crate) use state::{GroupState, RuleState};
-pub(crate) use waiting::{Cause, Wait};
+pub(crate) use rule_state::RuleState;
+pub(crate) use state::GroupState;
+use waiting::InputGroups;
 
 /// The dependencies and settings shared by all groups. Durations are in milliseconds.
 pub(crate) struct Shared {
@@ -56,23 +57,21 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     pub(crate) permits: Arc<FairSemaphore>,
+    /// The concurrency limit of repeated evaluations, which take no permits from live ones.
+    pub(crate) repeat_permits: Arc<FairSemaphore>,
     pub(crate) failure_log: RateLimitedLog,
-    pub(crate) inactive_clusters: watch::Receiver<Option<InactiveClusters>>,
     pub(crate) progress: watch::Receiver<Option<Arc<Progress>>>,
-    /// A signal that requests an early update of `progress`.
-    pub(crate) progress_wanted: Arc<Notify>,
     pub(crate) tenants: Arc<TenantRegistry>,
     pub(crate) limits: RuleLimitsFn,
     pub(crate) alert_quota: Arc<AlertQuota>,
     /// The pool of `ruler.max_output_memory`.
     pub(crate) output_memory: MemoryPool,
     /// The groups of all rulers.
-    pub(crate) groups: Mutex<Arc<Groups>>,
+    pub(crate) graph: Mutex<Arc<RuleGraph>>,
     /// Whether the progress of the senders and the current `for_each` values are known. Until then,
     /// groups only resend their alerts.
     pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) state_cache: Mutex<StateCache>,
-    pub(crate) cycle_cache: Mutex<CycleCache>,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
     pub(crate) metadata_features: MetadataFeatures,
@@ -80,11 +79,23 @@ pub(crate) struct Shared {
     pub(crate) catch_up_window: i64,
     /// The value of `ruler.max_sender_wait`.
     pub(crate) max_wait: i64,
+    /// The value of `ruler.sender_down_after`.
+    pub(crate) down_after: i64,
+    /// The value of `ruler.evaluation_interval`.
+    pub(crate) default_interval: i64,
 }
 
 impl Shared {
     pub(crate) fn groups(&self) -> Arc<Groups> {
-        Arc::clone(&self.groups.lock())
+        Arc::clone(&self.graph.lock().groups)
+    }
+
+    pub(crate) fn graph(&self) -> Arc<RuleGraph> {
+        Arc::clone(&self.graph.lock())
+    }
+
+    pub(crate) fn progress(&self) -> Arc<Progress> {
+        self.progress.borrow().clone().unwrap_or_default()
     }
 
     /// Waits until groups may be evaluated.
@@ -102,9 +113,6 @@ impl Shared {
     }
 }
 
-/// The groups that a group reads from, and the set of all groups from which they were selected.
-type InputGroups = (Weak<Groups>, Arc<[Arc<Group>]>);
-
 /// Evaluates one group and holds its state.
 pub(crate) struct GroupRunner {
     shared: Arc<Shared>,
@@ -116,36 +124,39 @@ pub(crate) struct GroupRunner {
     state: Mutex<GroupState>,
     /// The group's part of the alert limits. It is locked after `state`.
     alert_share: Mutex<GroupShare>,
-    /// The results that are not caught up yet. This field is locked after `state`.
-    missing: Mutex<MissingResults>,
     last_save: Mutex<LastSave>,
-    wait: Mutex<Option<Wait>>,
+    /// Whether the published position has no rule that is behind or refused.
+    is_reported_healthy: AtomicBool,
     input_groups: Mutex<InputGroups>,
-    /// The end of the last interruption, in milliseconds since the epoch.
-    interrupted_until_ms: Mutex<i64>,
+    /// A signal that a rule may have slots to repeat.
+    repeat_wanted: Notify,
+    /// A signal that a slot was repeated.
+    repeated: Notify,
     pub(crate) duplicates: Mutex<DuplicateCheck>,
 }
 
 impl GroupRunner {
     /// Creates a runner that continues from the state of the group's previous owner.
     pub(crate) fn restore(shared: &Arc<Shared>, group: &Arc<Group>, term: u64) -> Self {
-        let (last_save, state) = (LastSave::load(shared, group), shared.load_state(group));
-        let position = shared.checkpoints.latest(&group.key.id()).unwrap_or_default();
+        let (last_save, mut state) = (LastSave::load(shared, group), shared.load_state(group));
+        state.mark_interrupted(shared.clock.now_ms(), shared.max_wait);
+        state.incomplete =
+            shared.checkpoints.latest(&group.key.id()).unwrap_or_default().incomplete;
         let runner = Self {
             shared: Arc::clone(shared),
             term,
             group: Mutex::new(Arc::clone(group)),
             changed: Notify::new(),
-            missing: Mutex::new(position.missing),
             last_save: Mutex::new(last_save),
             alert_share: Mutex::new(GroupShare::new(&shared.alert_quota, &state)),
             state: Mutex::new(state),
-            wait: Mutex::default(),
+            is_reported_healthy: AtomicBool::new(false),
             input_groups: Mutex::default(),
-            interrupted_until_ms: Mutex::default(),
+            repeat_wanted: Notify::new(),
+            repeated: Notify::new(),
             duplicates: Mutex::default(),
         };
-        runner.report_position(runner.first_slot());
+        runner.report_position();
         runner
     }
 
@@ -153,22 +164,16 @@ impl GroupRunner {
         Arc::clone(&self.group.lock())
     }
 
-    fn state(&self) -> GroupState {
-        self.state.lock().clone()
+    /// Calls `work` with the live state of rule `i`, or with the copy for repeated evaluations.
+    fn with_rule<T>(&self, i: usize, is_live: bool, work: impl FnOnce(&mut RuleState) -> T) -> T {
+        self.state.lock().rules[i].with_copy(is_live, work)
     }
 
     /// Returns the state under the latest definition.
     pub(crate) fn current_state(&self) -> GroupState {
-        let mut state = self.state();
+        let mut state = self.state.lock().clone();
         state.switch_to(&self.group(), self.shared.clock.now_ms());
         state
-    }
-
-    /// Returns the name and the error of each rule that has reached a limit on alerts.
-    pub(crate) fn limited_rules(&self) -> Vec<(String, String)> {
-        let state = self.state.lock();
-        let limited = state.group.rules.iter().zip(&state.rules).filter(|(_, at)| at.is_limited);
-        limited.filter_map(|(rule, at)| Some((rule.name.clone(), at.error.clone()?))).collect()
     }
 
     /// Replaces the group's definition. An evaluation in progress finishes with the old one.

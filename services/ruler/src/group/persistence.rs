@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use varve_ruler_state::Upload;
 use varve_runtime::run_cpu_intensive;
 
-use super::failure::Failure;
-use super::{GroupRunner, GroupState, Shared};
-use crate::checkpoint::Position;
-use crate::rules::{Group, Kind};
+use super::rule_state::Failure;
+use super::{GroupRunner, GroupState, RuleState, Shared};
+use crate::checkpoint::{Backlog, Position};
+use crate::rules::Group;
 use crate::state::{self, SavedState, StateSummary};
 
 /// Maximum number of alerts in a state that [`GroupRunner::save_paced`] saves on a serving thread.
@@ -48,7 +49,7 @@ impl Shared {
                 || !is_deleted && position.state_version < version)
         {
             (saved.evaluated_ms, saved.output) = (position.evaluated_ms, position.output);
-            saved.missed_since_ms = position.missed_since_ms;
+            (saved.missed_since_ms, saved.backlogs) = (position.missed_since_ms, position.backlogs);
         }
         saved
     }
@@ -103,7 +104,7 @@ impl GroupRunner {
     pub(super) fn save_for_handover(&self) {
         let has_evaluated = self.state.lock().evaluated_ms > 0;
         self.save_if(has_evaluated);
-        self.report_position(self.first_slot());
+        self.report_position();
     }
 
     fn save_if(&self, force: bool) {
@@ -119,22 +120,36 @@ impl GroupRunner {
         last.evaluated_ms = saved.evaluated_ms;
     }
 
-    /// Publishes that the group has attempted all slots before `next_ms`.
-    pub(super) fn report_position(&self, next_ms: i64) {
+    /// Publishes the position of the group.
+    pub(super) fn report_position(&self) {
         let LastSave { version: state_version, evaluated_ms, .. } = *self.last_save.lock();
         let state = self.state.lock();
-        let refused = state.group.rules.iter().zip(&state.rules).filter(|(rule, at)| {
-            matches!(rule.kind, Kind::Record(_)) && at.own_failure() == Some(Failure::Refused)
-        });
+        let rules = state.group.rules.iter().zip(&state.rules);
+        let refused =
+            rules.filter(|(rule, at)| rule.is_recording() && at.failure == Some(Failure::Refused));
+        let backlogs = state.backlogs();
         let position = Position {
             evaluated_ms,
             state_version,
-            next_ms,
-            missed_since_ms: state.missed_since_ms,
+            next_ms: state.next_ms,
+            missed_since_ms: backlogs.iter().map(Backlog::first_slot).min(),
             output: state.last_output(),
-            missing: self.missing.lock().clone(),
+            backlogs,
+            incomplete: state.incomplete.clone(),
             refused: refused.map(|(rule, _)| rule.name.clone()).collect(),
         };
-        self.shared.checkpoints.set(&state.group.key, position, self.shared.clock.now_ms());
+        let is_healthy = position.backlogs.is_empty() && position.refused.is_empty();
+        self.is_reported_healthy.store(is_healthy, Ordering::Relaxed);
+        self.shared.checkpoints.set(&state.group.key, position);
+    }
+
+    /// Publishes the position in the middle of a pass, if the readers of a rule may be affected.
+    pub(super) fn report_backlogs(&self) {
+        let is_healthy =
+            |at: &RuleState| at.delay.is_none() && at.repeat.is_none() && at.failure.is_none();
+        let has_changed = !self.state.lock().rules.iter().all(is_healthy);
+        if has_changed || !self.is_reported_healthy.load(Ordering::Relaxed) {
+            self.report_position();
+        }
     }
 }

@@ -1,119 +1,145 @@
 //! The in-memory state of a group, and how it follows the rules when the group's definition
 //! changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use varve_alerting::alerts::{Alert, Alerts};
-use varve_model::LabelSet;
-use varve_runtime::memory::Lease;
+use varve_alerting::alerts::Alert;
 
 use super::LastOutput;
-use super::failure::Failure;
+use super::rule_state::{Delay, RuleState};
+use crate::checkpoint::{Backlog, IncompleteResults};
 use crate::rules::{Group, Kind, Rule, Signature, predecessors};
 use crate::state::{Output, RuleAlerts, SavedState};
 
-/// The state of a rule between evaluations.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RuleState {
-    /// The series that the last evaluation wrote.
-    pub(super) written: Arc<LabelSet>,
-    /// The memory of `written` for a recording rule. Copies of the state share it.
-    pub(super) written_memory: Option<Arc<Lease>>,
-    pub(crate) alerts: Alerts,
-    pub(crate) error: Option<String>,
-    /// Start of the first of the consecutive failed evaluations, in milliseconds since the epoch.
-    pub(super) failing_since_ms: Option<i64>,
-    /// Whether `error` reports a limit on alerts.
-    pub(super) is_limited: bool,
-    /// The reason why the last result is missing for the rules that read it.
-    pub(super) failure: Option<Failure>,
-    /// Whether `failure` is inherited from a rule whose result this rule reads.
-    pub(super) lacks_input: bool,
-    /// Start of the last evaluation, in milliseconds since the epoch.
-    pub(crate) started_ms: i64,
-    pub(crate) duration: Duration,
-    /// Whether the rule has no predecessor in this group. It may have moved from another group.
-    pub(super) is_new: bool,
-    /// Evaluations that the rule has missed and that are not caught up yet.
-    pub(super) gap: Option<Gap>,
-}
-
-impl RuleState {
-    /// Returns the rule's failure, unless it is inherited from an input.
-    pub(super) fn own_failure(&self) -> Option<Failure> {
-        self.failure.filter(|_| !self.lacks_input)
-    }
-}
-
-/// A period in which a rule was not evaluated. Its conditions may have ended in this period, so the
-/// time before it does not count toward `for` until the period is caught up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gap {
-    /// The rule has not been evaluated since.
-    Open,
-    /// Live evaluation resumed at this slot. Further failures do not move the slot, so a catch-up
-    /// that never finishes delays an alert by at most its `for` duration.
-    ClosedAt(i64),
-}
-
-/// The state of a group between evaluations.
+/// The state of a group between evaluations. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupState {
     /// The definition to which the state belongs.
     pub(crate) group: Arc<Group>,
     /// One entry per rule of `group`, in rule order.
     pub(crate) rules: Vec<RuleState>,
-    /// The last evaluated slot, in milliseconds since the epoch, or 0.
+    /// The slot of the last pass, or 0. Single rules can be behind it.
     pub(crate) evaluated_ms: i64,
-    /// The output for `evaluated_ms`. During an evaluation, `rules` mix the results of two slots.
+    /// The slot of the next pass.
+    pub(super) next_ms: i64,
+    /// The output of the last pass. During a pass, `rules` mix the results of two slots.
     pub(super) recorded: Option<LastOutput>,
-    /// The first missed slot that has not been caught up.
-    pub(super) missed_since_ms: Option<i64>,
     /// The actual start of the last evaluation.
     pub(crate) started_ms: i64,
     pub(crate) duration: Duration,
     /// Removed rules with active alerts. The rules may reappear in another group.
     pub(super) removed: Vec<RuleAlerts>,
-    /// The last output of an earlier owner or definition, whose series may need staleness markers.
-    pub(super) previous_output: Option<Output>,
+    /// The last output of the metrics that the group no longer writes, until their series are ended.
+    pub(super) removed_output: Option<Output>,
+    /// The clusters whose samples were missing in recent results of the recording rules.
+    pub(super) incomplete: BTreeMap<String, IncompleteResults>,
 }
 
 impl GroupState {
     /// Creates the state of `group` from the state that was saved for any version of it.
     pub(super) fn new(group: Arc<Group>, saved: SavedState, now: i64) -> Self {
+        let SavedState { evaluated_ms, missed_since_ms, output, backlogs, .. } = saved;
+        let start_ms = if evaluated_ms == 0 { now } else { evaluated_ms.min(now) };
         let mut state = Self {
             group: Arc::clone(&group),
             rules: Vec::new(),
-            evaluated_ms: saved.evaluated_ms,
+            evaluated_ms,
+            next_ms: group.schedule.first_after(start_ms),
             recorded: None,
-            missed_since_ms: saved.missed_since_ms,
-            started_ms: saved.evaluated_ms,
+            started_ms: evaluated_ms,
             duration: Duration::ZERO,
             removed: saved.rules,
-            previous_output: saved.output,
+            removed_output: None,
+            incomplete: BTreeMap::new(),
         };
-        state.previous_output = state.last_output();
         state.assign(&group.rules, now);
+        let written_ms = output.as_ref().map_or(evaluated_ms - group.offset, |at| at.time_ms);
+        for (index, (rule, at)) in group.rules.iter().zip(&mut state.rules).enumerate() {
+            at.next_ms = missed_since_ms.filter(|_| backlogs.is_empty()).unwrap_or(state.next_ms);
+            at.written_ms = (evaluated_ms > 0).then_some(written_ms);
+            let same_name = backlogs.iter().filter(|backlog| backlog.name == rule.name);
+            let is_unique =
+                || group.rules.iter().filter(|other| other.name == rule.name).count() == 1;
+            if let Some(backlog) = same_name.into_iter().find(|of| of.index == index || is_unique())
+            {
+                at.resume_backlog(backlog, &group);
+            }
+        }
+        state.follow_definition(output);
         state
     }
 
     /// Changes the group's definition. Each rule keeps the state of its predecessor.
     pub(super) fn switch_to(&mut self, group: &Arc<Group>, now: i64) {
-        if !Arc::ptr_eq(&self.group, group) {
-            self.previous_output = self.last_output();
-            self.recorded = None;
-            self.assign(&group.rules, now);
-            self.group = Arc::clone(group);
+        if Arc::ptr_eq(&self.group, group) {
+            return;
         }
+        let (output, next_ms) = (self.last_output(), self.next_ms);
+        self.next_ms = group.schedule.first_after(now.min(next_ms - 1));
+        self.assign(&group.rules, now);
+        for rule in &mut self.rules {
+            if rule.delay.is_none() {
+                rule.next_ms = self.next_ms;
+            }
+            rule.written_ms = rule.written_ms.or(output.as_ref().map(|output| output.time_ms));
+        }
+        (self.group, self.recorded) = (Arc::clone(group), None);
+        self.follow_definition(output);
+    }
+
+    /// Moves all slots to the schedule of the current definition, and lets the next evaluations end the
+    /// series of `previous` that no rule continues.
+    fn follow_definition(&mut self, previous: Option<Output>) {
+        let align = |slot: &mut i64| *slot = self.group.schedule.first_after(*slot - 1);
+        for rule in &mut self.rules {
+            rule.previous_ms = rule.previous_ms.or(rule.written_ms);
+            align(&mut rule.next_ms);
+            if let Some(repeat) = &mut rule.repeat {
+                [&mut repeat.slots.start, &mut repeat.slots.end].into_iter().for_each(align);
+            }
+        }
+        let removed = previous.map(|mut output| {
+            output.metrics.retain(|metric| !self.group.outputs.contains(metric));
+            output
+        });
+        self.removed_output = removed.filter(|output| !output.metrics.is_empty());
     }
 
     /// Returns the last output whose series have not been ended, or `None` if there is none.
     pub(super) fn last_output(&self) -> Option<Output> {
-        let (metrics, time_ms) = (&self.group.outputs, self.evaluated_ms - self.group.offset);
-        let has_output = self.evaluated_ms > 0 && !metrics.is_empty();
-        let current = || has_output.then(|| Output { metrics: metrics.clone(), time_ms });
-        self.previous_output.clone().or_else(current)
+        let mut metrics = self.group.outputs.clone();
+        let mut time_ms = self.rules.iter().filter_map(|rule| rule.written_ms).max();
+        if let Some(removed) = &self.removed_output {
+            metrics.extend(removed.metrics.iter().cloned());
+            time_ms = Some(removed.time_ms);
+        }
+        Some(Output { metrics, time_ms: time_ms? })
+    }
+
+    /// Marks the rules that have missed a slot without a reason of their own, because no ruler has
+    /// evaluated the group. Returns whether there are any.
+    pub(super) fn mark_interrupted(&mut self, now: i64, max_wait: i64) -> bool {
+        let (newest, mut has_marked) = (self.group.schedule.last(now), false);
+        for rule in self.rules.iter_mut().filter(|at| at.delay.is_none() && at.next_ms < newest) {
+            (rule.delay, rule.recovery_until_ms) = (Some(Delay::Interrupted), now + max_wait);
+            has_marked = true;
+        }
+        has_marked
+    }
+
+    /// Returns the rules that are behind.
+    pub(super) fn backlogs(&self) -> Vec<Backlog> {
+        let rules = self.group.rules.iter().zip(&self.rules).enumerate();
+        rules.filter_map(|(index, (rule, state))| state.backlog(index, rule)).collect()
+    }
+
+    /// Returns the first slot that any rule has yet to evaluate.
+    pub(super) fn first_missing_slot(&self) -> i64 {
+        let first =
+            |rule: &RuleState| rule.repeat.as_ref().map_or(rule.next_ms, |at| at.slots.start);
+        self.rules.iter().map(first).min().unwrap_or(self.next_ms)
     }
 
     /// Distributes the state of the current and the removed rules among `rules`. Alerts without a
@@ -160,7 +186,8 @@ impl GroupState {
         });
         let rules = current.chain(self.removed.iter().cloned()).collect();
         let (group, output) = (self.group.key.id(), self.last_output());
-        let Self { evaluated_ms, missed_since_ms, .. } = *self;
-        SavedState { group, evaluated_ms, rules, missed_since_ms, output }
+        let (evaluated_ms, backlogs) = (self.evaluated_ms, self.backlogs());
+        let missed_since_ms = backlogs.iter().map(Backlog::first_slot).min();
+        SavedState { group, evaluated_ms, rules, missed_since_ms, output, backlogs }
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::{Labels, METRIC_NAME, Matcher, TenantId};
-use varve_promql::ast::{Expr, VectorSelector};
 use varve_promql::parse::{Options, parse_expr};
 use varve_runtime::config::HumanDuration;
 use varve_template::Template;
@@ -68,7 +67,6 @@ pub(crate) struct Rule {
     /// Number of rules at the start of the group that must be evaluated and written before this
     /// rule, because it may read their output.
     pub(crate) depends_on_first: usize,
-    pub(crate) inputs: Inputs,
 }
 
 /// Label or annotation templates by name. Plain text is a template without actions.
@@ -162,12 +160,17 @@ impl Group {
             offset: ms_or(config.offset()?, settings.query_offset),
             limit: limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(0),
             strategy: config.partial_response_strategy,
-            outputs: rules.iter().flat_map(Rule::outputs).collect(),
+            outputs: rules.iter().flat_map(Rule::metrics).map(str::to_owned).collect(),
             rules,
             config: config.clone(),
             sources: config.source_tenants.resolve(&key.tenant),
             key,
         })
+    }
+
+    /// Returns whether the rules read the tenant to which they write.
+    pub(crate) fn reads_own_tenant(&self) -> bool {
+        self.sources.contains(&self.key.tenant)
     }
 
     /// Returns the scope in which the group's expressions are evaluated.
@@ -248,36 +251,14 @@ impl Rule {
                 raw_annotations,
             }
         };
-        let text = expr.to_string();
-        // The series that `info()` and template queries read are unknown until they run.
-        let reads_any = text.contains("info(") || kind.has_queries();
-        let reads = |earlier: &Self| reads_any || earlier.is_read_by(&expr);
-        let depends_on_first = earlier.iter().rposition(reads).map_or(0, |last| last + 1);
-        Ok(Self {
-            name: name.clone(),
-            expr: text,
-            labels,
-            kind,
-            depends_on_first,
-            inputs: Inputs::of(&expr),
-        })
+        let inputs = Inputs::new(&expr, kind.has_queries());
+        let is_read = |earlier: &Self| inputs.dependency(earlier).is_some();
+        let depends_on_first = earlier.iter().rposition(is_read).map_or(0, |last| last + 1);
+        Ok(Self { name: name.clone(), expr: expr.to_string(), labels, kind, depends_on_first })
     }
 
-    /// Returns whether `expr` may read this rule's output.
-    fn is_read_by(&self, expr: &Expr) -> bool {
-        let names = match self.kind {
-            // With `promql-native-histograms-as-classic`, a recorded histogram has further names.
-            Kind::Record(_) => ["", "_bucket", "_count", "_sum"]
-                .map(|suffix| format!("{}{suffix}", self.name))
-                .to_vec(),
-            Kind::Alert { .. } => vec!["ALERTS".to_owned(), "ALERTS_FOR_STATE".to_owned()],
-        };
-        let selects = |selector: &VectorSelector, name: &str| {
-            let mut name_matchers = selector.matchers.iter().filter(|m| m.name() == METRIC_NAME);
-            name_matchers.all(|matcher| matcher.matches(name))
-        };
-        let selectors = expr.selectors();
-        names.iter().any(|name| selectors.iter().any(|selector| selects(selector, name)))
+    pub(crate) fn is_recording(&self) -> bool {
+        matches!(self.kind, Kind::Record(_))
     }
 
     /// Returns the rule's kind, name and labels. The format must not change, because the string is

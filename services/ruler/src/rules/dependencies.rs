@@ -1,101 +1,134 @@
-//! The metrics that rules write, and the groups whose output a group reads.
+//! Determines whether one rule reads the output of another. The order within a group, the waits for
+//! late rules and the stages of a backfill all use this relation.
 
-use std::collections::BTreeSet;
+use varve_model::{METRIC_NAME, MatchOp, Matcher};
+use varve_promql::ast::{At, DurationExpr, Expr, ExprKind, Shift};
+use varve_promql::parse::{Options, parse_expr};
 
-use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher};
-use varve_promql::ast::Expr;
+use super::{Output, Rule};
 
-use super::{Group, Kind, Rule};
+/// The suffixes under which `promql-native-histograms-as-classic` exposes a native histogram.
+const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
-const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
-/// A name that no metric has. A selector that matches it does not aim at particular metrics.
-const ARBITRARY_NAME: &str = "\0";
+/// The certainty with which a rule reads the output of another rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dependency {
+    /// A selector matches the output without naming its metric, or the series are unknown.
+    Possible,
+    /// A selector names the metric, and its matchers agree with the fixed labels.
+    Certain,
+}
 
-/// The metric name matchers of each selector of an expression that aims at particular metrics.
+/// The series and the period that one selector reads.
 #[derive(Clone, Debug)]
-pub(crate) struct Inputs(Vec<Vec<Matcher>>);
+pub(crate) struct Selector {
+    pub(crate) matchers: Vec<Matcher>,
+    /// The distance of the period's end from the evaluation time, or `None` if the end is fixed.
+    pub(crate) offset_ms: Option<i64>,
+    /// The length of the period, or 0 for the latest sample.
+    pub(crate) range_ms: i64,
+    /// Whether the selector reads only native histograms, in place of their classic series.
+    pub(crate) is_converted: bool,
+}
+
+/// The series that a rule reads.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Inputs {
+    pub(crate) selectors: Vec<Selector>,
+    /// Whether `info()` or a template reads further series, which are unknown until the rule runs.
+    reads_unknown: bool,
+}
+
+impl Selector {
+    /// Returns the metric name, if the selector has exactly one.
+    pub(crate) fn metric(&self) -> Option<&str> {
+        let is_name = |m: &&Matcher| m.name() == METRIC_NAME && m.op() == MatchOp::Equal;
+        self.matchers.iter().find(is_name).map(Matcher::value)
+    }
+
+    /// Returns whether the selector can match a series with this label. An empty value means that the
+    /// label is absent.
+    pub(crate) fn allows(&self, name: &str, value: &str) -> bool {
+        self.matchers.iter().all(|matcher| matcher.name() != name || matcher.matches(value))
+    }
+
+    /// Returns the selector for the native histograms from which the selected series can be converted.
+    fn native_histograms(&self) -> Option<Self> {
+        let metric = self.metric()?;
+        let base = HISTOGRAM_SUFFIXES.iter().find_map(|suffix| metric.strip_suffix(suffix))?;
+        let others = self.matchers.iter().filter(|m| ![METRIC_NAME, "le"].contains(&m.name()));
+        let matchers = others.cloned().chain([Matcher::equal(METRIC_NAME, base)]).collect();
+        Some(Self { matchers, is_converted: true, ..*self })
+    }
+
+    /// Returns how the selector depends on one output of a rule.
+    pub(crate) fn dependency(&self, output: &Output<'_>) -> Option<Dependency> {
+        let matches = |metric: &str| output.may_match(metric, &self.matchers);
+        let matches_suffix = |suffix: &&str| matches(&[output.metric, suffix].concat());
+        match self.metric() {
+            Some(_) if !matches(output.metric) => None,
+            Some(_) if !self.is_converted => Some(Dependency::Certain),
+            _ if matches(output.metric) || HISTOGRAM_SUFFIXES.iter().any(matches_suffix) => {
+                Some(Dependency::Possible)
+            }
+            _ => None,
+        }
+    }
+}
 
 impl Inputs {
-    pub(super) fn of(expr: &Expr) -> Self {
-        let selectors = expr.selectors().into_iter().map(|selector| {
-            selector.matchers.iter().filter(|m| m.name() == METRIC_NAME).cloned().collect()
-        });
-        let is_specific = |all: &Vec<Matcher>| !all.iter().all(|m| m.matches(ARBITRARY_NAME));
-        Self(selectors.filter(is_specific).collect())
+    pub(super) fn new(expr: &Expr, has_template_queries: bool) -> Self {
+        let reads_unknown = has_template_queries || expr.calls("info");
+        let mut inputs = Self { selectors: Vec::new(), reads_unknown };
+        inputs.collect(expr, Some(0), 0);
+        inputs
     }
 
-    /// Returns the estimated memory of the regex matchers in bytes.
-    pub(super) fn regex_memory(&self) -> usize {
-        let is_regex = |m: &&Matcher| matches!(m.op(), MatchOp::Regex | MatchOp::NotRegex);
-        self.0.iter().flatten().filter(is_regex).map(Matcher::memory).sum()
+    /// Adds the selectors of `expr`, which the enclosing subqueries evaluate over the given period.
+    fn collect(&mut self, expr: &Expr, offset_ms: Option<i64>, range_ms: i64) {
+        let ms = |duration: &DurationExpr| duration.literal_ms().unwrap_or(0).max(0);
+        let shifted = |shift: &Shift| match shift.at {
+            Some(At::Time(_)) => None,
+            _ => Some(offset_ms?.saturating_add(shift.offset.as_ref().map_or(0, ms))),
+        };
+        let mut descend = |inner: &Expr| self.collect(inner, offset_ms, range_ms);
+        let (selector, range_ms) = match &expr.kind {
+            ExprKind::Selector(selector) => (&**selector, range_ms),
+            ExprKind::Range(range) => (&range.selector, range_ms.saturating_add(ms(&range.range))),
+            ExprKind::Subquery(subquery) => {
+                let range_ms = range_ms.saturating_add(ms(&subquery.range));
+                return self.collect(&subquery.expr, shifted(&subquery.shift), range_ms);
+            }
+            ExprKind::Call(call) => return call.args.iter().for_each(descend),
+            ExprKind::Aggregate(of) => return of.param.iter().chain([&of.expr]).for_each(descend),
+            ExprKind::Binary(sides) => {
+                return [&sides.lhs, &sides.rhs].into_iter().for_each(descend);
+            }
+            ExprKind::Unary(_, inner) | ExprKind::Paren(inner) => return descend(inner),
+            ExprKind::Number { .. } | ExprKind::String(_) => return,
+        };
+        if !selector.allows_empty_matchers {
+            let (matchers, offset_ms) = (selector.matchers.clone(), shifted(&selector.shift));
+            let selector = Selector { matchers, offset_ms, range_ms, is_converted: false };
+            self.selectors.extend(selector.native_histograms().into_iter().chain([selector]));
+        }
     }
 
-    pub(crate) fn contains(&self, metric: &str) -> bool {
-        self.0.iter().any(|matchers| matchers.iter().all(|matcher| matcher.matches(metric)))
-    }
-
-    /// Returns the positions of the selected names in the sorted `metrics`, once for each selector.
-    pub(super) fn positions<'a>(&'a self, metrics: &'a [&'a str]) -> impl Iterator<Item = usize> {
-        self.0.iter().flat_map(move |matchers| {
-            let candidates = match &matchers[..] {
-                [only] if only.op() == MatchOp::Equal => {
-                    metrics.binary_search(&only.value()).map_or(0..0, |at| at..at + 1)
-                }
-                _ => 0..metrics.len(),
-            };
-            candidates.filter(move |at| matchers.iter().all(|m| m.matches(metrics[*at])))
-        })
-    }
-
-    fn contains_any(&self, metrics: &BTreeSet<String>) -> bool {
-        self.0.iter().any(|matchers| match &matchers[..] {
-            [only] if only.op() == MatchOp::Equal => metrics.contains(only.value()),
-            _ => metrics.iter().any(|metric| matchers.iter().all(|m| m.matches(metric))),
-        })
+    /// Returns how these inputs depend on the output of `writer`, if that rule writes to a tenant that
+    /// they read.
+    pub(crate) fn dependency(&self, writer: &Rule) -> Option<Dependency> {
+        let outputs = Output::of(writer);
+        let of_selector = |at: &Selector| outputs.iter().filter_map(|o| at.dependency(o)).max();
+        let unknown = self.reads_unknown.then_some(Dependency::Possible);
+        self.selectors.iter().filter_map(of_selector).max().or(unknown)
     }
 }
 
 impl Rule {
-    /// Returns the names of the metrics that the rule writes.
-    pub(super) fn outputs(&self) -> Vec<String> {
-        match self.kind {
-            Kind::Record(_) => vec![self.name.clone()],
-            Kind::Alert { .. } => ALERT_METRICS.map(str::to_owned).to_vec(),
-        }
-    }
-
-    /// Returns whether the rule can have written a series, judging by its name and labels.
-    pub(crate) fn may_write(&self, series: &Labels) -> bool {
-        let metric = series.get(METRIC_NAME);
-        match self.kind {
-            Kind::Record(_) => {
-                metric == self.name
-                    && self.labels.iter().all(|(name, value)| series.get(name) == value)
-            }
-            Kind::Alert { .. } => {
-                let is_set = |(name, value): (&String, &String)| {
-                    value.contains("{{") || series.get(name) == value
-                };
-                ALERT_METRICS.contains(&metric)
-                    && series.get("alertname") == self.name
-                    && self.labels.iter().all(is_set)
-            }
-        }
-    }
-}
-
-impl Group {
-    /// Returns whether the rules read the tenant to which they write.
-    pub(crate) fn reads_own_tenant(&self) -> bool {
-        self.sources.contains(&self.key.tenant)
-    }
-
-    /// Returns whether a rule of this group reads the output of `other`, which may be this group.
-    pub(crate) fn reads_from(&self, other: &Self) -> bool {
-        let are_disjoint = matches!((&self.key.each, &other.key.each),
-            (Some(own), Some(other)) if own.label == other.label && own.value != other.value);
-        self.sources.binary_search(&other.key.tenant).is_ok()
-            && !are_disjoint
-            && self.rules.iter().any(|rule| rule.inputs.contains_any(&other.outputs))
+    /// Returns the series that the rule reads. A rule keeps no syntax tree, so this parses the
+    /// expression.
+    pub(crate) fn inputs(&self) -> Inputs {
+        let expr = parse_expr(&self.expr, &Options::all());
+        expr.map(|expr| Inputs::new(&expr, self.kind.has_queries())).unwrap_or_default()
     }
 }

@@ -3,9 +3,8 @@
 use varve_model::{Error, RequestMemory};
 use varve_promql::parse::{Options, parse_expr_within};
 
-use super::dependencies::Inputs;
+use super::GroupConfig;
 use super::format::RuleConfig;
-use super::{Group, GroupConfig};
 
 /// Memory of a rule without its text, in bytes.
 const RULE_BYTES: usize = 1 << 10;
@@ -23,7 +22,7 @@ pub(crate) fn action_bytes(text: &str) -> usize {
 }
 
 impl GroupConfig {
-    /// Charges the memory for compiling the group. Invalid rules are left for [`Group::new`] to
+    /// Charges the memory for compiling the group. Invalid rules are left for [`super::Group::new`] to
     /// report.
     ///
     /// # Errors
@@ -31,15 +30,14 @@ impl GroupConfig {
     pub(crate) fn charge(&self, options: &Options, memory: &RequestMemory) -> Result<(), Error> {
         self.rules.iter().try_for_each(|rule| {
             let before = memory.used();
-            let expr = parse_expr_within(&rule.expr, options, memory);
-            let inputs = expr.map_or(0, |expr| Inputs::of(&expr).regex_memory());
+            drop(parse_expr_within(&rule.expr, options, memory));
             // A compiled rule keeps no syntax tree.
             memory.refund(memory.used() - before);
-            memory.charge(inputs + self.text_memory(rule))
+            memory.charge(self.text_memory(rule))
         })
     }
 
-    /// Returns the memory of a compiled rule without its inputs. Each rule has a copy of the labels
+    /// Returns the memory of a compiled rule. Each rule has a copy of the labels
     /// of its group, and its errors repeat the name of the group.
     fn text_memory(&self, rule: &RuleConfig) -> usize {
         let fields = self.labels.iter().chain(&rule.labels).chain(&rule.annotations);
@@ -51,12 +49,5 @@ impl GroupConfig {
         let help = rule.metadata.as_ref().map_or(0, |m| m.help.len() + m.unit.len());
         let text = self.name.len() + rule.record.len() + rule.alert.len() + rule.expr.len() + help;
         RULE_BYTES + TEXT_COPIES * text + fields.sum::<usize>()
-    }
-}
-
-impl Group {
-    /// Returns the memory of the regular expressions that the group keeps compiled, in bytes.
-    pub(crate) fn regex_memory(&self) -> usize {
-        self.rules.iter().map(|rule| rule.inputs.regex_memory()).sum()
     }
 }

@@ -74,12 +74,6 @@ impl Alertmanager {
 pub(super) struct Data {
     /// The time up to which the metric `broken` has samples. All other metrics have none.
     pub(super) broken_until_ms: i64,
-    /// The metric whose queries fail with a retryable error.
-    pub(super) failing: Option<&'static str>,
-    /// The evaluation time from which the queries of `failing` succeed.
-    pub(super) failing_until_ms: Option<i64>,
-    /// The extra duration of the next query.
-    pub(super) stall: Duration,
     /// The expression and time of each successful rule query, in order.
     pub(super) queries: Vec<(String, i64)>,
     /// The budget from which each result reserves one byte.
@@ -103,21 +97,15 @@ impl Querier for FakeStorage {
     async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
         let (text, time_ms) = (query.query.text, query.time);
         let seconds = if text.contains("slow") { 5 } else { 0 };
-        let stall = std::mem::take(&mut self.data.lock().stall);
-        tokio::time::sleep(Duration::from_secs(seconds) + stall).await;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
         let deadline = Instant::now() + Duration::from_secs(180);
         while !(self.is_reachable)() {
             if Instant::now() >= deadline {
-                return Err(Error::new(ErrorKind::Timeout, "the query timed out"));
+                return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         let mut data = self.data.lock();
-        if data.failing.is_some_and(|metric| text.starts_with(metric))
-            && data.failing_until_ms.is_none_or(|until_ms| time_ms < until_ms)
-        {
-            return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
-        }
         let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
         let sample = InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
         data.queries.push((text, time_ms));

@@ -10,7 +10,7 @@ use super::world::{World, groups};
 async fn output_is_readable_while_the_next_evaluation_runs() {
     // Each query takes five seconds, so the group is idle for only 1% of the time.
     let group = "{name: busy, interval: 5050ms, rules: [{record: copy, expr: slow}]}";
-    let world = World::new(1, groups("", group));
+    let world = World::new(1, groups(group));
     world.run(1).await;
     for _ in 0..20 {
         let [slot_ms] = world.output_slots()[..] else { panic!("no output at {}", world.now()) };

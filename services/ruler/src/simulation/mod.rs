@@ -1,9 +1,7 @@
-//! Tests of waiting, ownership and resending on a simulated clock.
+//! Tests of ownership and resending on a simulated clock. `tests/simulation` covers late data.
 
-mod chains;
 mod fakes;
 mod last_output;
 mod ownership;
 mod query_memory;
-mod waiting;
 mod world;

@@ -10,8 +10,7 @@ const GROUPS: usize = 9;
 async fn firing(rulers: u64) -> World {
     let group =
         |i| format!("{{name: g{i}, rules: [{{alert: A{i}, expr: broken + {i}, for: 5m}}]}}");
-    let world =
-        World::new(rulers, groups("", &(0..GROUPS).map(group).collect::<Vec<_>>().join(",")));
+    let world = World::new(rulers, groups(&(0..GROUPS).map(group).collect::<Vec<_>>().join(",")));
     world.run(7).await;
     assert_histories(&world, (1, true));
     world
@@ -73,7 +72,7 @@ async fn alerts_survive_handovers_while_the_bucket_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn catch_up_continues_after_a_second_crash() {
-    let mut world = World::new(1, groups("", "{name: g, rules: [{record: copy, expr: slow}]}"));
+    let mut world = World::new(1, groups("{name: g, rules: [{record: copy, expr: slow}]}"));
     world.run(2).await;
     for (minutes_down, minutes_up) in [(40, 1), (0, 10)] {
         world.kill(1);

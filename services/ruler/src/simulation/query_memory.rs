@@ -31,7 +31,6 @@ async fn template_queries_stay_reserved_until_their_template_is_expanded() {
     let (world, budget) = (World::new(1, Groups::default()), Arc::new(RecordingBudget::default()));
     world.data.lock().budget = Some(Arc::clone(&budget) as _);
     let compiled = groups(
-        "",
         r#"{name: g, rules: [{alert: Broken, expr: broken, annotations: {
             first: '{{ with query "broken" }}{{ query "broken" | len }}{{ end }}',
             second: '{{ query "broken" | len }}'}}]}"#,

@@ -19,17 +19,16 @@ use varve_promql::parse::Options;
 use varve_ruler_state::{Peers, StateStore};
 use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
-use varve_service::{Progress, TenantProgress};
 use varve_testkit::FaultyStore;
 use varve_wire::v1::{StateRequest, StateResponse};
 
 use super::fakes::{Alertmanager, Data, FakeStorage, SimClock};
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
-use crate::group::{AlertQuota, Shared, Wait};
+use crate::group::{AlertQuota, Shared};
 use crate::limits::RuleLimits;
 use crate::metrics::Metrics;
-use crate::rules::{ForEachValue, Group, GroupKey, RuleFile};
+use crate::rules::{Group, GroupKey, RuleFile, RuleGraph};
 use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
@@ -37,20 +36,12 @@ use crate::{Config, MetadataFeatures};
 
 pub(super) const MINUTE: i64 = 60_000;
 
-/// Compiles the groups of a rule file, for one cluster unless `cluster` is empty.
-pub(super) fn groups(cluster: &str, yaml: &str) -> Groups {
-    tenant_groups(TenantId::ANONYMOUS, cluster, yaml)
-}
-
-/// Compiles groups like [`groups`], for another tenant.
-pub(super) fn tenant_groups(tenant: &str, cluster: &str, yaml: &str) -> Groups {
-    let tenant = TenantId::new(tenant).unwrap();
+/// Compiles the groups of a rule file.
+pub(super) fn groups(yaml: &str) -> Groups {
     let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes(), "rules").unwrap();
-    let each = ForEachValue { label: "cluster".to_owned(), value: cluster.to_owned() };
-    let each = (!cluster.is_empty()).then_some(each);
     let groups = file.groups.iter().map(|config| {
         let (file, name) = ("rules".to_owned(), config.name.clone());
-        let key = GroupKey { tenant: tenant.clone(), file, name, each: each.clone() };
+        let key = GroupKey { tenant: TenantId::anonymous(), file, name, each: None };
         let group = Group::new(key.clone(), config, &Config::default(), &Options::all());
         (key, Arc::new(group.unwrap()))
     });
@@ -113,7 +104,6 @@ pub(super) struct World {
     pub(super) data: Arc<Mutex<Data>>,
     pub(super) bucket: Arc<FaultyStore>,
     groups: Arc<Groups>,
-    progress: watch::Sender<Option<Arc<Progress>>>,
     network: Arc<Mutex<Network>>,
     nodes: BTreeMap<u64, Node>,
     disks: BTreeMap<u64, Arc<SimDisk>>,
@@ -129,7 +119,6 @@ impl World {
             data: Arc::new(Mutex::new(Data { broken_until_ms: i64::MAX, ..Data::default() })),
             bucket: Arc::new(FaultyStore::new(Arc::new(InMemory::new()))),
             groups: Arc::new(groups),
-            progress: watch::Sender::new(None),
             network: Arc::default(),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -165,7 +154,7 @@ impl World {
         let is_reachable = Box::new(move || network.lock().view(node).is_current);
         let storage = Arc::new(FakeStorage { data: Arc::clone(&self.data), is_reachable });
         let config = Config::default();
-        let grants = Arc::new(|_: &TenantId, source: &TenantId| source.as_str() != "forbidden");
+        let grants = Arc::new(|_: &TenantId, _: &TenantId| true);
         let access = SourceAccess { grants, tenants: Arc::default() };
         let shared = Arc::new(Shared {
             storage: Storage { querier: Arc::clone(&storage) as _, writer: storage, access },
@@ -177,23 +166,23 @@ impl World {
             metrics: Metrics::new(&registry).unwrap(),
             permits: FairSemaphore::new(config.concurrency, usize::MAX),
             failure_log: RateLimitedLog::new(Duration::MAX),
-            inactive_clusters: watch::channel(None).1,
-            progress: self.progress.subscribe(),
-            progress_wanted: Arc::default(),
+            repeat_permits: FairSemaphore::new(config.concurrency, usize::MAX),
+            progress: watch::channel(None).1,
             tenants: Arc::default(),
             limits: Arc::new(|_| RuleLimits::default()),
             alert_quota: AlertQuota::new(MemoryPool::new(config.max_alert_memory.0)),
             output_memory: MemoryPool::new(config.max_output_memory.0),
-            groups: Mutex::new(Arc::clone(&self.groups)),
+            graph: Mutex::new(Arc::new(RuleGraph::new(Arc::clone(&self.groups)))),
             is_ready: watch::Sender::new(true),
             state_cache: Mutex::default(),
-            cycle_cache: Mutex::default(),
             external_labels: Labels::empty(),
             external_url: String::new(),
             metadata_features: MetadataFeatures { inference: false, labels: false },
             resend_delay: config.resend_delay.as_ms(),
             catch_up_window: config.catch_up_window.as_ms(),
             max_wait: config.max_sender_wait.as_ms(),
+            down_after: config.sender_down_after.as_ms(),
+            default_interval: config.evaluation_interval.as_ms(),
         });
         let supervisor = Arc::new(Supervisor::new(Arc::clone(&shared)));
         let running = Arc::clone(&supervisor);
@@ -205,12 +194,7 @@ impl World {
 
     /// Stops a ruler without letting it save anything.
     pub(super) fn kill(&mut self, node: u64) {
-        self.stall(node);
         self.network.lock().stores.remove(&node);
-    }
-
-    /// Stops the tasks of a ruler, which remains a member and keeps owning its groups.
-    pub(super) fn stall(&mut self, node: u64) {
         let Node { supervisor, task, .. } = self.nodes.remove(&node).unwrap();
         task.abort();
         supervisor.abort();
@@ -242,12 +226,6 @@ impl World {
         (network.isolated, network.without_majority) = (BTreeMap::new(), false);
     }
 
-    /// Sets the progress of the senders. It stays valid until the next call.
-    pub(super) fn set_progress(&self, progress: TenantProgress) {
-        let progress = TenantProgress { valid_until_ms: i64::MAX, ..progress };
-        self.progress.send_replace(Some(Arc::new([(TenantId::anonymous(), progress)].into())));
-    }
-
     /// Returns the number of groups that a ruler evaluates.
     pub(super) fn group_count(&self, node: u64) -> usize {
         self.nodes[&node].supervisor.runners().len()
@@ -255,11 +233,6 @@ impl World {
 
     pub(super) fn shared(&self, node: u64) -> &Shared {
         &self.nodes[&node].shared
-    }
-
-    pub(super) fn waits(&self) -> Vec<Wait> {
-        let runners = self.nodes.values().flat_map(|node| node.supervisor.runners());
-        runners.filter_map(|runner| runner.wait()).collect()
     }
 
     /// Returns the slot of each group's output that the check for duplicate metrics can read.

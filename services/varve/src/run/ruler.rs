@@ -71,6 +71,7 @@ impl RulerServices {
         let options = varve_sender_monitor::Options {
             down_after: config.sender_down_after,
             max_wait: config.max_sender_wait,
+            query_offset: config.query_offset,
             series_growth_threshold: config.series_growth_threshold,
             resend_delay: config.resend_delay,
         };
@@ -100,7 +101,6 @@ impl RulerServices {
             rulers,
             pool: Arc::clone(&shared.pool),
             clock: Arc::clone(&shared.clock),
-            inactive_clusters: sender_monitor.inactive_clusters(),
             progress: sender_monitor.progress(),
             tenants: Arc::clone(&shared.tenants),
             limits: rule_limits(shared),

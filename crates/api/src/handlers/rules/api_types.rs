@@ -21,7 +21,8 @@ pub(super) struct Group {
     waiting: Option<Waiting>,
 }
 
-/// The input that the next evaluation of a group waits for. Prometheus has no such field.
+/// The input that the next evaluation of a rule waits for. Prometheus has no such field. A group
+/// repeats the value of the rule that has waited longest.
 #[derive(Serialize)]
 struct Waiting {
     #[serde(rename = "for")]
@@ -53,6 +54,8 @@ pub(super) struct AlertingRule {
     evaluation_time: f64,
     last_evaluation: String,
     r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<Waiting>,
 }
 
 #[derive(Serialize)]
@@ -67,6 +70,8 @@ pub(super) struct RecordingRule {
     evaluation_time: f64,
     last_evaluation: String,
     r#type: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<Waiting>,
 }
 
 #[derive(Serialize)]
@@ -91,6 +96,12 @@ pub(crate) fn time(ms: i64) -> String {
     text
 }
 
+impl Waiting {
+    fn new(input: String, since_ms: i64) -> Option<Self> {
+        (!input.is_empty()).then(|| Self { input, since: time(since_ms) })
+    }
+}
+
 impl Group {
     pub(super) fn new(group: v1::RuleGroup, include_alerts: bool) -> Self {
         Self {
@@ -101,8 +112,7 @@ impl Group {
             limit: group.limit,
             evaluation_time: group.evaluation_time,
             last_evaluation: time(group.last_evaluation_ms),
-            waiting: (!group.waiting_for.is_empty())
-                .then(|| Waiting { input: group.waiting_for, since: time(group.waiting_since_ms) }),
+            waiting: Waiting::new(group.waiting_for, group.waiting_since_ms),
         }
     }
 }
@@ -116,6 +126,7 @@ impl Rule {
         };
         let (labels, last_evaluation) =
             (rule.labels.into_iter().collect(), time(rule.last_evaluation_ms));
+        let waiting = Waiting::new(rule.waiting_for, rule.waiting_since_ms);
         if !rule.alerting {
             return Self::Recording(RecordingRule {
                 name: rule.name,
@@ -126,6 +137,7 @@ impl Rule {
                 evaluation_time: rule.evaluation_time,
                 last_evaluation,
                 r#type: "recording",
+                waiting,
             });
         }
         let state = match &rule.alerts[..] {
@@ -147,6 +159,7 @@ impl Rule {
             evaluation_time: rule.evaluation_time,
             last_evaluation,
             r#type: "alerting",
+            waiting,
         })
     }
 }

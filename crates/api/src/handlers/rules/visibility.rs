@@ -36,8 +36,9 @@ pub(super) async fn visible_groups(
             continue;
         }
         // The missing input can be a hidden sender, or the `for_each` group of a hidden value.
-        if !group.waiting_for.is_empty() {
-            group.waiting_for = format!("input {HIDDEN}");
+        let inputs = group.rules.iter_mut().map(|rule| &mut rule.waiting_for);
+        for input in inputs.chain([&mut group.waiting_for]).filter(|input| !input.is_empty()) {
+            *input = format!("input {HIDDEN}");
         }
         group.rules.retain_mut(|rule| restrict_rule(rule, access));
         if group.is_builtin && !group.rules.is_empty() {

@@ -4,9 +4,16 @@ use varve_model::Error;
 use varve_service::SenderCapacity;
 
 use super::*;
-use crate::liveness::inactive_clusters;
+use crate::liveness;
 
 const MINUTE: i64 = 60_000;
+/// The default settings.
+pub(super) const TIMING: Timing = Timing {
+    normal_delay: 30_000,
+    down_after: 5 * MINUTE,
+    max_wait: 15 * MINUTE,
+    query_offset: MINUTE,
+};
 
 fn sender(replica: &str, samples: u64, minute: i64) -> v1::Sender {
     let (tenant, cluster, replica) = ("t".to_owned(), "eu".to_owned(), replica.to_owned());
@@ -14,9 +21,12 @@ fn sender(replica: &str, samples: u64, minute: i64) -> v1::Sender {
     v1::Sender { tenant, cluster, replica, samples, seen_ms, newest_ms, ..Default::default() }
 }
 
-fn tracker(saved: SavedState, minute: i64) -> Tracker {
-    let metrics = Metrics::new(&prometheus::Registry::new()).unwrap();
-    Tracker::new(saved, minute * MINUTE, 5 * MINUTE, metrics)
+fn table(saved: SavedState) -> SenderTable {
+    SenderTable::new(saved, TIMING)
+}
+
+fn alert_count(table: &SenderTable, minute: i64) -> usize {
+    liveness::find(table, minute * MINUTE, TIMING.down_after).values().flatten().count()
 }
 
 /// Returns the poll of one distributor that has been reachable since `minute`.
@@ -29,23 +39,23 @@ fn poll(minute: i64, senders: &[v1::Sender]) -> Poll {
 /// Returns the first minute at which a sender is down that wrote last in minute 1. `poll_at` returns
 /// the poll of each later minute. After a minute without a poll, a new owner takes over.
 fn down_at(poll_at: impl Fn(i64) -> Option<Poll>) -> Option<i64> {
-    let mut current = tracker(SavedState::default(), 0);
+    let mut current = table(SavedState::default());
     current.record_poll(poll(0, &[sender("a", 1, 1)]), MINUTE);
     (2..40).find(|minute| {
         match poll_at(*minute) {
-            Some(poll) => current.record_poll(poll, minute * MINUTE),
-            None => current = tracker(current.to_saved(), *minute),
+            Some(poll) => drop(current.record_poll(poll, minute * MINUTE)),
+            None => current = table(current.to_saved()),
         }
-        current.senders()[0].down
+        current.status().senders[0].down
     })
 }
 
 #[test]
 fn rate_excludes_the_samples_before_the_first_poll() {
-    let mut current = tracker(SavedState::default(), 10);
+    let mut current = table(SavedState::default());
     for (minute, expected) in [(10, 0.0), (11, 1.0)] {
         current.record_poll(poll(0, &[sender("a", 60 * minute as u64, minute)]), minute * MINUTE);
-        assert_eq!(current.senders()[0].rate, expected);
+        assert!((current.status().senders[0].rate - expected).abs() < 0.001);
     }
 }
 
@@ -55,14 +65,14 @@ fn refusal_is_recent_for_five_minutes() {
         let refused = [("series_limit".to_owned(), count)].into();
         poll(0, &[v1::Sender { refused, ..sender("a", 1, minute) }])
     };
-    let mut current = tracker(SavedState::default(), 0);
+    let mut current = table(SavedState::default());
     for (minute, count, expected) in [(1, 1, true), (5, 1, true), (7, 1, false), (8, 2, true)] {
         current.record_poll(refusing(count, minute), minute * MINUTE);
-        assert_eq!(current.senders()[0].recently_refused, expected, "minute {minute}");
+        assert_eq!(current.status().senders[0].recently_refused, expected, "minute {minute}");
     }
-    let mut successor = tracker(current.to_saved(), 20);
+    let mut successor = table(current.to_saved());
     successor.record_poll(refusing(2, 20), 20 * MINUTE);
-    assert!(!successor.senders()[0].recently_refused);
+    assert!(!successor.status().senders[0].recently_refused);
 }
 
 #[test]
@@ -95,34 +105,29 @@ fn failed_poll_is_not_evidence_of_silence() {
 
 #[test]
 fn ha_pair_alerts_only_when_both_replicas_are_down() {
-    let mut tracker = tracker(SavedState::default(), 0);
-    let firing = |tracker: &mut Tracker, minute: i64| {
-        let alerts = tracker.update_alerts(minute * MINUTE);
-        alerts.values().flat_map(BTreeMap::values).filter(|a| a.is_firing()).count()
-    };
-    tracker.record_poll(poll(0, &[sender("a", 60, 1), sender("b", 60, 1)]), MINUTE);
+    let mut current = table(SavedState::default());
+    current.record_poll(poll(0, &[sender("a", 60, 1), sender("b", 60, 1)]), MINUTE);
     // The distributor restarts, which resets its counters.
-    tracker.record_poll(poll(1, &[sender("a", 20, 8)]), 8 * MINUTE);
-    let senders = tracker.senders();
+    current.record_poll(poll(1, &[sender("a", 20, 8)]), 8 * MINUTE);
+    let senders = current.status().senders;
     assert_eq!((senders[0].samples, senders[0].down, senders[1].down), (80, false, true));
     let history = &senders[0].rate_history;
     assert_eq!((history.len(), history[0], history[7]), (8, 0.0, (20.0 / 420.0_f64) as f32));
-    assert_eq!(firing(&mut tracker, 8), 0);
-    assert_eq!(inactive_clusters(&tracker.status(), 7 * MINUTE).stale.len(), 0);
-    tracker.record_poll(poll(1, &[]), 14 * MINUTE);
-    assert_eq!(firing(&mut tracker, 14), 1);
-    assert_eq!(inactive_clusters(&tracker.status(), 9 * MINUTE).stale.len(), 1);
+    assert_eq!(alert_count(&current, 8), 0);
+    let tenant = TenantId::new("t").unwrap();
+    assert_eq!(current.record_poll(poll(1, &[]), 14 * MINUTE).tenants[&tenant].stale.len(), 1);
+    assert_eq!(alert_count(&current, 14), 1);
     // The cluster is forgotten together with its last sender.
     for (replica, forgotten) in [("a", 0), ("b", 1)] {
-        assert!(tracker.forget(&sender(replica, 0, 0), 15 * MINUTE));
-        assert_eq!(inactive_clusters(&tracker.status(), 0).forgotten.len(), forgotten);
+        assert!(current.forget(|id| id.replica == replica, 15 * MINUTE));
+        let progress = current.record_poll(poll(1, &[]), 15 * MINUTE);
+        assert_eq!(progress.tenants[&tenant].forgotten.len(), forgotten);
     }
-    assert_eq!(firing(&mut tracker, 15), 0);
     // The distributor still reports a forgotten sender. It reappears only after a new write.
-    tracker.record_poll(poll(1, &[sender("a", 20, 8)]), 16 * MINUTE);
-    assert_eq!((tracker.senders().len(), firing(&mut tracker, 16)), (0, 0));
-    tracker.record_poll(poll(1, &[sender("a", 30, 17)]), 17 * MINUTE);
-    assert_eq!(tracker.senders()[0].samples, 10);
+    current.record_poll(poll(1, &[sender("a", 20, 8)]), 16 * MINUTE);
+    assert_eq!((current.status().senders.len(), alert_count(&current, 16)), (0, 0));
+    current.record_poll(poll(1, &[sender("a", 30, 17)]), 17 * MINUTE);
+    assert_eq!(current.status().senders[0].samples, 10);
 }
 
 #[test]
@@ -132,7 +137,7 @@ fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
         cluster: cluster.to_owned(),
         ..sender("", 1, minute)
     };
-    let mut current = tracker(SavedState::default(), 0);
+    let mut current = table(SavedState::default());
     for minute in 0..200 {
         // The long-lived sender goes down, and distributors report idle senders for a while.
         let mut senders = vec![named("t", "old", minute.min(90)), named("quiet", "brief", 0)];
@@ -141,15 +146,13 @@ fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
         let mut poll = poll(0, &senders);
         current.apply_limit(&mut poll, minute * MINUTE, SenderCapacity(100), |_| 4);
         current.record_poll(poll, minute * MINUTE);
-        let alerts: usize =
-            current.update_alerts(minute * MINUTE).values().map(BTreeMap::len).sum();
-        // The resolved alert of a replaced sender is kept for 15 minutes.
-        assert!(current.senders().len() <= 5 && alerts <= 5 + 15, "minute {minute}: {alerts}");
+        let (senders, alerts) = (current.senders().count(), alert_count(&current, minute));
+        assert!(senders <= 5 && alerts <= 5, "minute {minute}: {alerts}");
         if minute % 50 == 49 {
-            current = tracker(current.to_saved(), minute);
+            current = table(current.to_saved());
         }
     }
-    let senders = current.senders();
+    let senders = current.status().senders;
     assert_eq!(
         (&*senders[0].cluster, &*senders[4].cluster, senders[4].down),
         ("brief", "old", true)
@@ -159,16 +162,16 @@ fn changing_senders_displace_only_short_lived_senders_of_their_tenant() {
 
 #[test]
 fn new_replica_replaces_its_predecessor_at_the_limit() {
-    let mut tracker = tracker(SavedState::default(), 0);
+    let mut current = table(SavedState::default());
     for (replica, minute) in [("a", 0), ("a", 100), ("b", 101), ("b", 103), ("b", 104), ("b", 107)]
     {
         let mut poll = poll(0, &[sender(replica, 1, minute)]);
-        tracker.apply_limit(&mut poll, minute * MINUTE, SenderCapacity(100), |_| 1);
-        tracker.record_poll(poll, minute * MINUTE);
-        let alerts = tracker.update_alerts(minute * MINUTE).len();
-        assert_eq!((tracker.senders().len(), alerts), (1, 0), "minute {minute}");
+        current.apply_limit(&mut poll, minute * MINUTE, SenderCapacity(100), |_| 1);
+        current.record_poll(poll, minute * MINUTE);
+        let alerts = alert_count(&current, minute);
+        assert_eq!((current.status().senders.len(), alerts), (1, 0), "minute {minute}");
     }
-    assert_eq!(tracker.senders()[0].replica, "b");
+    assert_eq!(current.status().senders[0].replica, "b");
 }
 
 #[test]
@@ -179,12 +182,12 @@ fn tenants_share_the_capacity_and_each_can_track_an_ha_pair() {
             |i: u32| v1::Sender { tenant: tenant.to_owned(), ..sender(&i.to_string(), 1, 1) };
         senders.extend((0..count).map(of_tenant));
     }
-    let mut tracker = tracker(SavedState::default(), 0);
+    let mut current = table(SavedState::default());
     for _poll in 0..2 {
         let mut poll = poll(0, &senders);
-        let full = tracker.apply_limit(&mut poll, MINUTE, SenderCapacity(80), |_| 100);
-        tracker.record_poll(poll, MINUTE);
-        let tracked = ["a", "b", "c", "quiet"].map(|tenant| tracker.senders_of(tenant).count());
+        let full = current.apply_limit(&mut poll, MINUTE, SenderCapacity(80), |_| 100);
+        current.record_poll(poll, MINUTE);
+        let tracked = ["a", "b", "c", "quiet"].map(|tenant| current.senders_of(tenant).count());
         assert_eq!((tracked, full.len()), ([70, 9, 2, 2], 3));
     }
 }

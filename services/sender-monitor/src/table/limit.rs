@@ -1,4 +1,4 @@
-//! Limits the senders that the tracker keeps for each tenant (`max_senders`) and in total.
+//! Limits the senders that the table keeps for each tenant (`max_senders`) and in total.
 //!
 //! At the limit, a new sender can replace a sender that wrote only briefly and is down, or a silent
 //! replica whose server has another replica. Other senders stay, and so do their alerts.
@@ -8,11 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use varve_service::SenderCapacity;
 use varve_wire::v1;
 
-use super::{SenderId, SenderStats, Tracker};
+use super::{Sender, SenderId, SenderTable};
 use crate::rpc::Poll;
-
-/// Time for which a sender must have written to keep its entry while it is down.
-const LONG_LIVED_MS: i64 = 3_600_000;
 
 /// Returns the problem of a tenant that has more than `limit` senders.
 pub(crate) fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::ClusterProblem {
@@ -31,7 +28,7 @@ pub(crate) fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::Clu
     }
 }
 
-impl Tracker {
+impl SenderTable {
     /// Makes space for the new senders of a poll, and removes those that do not fit from the poll.
     /// Returns the tenants that have active senders that do not fit, each with its limit.
     pub(crate) fn apply_limit(
@@ -47,7 +44,7 @@ impl Tracker {
             let id = SenderId::new(sender);
             if !self.senders.contains_key(&id) && !self.is_forgotten(&id, sender.seen_ms) {
                 let is_active = new.entry(id.tenant.clone()).or_default().entry(id).or_default();
-                *is_active |= now - sender.seen_ms <= self.down_after_ms;
+                *is_active |= now - sender.seen_ms <= self.timing.down_after;
             }
         }
         let (mut refused, mut full, mut admitted) = (BTreeSet::new(), Vec::new(), 0);
@@ -85,9 +82,9 @@ impl Tracker {
         }
         // A successor must replace a replica before that replica raises `SenderDown`.
         let is_silent =
-            |stats: &SenderStats| self.observed_ms - stats.seen_ms > self.down_after_ms / 2;
+            |sender: &Sender| self.observed_ms - sender.seen_ms > self.timing.down_after / 2;
         let servers: BTreeSet<_> = tracked.iter().map(|(id, _)| id.server()).collect();
-        let running = tracked.iter().filter(|(_, stats)| !is_silent(stats));
+        let running = tracked.iter().filter(|(_, sender)| !is_silent(sender));
         let running: BTreeSet<_> = running.map(|(id, _)| id.server()).collect();
         // A new replica of a tracked server comes first, because the server would appear to be down.
         let mut queue: Vec<&SenderId> = new.keys().collect();
@@ -97,18 +94,16 @@ impl Tracker {
         let restarted: BTreeSet<_> = restarted.filter(|server| servers.contains(server)).collect();
 
         let mut replaceable = tracked;
-        replaceable.retain(|(id, stats)| {
+        replaceable.retain(|(id, sender)| {
             let has_successor = running.contains(&id.server()) || restarted.contains(&id.server());
-            let is_short_lived = stats.seen_ms - stats.first_ms < LONG_LIVED_MS;
-            (has_successor && is_silent(stats)) || (is_short_lived && self.is_down(stats))
+            (has_successor && is_silent(sender))
+                || (!sender.is_long_lived() && self.is_down(sender))
         });
-        replaceable.sort_by_key(|(id, stats)| (!restarted.contains(&id.server()), stats.seen_ms));
+        replaceable.sort_by_key(|(id, sender)| (!restarted.contains(&id.server()), sender.seen_ms));
         replaceable.truncate(active.saturating_sub(free));
         let replaced: Vec<SenderId> = replaceable.into_iter().map(|(id, _)| id.clone()).collect();
         for id in &replaced {
-            if let Some(stats) = self.senders.remove(id) {
-                self.metrics.remove(id.label_values(), stats.refused.keys());
-            }
+            self.senders.remove(id);
         }
         (queue.split_off(free + replaced.len()), replaced)
     }

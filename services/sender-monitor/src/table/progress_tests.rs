@@ -1,16 +1,18 @@
 //! Tests of the progress of simulated senders, with the default settings.
 
 use varve_model::TenantId;
-use varve_service::{SenderCapacity, TenantProgress};
+use varve_service::{LabelOrigin, Progress, SenderProgress};
 use varve_wire::v1;
 
-use super::{Servers, Timing};
+use super::SenderTable;
+use super::tests::TIMING;
+use crate::liveness;
+use crate::rpc::Poll;
+use crate::saved::SavedState;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
 const SCRAPE_INTERVAL: i64 = 30 * SECOND;
-const TIMING: Timing =
-    Timing { normal_delay: 30 * SECOND, max_silence: 5 * MINUTE, max_wait: 15 * MINUTE };
 
 /// The way in which a sender delivers one series.
 #[derive(Clone, Copy, PartialEq)]
@@ -32,12 +34,20 @@ struct Sender {
 struct Fleet {
     now: i64,
     senders: Vec<Sender>,
-    servers: Servers,
+    table: SenderTable,
+    progress: Progress,
+    /// The start of the distributors.
+    started_ms: i64,
 }
 
 impl Fleet {
     /// Starts senders with 64 series each. A name has the form `cluster/prometheus/replica`.
     fn new(names: &[&str]) -> Self {
+        Self::prepare(names, |_| {})
+    }
+
+    /// Starts senders like [`Self::new`], after `change` has configured them.
+    fn prepare(names: &[&str], change: impl FnOnce(&mut Self)) -> Self {
         let sender = |name: &&str| {
             let mut parts = name.split('/').map(str::to_owned);
             let [cluster, prometheus, replica] = [(); 3].map(|()| parts.next().unwrap_or_default());
@@ -59,7 +69,10 @@ impl Fleet {
             }
         };
         let senders = names.iter().map(sender).collect();
-        let mut fleet = Self { now: 1_800_000_000_000, senders, servers: Servers::default() };
+        let (now, table) = (1_800_000_000_000, SenderTable::new(SavedState::default(), TIMING));
+        let mut fleet =
+            Self { now, senders, table, progress: Progress::default(), started_ms: now };
+        change(&mut fleet);
         fleet.run(3 * MINUTE);
         fleet
     }
@@ -69,35 +82,64 @@ impl Fleet {
         self.senders[sender].series[..count].iter_mut().for_each(|series| series.1 = delivery);
     }
 
+    /// Records a poll with the given reports of each distributor.
+    fn poll(&mut self, reports: Vec<Vec<v1::Sender>>) {
+        let report = |(i, senders): (usize, _)| {
+            let polled_since_ms = self.started_ms;
+            (i.to_string(), v1::SendersResponse { senders, polled_since_ms, ..Default::default() })
+        };
+        let reports = reports.into_iter().enumerate().map(report).collect();
+        self.progress = self.table.record_poll(Poll { reports, failures: Vec::new() }, self.now);
+    }
+
     fn run(&mut self, duration: i64) {
         for _ in 0..duration / (5 * SECOND) {
             self.now += 5 * SECOND;
             let reports = self.senders.iter_mut().map(|sender| sender.write(self.now)).collect();
-            self.servers.record(vec![reports], self.now, TIMING);
+            self.poll(vec![reports]);
         }
     }
 
     /// Restarts Varve with its saved state after `duration`. The senders have not resumed yet.
     fn outage(&mut self, duration: i64) {
-        self.servers =
-            serde_json::from_value(serde_json::to_value(&self.servers).unwrap()).unwrap();
+        let saved = serde_json::to_value(self.table.to_saved()).unwrap();
+        self.table = SenderTable::new(serde_json::from_value(saved).unwrap(), TIMING);
         self.now += duration;
+        self.started_ms = self.now;
         (0..self.senders.len()).for_each(|sender| self.set(sender, 64, Delivery::Silent));
-        self.servers.record(vec![Vec::new()], self.now, TIMING);
+        self.poll(vec![Vec::new()]);
     }
 
-    fn progress(&self) -> TenantProgress {
-        self.servers.progress(TIMING).remove(&TenantId::anonymous()).unwrap()
+    fn progress(&self) -> &[SenderProgress] {
+        &self.progress.tenants[&TenantId::anonymous()].senders
     }
 
-    /// Returns by how many whole minutes a cluster is behind.
+    /// Returns by how many whole minutes the slowest sender of a cluster is behind.
     fn lag(&self, cluster: &str) -> i64 {
-        (self.now - self.progress().clusters[cluster]).max(0) / MINUTE
+        let senders = self.progress().iter().filter(|sender| sender.cluster == cluster);
+        senders.map(|sender| (self.now - sender.missing_ms).max(0) / MINUTE).max().unwrap()
     }
 
-    /// Returns the server that the rules over all clusters wait for.
+    /// Returns the last sender that all rules wait for.
     fn awaited(&self) -> Option<String> {
-        self.progress().recovering.map(|(name, _)| name)
+        let awaited = self.progress().iter().rfind(|sender| sender.recovery_until_ms > self.now);
+        awaited.map(|sender| sender.name.clone())
+    }
+
+    /// Returns the names of the active built-in alerts.
+    fn alerts(&self) -> Vec<String> {
+        let alerts =
+            liveness::find(&self.table, self.now, TIMING.down_after).into_values().flatten();
+        alerts.map(|(labels, _)| labels.get("alertname").to_owned()).collect()
+    }
+
+    /// Gives a sender the series from `first` on, so that it is a shard of its own.
+    fn shard(&mut self, sender: usize, first: u64) {
+        self.senders[sender]
+            .series
+            .iter_mut()
+            .zip(first..)
+            .for_each(|((series, _), id)| series.id = id);
     }
 }
 
@@ -119,7 +161,12 @@ impl Sender {
             }
         }
         let series = self.series.iter().map(|(series, _)| *series).collect();
-        let progress = Some(v1::SenderProgress { series, failed_ms: self.failed_ms, level: 0 });
+        let progress = Some(v1::SenderProgress {
+            series,
+            failed_ms: self.failed_ms,
+            level: 0,
+            ids_omit_replica: true,
+        });
         v1::Sender { progress, ..self.report.clone() }
     }
 }
@@ -136,12 +183,12 @@ fn at_level(mut report: v1::Sender, level: u32) -> v1::Sender {
 fn cluster_is_as_far_as_its_slowest_queue() {
     for delivery in [Delivery::Silent, Delivery::After(3 * MINUTE + 10 * SECOND)] {
         let mut fleet = Fleet::new(&["eu", "us"]);
-        assert!(fleet.progress().clusters["eu"] > fleet.now);
+        assert!(fleet.progress()[0].missing_ms > fleet.now);
         fleet.set(0, 16, delivery);
         fleet.run(3 * MINUTE + 30 * SECOND);
         assert_eq!((fleet.lag("eu"), fleet.lag("us"), fleet.awaited()), (3, 0, None));
         fleet.set(0, 16, Delivery::After(0));
-        fleet.run(5 * SECOND);
+        fleet.run(35 * SECOND);
         assert_eq!(fleet.lag("eu"), 0);
     }
 }
@@ -151,7 +198,7 @@ fn series_that_end_or_stay_late_do_not_hold_back_their_cluster() {
     let cases = [
         (32, Delivery::Ending, 0),
         (4, Delivery::Silent, 0),
-        (32, Delivery::Silent, 5),
+        (32, Delivery::Silent, 6),
         (32, Delivery::After(10 * MINUTE), 16),
     ];
     for (count, delivery, tolerated_minutes) in cases {
@@ -166,23 +213,85 @@ fn series_that_end_or_stay_late_do_not_hold_back_their_cluster() {
 }
 
 #[test]
-fn cluster_waits_for_each_server_but_for_only_one_replica() {
-    let mut fleet = Fleet::new(&["eu/k8s/0", "eu/k8s/1", "eu/apps"]);
+fn replica_covers_its_partner_but_a_shard_does_not() {
+    let mut fleet = Fleet::prepare(&["eu/k8s/0", "eu/k8s/1", "eu/k8s/shard"], |at| at.shard(2, 64));
     fleet.set(0, 64, Delivery::Silent);
     fleet.run(10 * MINUTE);
-    assert_eq!(fleet.lag("eu"), 0);
+    assert_eq!((fleet.lag("eu"), fleet.alerts()), (0, Vec::new()));
     fleet.set(2, 64, Delivery::Silent);
     fleet.run(10 * MINUTE + 5 * SECOND);
-    assert_eq!(fleet.lag("eu"), 10);
-    fleet.run(7 * MINUTE);
-    assert_eq!(fleet.lag("eu"), 0);
+    assert_eq!((fleet.lag("eu"), fleet.alerts()), (10, vec!["SenderDown".to_owned()]));
+    assert!(fleet.progress().iter().all(|sender| !sender.is_stalled));
+
+    // The shard that was lost first does not count toward the stall of the cluster.
     fleet.set(1, 64, Delivery::Silent);
-    fleet.run(120 * MINUTE + 5 * SECOND);
-    assert_eq!(fleet.lag("eu"), 120);
+    fleet.run(120 * MINUTE);
+    assert_eq!(Vec::from_iter(fleet.progress().iter().map(|at| at.is_stalled)), [true, false]);
 }
 
 #[test]
-fn tenant_waits_after_an_outage_until_all_queues_of_active_senders_have_returned() {
+fn shard_whose_series_have_moved_raises_no_alert() {
+    let mut fleet = Fleet::prepare(&["eu/k8s/0", "eu/k8s/1"], |fleet| fleet.shard(1, 64));
+    let moved = fleet.senders.remove(1).series;
+    fleet.senders[0].series.extend(moved);
+    for _ in 0..20 {
+        fleet.run(MINUTE);
+        assert_eq!((fleet.lag("eu"), fleet.alerts()), (0, Vec::new()));
+    }
+}
+
+#[test]
+fn sparse_sender_is_down_only_when_a_sample_is_missing() {
+    let mut fleet = Fleet::prepare(&["edge/k8s"], |fleet| {
+        fleet.senders[0].series.truncate(1);
+        fleet.senders[0].scrape_interval = 10 * MINUTE;
+    });
+    fleet.run(7 * MINUTE);
+    for _ in 0..30 {
+        fleet.run(MINUTE);
+        assert_eq!(fleet.alerts(), [""; 0]);
+    }
+    fleet.set(0, 1, Delivery::Silent);
+    fleet.run(11 * MINUTE + 5 * SECOND);
+    assert_eq!(fleet.alerts(), ["SenderDown"]);
+}
+
+#[test]
+fn steady_lag_raises_an_alert_after_it_has_delayed_rules() {
+    let mut fleet = Fleet::new(&["eu", "us"]);
+    fleet.set(0, 64, Delivery::After(3 * MINUTE));
+    fleet.run(5 * MINUTE);
+    assert_eq!(fleet.alerts(), [""; 0]);
+    fleet.run(2 * MINUTE);
+    assert_eq!(fleet.alerts(), ["SenderBehind"]);
+}
+
+#[test]
+fn job_raises_an_alert_only_after_a_run_of_one_hour() {
+    let mut fleet = Fleet::new(&["eu", "eu/k8s"]);
+    let job = fleet.table.senders().next().unwrap().0.clone();
+    fleet.table.set_origin(&job, Some(LabelOrigin::Unscraped), fleet.now);
+    for (minutes, alerts) in [(30, 0), (30, 0), (61, 1)] {
+        fleet.set(0, 64, Delivery::After(0));
+        fleet.run(minutes * MINUTE);
+        fleet.set(0, 64, Delivery::Silent);
+        fleet.run(20 * MINUTE);
+        assert_eq!((fleet.alerts().len(), fleet.progress()[0].is_auxiliary), (alerts, alerts == 0));
+    }
+}
+
+#[test]
+fn series_with_a_fast_clock_does_not_hide_a_silent_sender() {
+    let mut fleet = Fleet::new(&["eu", "us"]);
+    fleet.set(0, 1, Delivery::After(-4 * MINUTE));
+    fleet.run(20 * MINUTE);
+    fleet.set(0, 64, Delivery::Silent);
+    fleet.run(2 * MINUTE + 10 * SECOND);
+    assert_eq!(fleet.lag("eu"), 2);
+}
+
+#[test]
+fn wait_after_an_outage_gives_the_last_queues_of_active_senders_a_moment() {
     let mut fleet = Fleet::new(&["eu", "us", "dead"]);
     fleet.set(2, 64, Delivery::Silent);
     fleet.run(10 * MINUTE);
@@ -192,16 +301,16 @@ fn tenant_waits_after_an_outage_until_all_queues_of_active_senders_have_returned
     fleet.set(1, 60, Delivery::After(0));
     fleet.run(20 * SECOND);
     assert_eq!((fleet.awaited().as_deref(), fleet.lag("us")), (Some(r#"cluster "us""#), 9));
-    fleet.set(1, 64, Delivery::After(0));
-    fleet.run(10 * SECOND);
+    fleet.run(15 * SECOND);
     assert_eq!(fleet.awaited(), None);
 }
 
 #[test]
 fn first_start_is_not_an_outage() {
-    let (now, mut servers) = (1_800_000_000_000, Servers::default());
-    servers.record(vec![vec![Fleet::new(&["eu"]).senders[0].write(now)]], now, TIMING);
-    assert!(servers.progress(TIMING).values().all(|tenant| tenant.recovering.is_none()));
+    let mut fleet = Fleet::new(&["eu"]);
+    fleet.table = SenderTable::new(SavedState::default(), TIMING);
+    fleet.run(5 * SECOND);
+    assert_eq!(fleet.awaited(), None);
 }
 
 #[test]
@@ -235,11 +344,11 @@ fn sender_whose_series_have_ended_is_not_awaited() {
     let mut fleet = Fleet::new(&["eu", "database"]);
     fleet.set(1, 64, Delivery::Ending);
     fleet.run(MINUTE);
-    assert!(fleet.servers.properties(["anonymous", "database", "", ""]).has_ended);
+    assert_eq!(fleet.table.senders().count(), 1);
     fleet.outage(MINUTE);
     fleet.set(0, 64, Delivery::After(0));
-    fleet.run(15 * SECOND);
-    assert_eq!((fleet.progress().clusters.len(), fleet.awaited()), (1, None));
+    fleet.run(35 * SECOND);
+    assert_eq!((fleet.progress().len(), fleet.awaited()), (1, None));
 }
 
 #[test]
@@ -254,52 +363,15 @@ fn longer_scrape_interval_does_not_delay_a_cluster_permanently() {
 }
 
 #[test]
-fn single_write_does_not_hold_back_its_cluster() {
-    let mut fleet = Fleet::new(&["eu/k8s"]);
-    fleet.senders.extend(Fleet::new(&["eu/job"]).senders);
-    fleet.set(1, 64, Delivery::Silent);
-    fleet.run(5 * MINUTE);
-    assert_eq!(fleet.lag("eu"), 0);
-}
-
-#[test]
-fn forgotten_cluster_is_awaited_until_its_groups_are_removed() {
-    let mut fleet = Fleet::new(&["eu", "us"]);
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(10 * MINUTE + 5 * SECOND);
-    let forgotten = vec![v1::Sender { seen_ms: fleet.now, ..fleet.senders[0].report.clone() }];
-    fleet.servers.adopt_status(&v1::SendersResponse { forgotten, ..Default::default() }, TIMING);
-    fleet.run(MINUTE);
-    assert_eq!(fleet.lag("eu"), 11);
-    fleet.run(2 * MINUTE);
-    assert_eq!(Vec::from_iter(fleet.progress().clusters.into_keys()), ["us"]);
-}
-
-#[test]
 fn write_that_fails_slowly_starts_an_outage() {
     let mut fleet = Fleet::new(&["eu"]);
     fleet.set(0, 64, Delivery::Silent);
     fleet.run(110 * SECOND);
     fleet.senders[0].failed_ms = fleet.now + SECOND;
-    fleet.run(10 * MINUTE);
+    fleet.run(4 * MINUTE);
     assert!(fleet.awaited().is_some());
-    fleet.run(7 * MINUTE);
+    fleet.run(2 * MINUTE);
     assert_eq!(fleet.awaited(), None);
-}
-
-#[test]
-fn tenants_share_the_capacity_for_senders() {
-    let report = |tenant: &str| -> Vec<v1::Sender> {
-        let sender = |i: u32| v1::Sender {
-            tenant: tenant.to_owned(),
-            cluster: i.to_string(),
-            ..Default::default()
-        };
-        (0..100).map(sender).collect()
-    };
-    let mut reports = ["a", "b", "c", "d"].map(report);
-    Servers::default().limit_reports(&mut reports, SenderCapacity(80), |_| 100);
-    assert_eq!(reports.map(|report| report.len()), [70, 9, 2, 2]);
 }
 
 #[test]
@@ -311,7 +383,7 @@ fn series_that_move_to_a_distributor_with_a_smaller_sample_are_not_late() {
         fleet.now += 5 * SECOND;
         // Every second poll finds no new write.
         let current = at_level(fleet.senders[0].write(fleet.now - poll % 2 * 5 * SECOND), 1);
-        fleet.servers.record(vec![vec![former.clone()], vec![current]], fleet.now, TIMING);
+        fleet.poll(vec![vec![former.clone()], vec![current]]);
         assert_eq!(fleet.lag("eu"), 0, "poll {poll}");
     }
 }
@@ -326,7 +398,7 @@ fn stalled_queue_is_noticed_after_a_distributor_with_a_smaller_sample_has_left()
     for _ in 0..40 {
         fleet.now += 5 * SECOND;
         let current = fleet.senders[0].write(fleet.now);
-        fleet.servers.record(vec![vec![former.clone()], vec![current]], fleet.now, TIMING);
+        fleet.poll(vec![vec![former.clone()], vec![current]]);
     }
     assert_eq!(fleet.lag("eu"), 3);
 }
@@ -351,28 +423,28 @@ fn cluster_that_returns_just_before_a_crash_is_awaited() {
         fleet.run(8 * MINUTE);
         fleet.set(0, 64, Delivery::Silent);
         fleet.run(8 * MINUTE);
-        let revision = fleet.servers.revision(TIMING);
+        let summary = fleet.table.summary();
         fleet.set(0, 64, Delivery::After(0));
         fleet.set(0, late_series, Delivery::Silent);
         fleet.run(10 * SECOND);
-        // Within this time, only a new revision is saved.
-        assert_ne!(fleet.servers.revision(TIMING), revision, "{late_series}");
+        // Within this time, only a new summary is saved.
+        assert_ne!(fleet.table.summary(), summary, "{late_series}");
         fleet.outage(9 * MINUTE);
         fleet.set(1, 64, Delivery::After(0));
         fleet.run(MINUTE);
-        assert!(fleet.awaited().is_some_and(|name| name.contains("eu")), "{late_series}");
+        assert!(fleet.progress()[0].recovery_until_ms > fleet.now, "{late_series}");
     }
 }
 
 #[test]
-fn one_sender_that_returns_while_another_falls_behind_changes_the_revision() {
+fn one_sender_that_returns_while_another_falls_behind_changes_the_summary() {
     let mut fleet = Fleet::new(&["eu", "us"]);
     fleet.run(8 * MINUTE);
     fleet.set(0, 64, Delivery::Silent);
     fleet.run(8 * MINUTE);
-    let revision = fleet.servers.revision(TIMING);
+    let summary = fleet.table.summary();
     fleet.set(0, 64, Delivery::After(0));
     fleet.set(1, 64, Delivery::Silent);
     fleet.run(8 * MINUTE);
-    assert_ne!(fleet.servers.revision(TIMING), revision);
+    assert_ne!(fleet.table.summary(), summary);
 }

@@ -1,0 +1,219 @@
+//! Selects the newest slot for which a rule can be evaluated, and limits its wait for later slots.
+
+use varve_model::TenantId;
+use varve_service::{SenderProgress, TENANT_LABEL};
+
+use super::series::OtherSeries;
+use super::writer::{LateInput, LateWriter, WriterKind, may_send, rule_id};
+use crate::rules::Selector;
+
+/// The kind of input that a rule waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The samples of a sender.
+    Cluster,
+    /// The backlog of a sender after an outage of Varve.
+    Outage,
+    /// The output of another rule.
+    Group,
+}
+
+/// The reason why an evaluation that is due has to wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    pub(crate) cause: Cause,
+    /// The missing input, described for an operator.
+    pub(crate) input: String,
+    /// The time at which the wait ends without the input.
+    deadline_ms: i64,
+    /// The ID of the late writer, and whether the writer lacked its newest samples.
+    writer: (u64, bool),
+    /// The time until which all readers of the waiting rule wait too, or 0.
+    pub(crate) recovery_until_ms: i64,
+    /// The IDs of the rules through which the rule waits, which reveal a cycle.
+    pub(crate) chain: Vec<u64>,
+}
+
+/// The outcome of checking the input of one rule.
+pub(crate) struct Decision {
+    /// The newest slot that can be evaluated, if any.
+    pub(crate) slot: Option<i64>,
+    /// The reason why later slots cannot be evaluated.
+    pub(crate) wait: Option<Wait>,
+    /// Whether the rule follows late input, and no series is late at `slot`.
+    pub(crate) is_complete: bool,
+}
+
+/// A writer with the first evaluation timestamp for which a rule lacks its samples.
+type Late<'w> = (&'w LateWriter, i64);
+
+impl LateInput<'_> {
+    /// Decides which of the slots from `first` to `newest` rule `index` evaluates next.
+    pub(crate) async fn decide(&self, index: usize, (first, newest): (i64, i64)) -> Decision {
+        let mut decision = Decision { slot: Some(newest), wait: None, is_complete: false };
+        if self.writers.is_empty() {
+            return decision;
+        }
+        let (selectors, offset) = (self.group.rules[index].inputs().selectors, self.group.offset);
+        let (own_id, mut others) = (rule_id(self.group, index), None);
+        while let Some(slot) = decision.slot {
+            let timestamp = slot - offset;
+            let mut writers: Vec<&LateWriter> = self.writers.iter().collect();
+            writers.retain(|writer| {
+                writer.missing_ms <= timestamp
+                    && self.may_hold(writer, own_id)
+                    && selectors.iter().any(|selector| writer.may_feed(selector))
+            });
+            let (mut late, is_assumed) = self.find_late(&selectors, &writers, timestamp).await;
+            if late.iter().any(|(writer, _)| is_assumed || writer.recovery_until_ms <= self.now) {
+                let found = match others {
+                    Some(found) => found,
+                    None => *others.insert(self.classify(&selectors, newest - offset).await),
+                };
+                late.retain(|_| !is_assumed || found == OtherSeries::NoSeries);
+            }
+            decision.is_complete = late.is_empty() && decision.wait.is_some();
+            let is_mixed = others == Some(OtherSeries::SomeOnTime);
+            late.retain(|(writer, due)| self.deadline(writer, *due, is_mixed) > self.now);
+            let Some((writer, due)) = late.into_iter().min_by_key(|(_, due)| *due) else { break };
+            // Evaluating a slot in the middle of a backlog would only send outdated notifications.
+            let is_backlog = due < self.oldest_timestamp()
+                || matches!(&writer.kind, WriterKind::Rule(_, at) if !at.is_waiting);
+            let before = self.group.schedule.last(due + offset - 1);
+            decision.slot = Some(before).filter(|slot| *slot >= first && !is_backlog);
+            let next = decision.slot.map_or(first, |slot| self.group.schedule.after(slot));
+            decision.wait = Some(self.wait(writer, self.deadline(writer, due, is_mixed), next));
+        }
+        decision
+    }
+
+    /// Returns whether a rule that waits with its slot `next` has a reason to check its input again.
+    pub(crate) fn has_changed(&self, index: usize, wait: &Wait, next: i64) -> bool {
+        let (timestamp, own_id) = (next - self.group.offset, rule_id(self.group, index));
+        let is_unchanged = |writer: &LateWriter| {
+            (writer.id, writer.lacks_newest(timestamp)) == wait.writer
+                && writer.missing_ms <= timestamp
+                && self.may_hold(writer, own_id)
+        };
+        self.now >= wait.deadline_ms || !self.writers.iter().any(is_unchanged)
+    }
+
+    /// Returns the oldest timestamp for which a waiting rule is evaluated live.
+    pub(super) fn oldest_timestamp(&self) -> i64 {
+        self.now - self.group.offset - self.shared.catch_up_window.max(self.shared.max_wait)
+    }
+
+    /// Returns whether any series of the writer can still hold the rule `reader`.
+    fn may_hold(&self, writer: &LateWriter, reader: u64) -> bool {
+        let latest_due = match &writer.kind {
+            WriterKind::Sender(sender) => sender.reached_ms,
+            WriterKind::Rule(_, backlog)
+                if writer.id == reader || backlog.chain.contains(&reader) =>
+            {
+                return false;
+            }
+            WriterKind::Rule(group, at) => at.next_ms.unwrap_or(at.first_slot()) - group.offset,
+        };
+        self.deadline(writer, latest_due, false) > self.now
+    }
+
+    /// Returns the writers whose series are late at `timestamp`.
+    ///
+    /// If there are none, but all senders that the selectors can match are behind, the backlog may have
+    /// new series. These senders are then returned with `true`: they hold a rule without any series.
+    async fn find_late<'w>(
+        &self,
+        selectors: &[Selector],
+        writers: &[&'w LateWriter],
+        timestamp: i64,
+    ) -> (Vec<Late<'w>>, bool) {
+        let all = || writers.iter().map(|writer| (*writer, writer.missing_ms));
+        // Do not read the last samples of a dead cluster from the bucket in every slot.
+        let is_long_stall = self.stall().0 && self.cluster().is_some();
+        if is_long_stall && all().all(|(_, missing_ms)| missing_ms < self.oldest_timestamp()) {
+            return (all().collect(), false);
+        }
+        let late: Vec<Late<'w>> = match self.late_series(selectors, writers, timestamp).await {
+            Ok(late) => late.into_iter().map(|(at, due)| (writers[at], due)).collect(),
+            Err(error) => {
+                tracing::debug!(%error, "failed to read late series, assuming that all are late");
+                all().collect()
+            }
+        };
+        if !late.is_empty() || !self.are_all_senders_behind(selectors) {
+            return (late, false);
+        }
+        let is_regular = |(writer, _): &Late<'_>| matches!(&writer.kind, WriterKind::Sender(at) if at.interval_ms > 0 && !at.is_auxiliary);
+        (all().filter(is_regular).collect(), true)
+    }
+
+    /// Returns whether the rule has series that are on time. If they cannot be read, the rule is
+    /// assumed to have some unless all of its senders are behind.
+    async fn classify(&self, selectors: &[Selector], timestamp: i64) -> OtherSeries {
+        self.other_series(selectors, timestamp).await.unwrap_or_else(|_| {
+            match self.are_all_senders_behind(selectors) {
+                true => OtherSeries::NoSeries,
+                false => OtherSeries::SomeOnTime,
+            }
+        })
+    }
+
+    fn are_all_senders_behind(&self, selectors: &[Selector]) -> bool {
+        let recent = || selectors.iter().filter(|selector| selector.offset_ms == Some(0));
+        let may_match = |(tenant, sender): &(&TenantId, &SenderProgress)| {
+            !sender.is_auxiliary
+                && recent()
+                    .any(|at| at.allows(TENANT_LABEL, tenant.as_str()) && may_send(sender, at))
+        };
+        let mut matched = self.senders().filter(may_match).map(|(_, sender)| sender).peekable();
+        matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)
+    }
+
+    /// Returns whether no sender of the group's cluster is on time, and the last time at which that was
+    /// the case.
+    fn stall(&self) -> (bool, i64) {
+        let senders = self.senders().map(|(_, sender)| (sender.is_stalled, sender.stalled_ms));
+        senders.max().unwrap_or_default()
+    }
+
+    /// Returns the time until which a rule waits for the samples of `writer` from the timestamp `due`.
+    /// `is_mixed` is whether the rule also selects series that are on time.
+    pub(super) fn deadline(&self, writer: &LateWriter, due: i64, is_mixed: bool) -> i64 {
+        let (held_ms, max_wait) = (due.saturating_add(self.group.offset), self.shared.max_wait);
+        let limit = if is_mixed { max_wait.min(self.shared.down_after) } else { max_wait };
+        let stall = self.cluster().map(|_| match &writer.kind {
+            WriterKind::Sender(sender) => (sender.is_stalled, sender.stalled_ms),
+            WriterKind::Rule(..) => self.stall(),
+        });
+        let deadline = match stall {
+            None if is_mixed => 0,
+            Some((true, _)) if !is_mixed => i64::MAX,
+            None | Some((true, _)) => held_ms.saturating_add(limit),
+            Some((false, stalled_ms)) => held_ms.max(stalled_ms).saturating_add(limit),
+        };
+        deadline.max(writer.recovery_until_ms)
+    }
+
+    fn wait(&self, writer: &LateWriter, deadline_ms: i64, next: i64) -> Wait {
+        let is_recovering = writer.recovery_until_ms > self.now;
+        let (cause, chain) = match &writer.kind {
+            WriterKind::Sender(_) if is_recovering => (Cause::Outage, Vec::new()),
+            WriterKind::Sender(_) => (Cause::Cluster, Vec::new()),
+            WriterKind::Rule(_, backlog) => {
+                (Cause::Group, [&backlog.chain[..], &[writer.id]].concat())
+            }
+        };
+        Wait {
+            cause,
+            input: writer.describe(self.group),
+            deadline_ms,
+            writer: (writer.id, writer.lacks_newest(next - self.group.offset)),
+            // The readers wait longer, because this rule is evaluated only when its own wait ends.
+            recovery_until_ms: match is_recovering {
+                true => writer.recovery_until_ms + self.shared.down_after / 10,
+                false => 0,
+            },
+            chain,
+        }
+    }
+}

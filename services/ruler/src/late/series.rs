@@ -1,0 +1,233 @@
+//! Reads from storage which of a rule's series lack a sample, and whether others are on time.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use futures::StreamExt;
+use varve_model::{Error, Matcher, Series, TenantId, TimeRange, is_stale};
+use varve_promql::value::Value;
+use varve_service::{Caller, SamplesQuery, TENANT_LABEL};
+
+use super::writer::{LateInput, LateWriter, WriterKind};
+use crate::rules::{Selector, Strategy};
+use crate::storage::{Scope, SourceReader, Storage};
+
+/// The series of a rule that are not late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OtherSeries {
+    /// The rule selects no live series at all.
+    NoSeries,
+    /// All live series belong to late writers.
+    NoneOnTime,
+    SomeOnTime,
+}
+
+/// Returns the timestamps of a series in order, each with whether its sample is a stale marker.
+fn timestamps(series: &Series) -> Vec<(i64, bool)> {
+    let (floats, histograms) = (&series.floats, &series.histograms);
+    let floats = floats.times.iter().zip(&floats.values).map(|(t, v)| (*t, is_stale(*v)));
+    let histograms =
+        histograms.times.iter().zip(&histograms.values).map(|(t, h)| (*t, h.is_stale()));
+    let mut all: Vec<_> = floats.chain(histograms).collect();
+    all.sort_unstable();
+    all
+}
+
+/// Returns the matchers without those on the tenant label, which only selects among source tenants.
+fn stored_matchers(selector: &Selector) -> impl Iterator<Item = &Matcher> {
+    selector.matchers.iter().filter(|matcher| matcher.name() != TENANT_LABEL)
+}
+
+impl LateInput<'_> {
+    /// Returns the first timestamp that a series of `writer` lacks, if a selector needs that sample.
+    /// The selector reads `range_ms` up to `end`.
+    fn first_missing(
+        &self,
+        writer: &LateWriter,
+        samples: &[(i64, bool)],
+        (end, range_ms): (i64, i64),
+    ) -> Option<i64> {
+        let due = match &writer.kind {
+            // A sender delivers each series in order, so only the end can be missing.
+            WriterKind::Sender(sender) => {
+                let (last, interval) = match samples {
+                    [.., (previous, false), (last, false)] => (last, last - previous),
+                    [.., (last, false)] if sender.interval_ms > 0 => (last, sender.interval_ms),
+                    _ => return None,
+                };
+                // A series that stopped long before the others has ended without a marker.
+                let since_ms = sender.missing_ms - self.shared.down_after;
+                Some(last + interval).filter(|due| *due >= since_ms)?
+            }
+            WriterKind::Rule(group, backlog) => {
+                let slot = |timestamp: i64| timestamp + group.offset;
+                let is_own = |(t, _): &&(i64, bool)| group.schedule.last(slot(*t)) == slot(*t);
+                let own = samples.iter().filter(is_own);
+                let following = own.clone().skip(1).map(|(t, _)| *t).chain([i64::MAX]);
+                own.zip(following).filter(|((_, is_marker), _)| !is_marker).find_map(
+                    |(at, next)| {
+                        let due = (group.schedule.after(slot(at.0)) - group.offset)
+                            .max(writer.missing_ms);
+                        let is_needed = due < next && next > end - range_ms;
+                        (is_needed && backlog.contains(slot(due))).then_some(due)
+                    },
+                )?
+            }
+        };
+        Some(due.max(writer.missing_ms)).filter(|due| *due <= end)
+    }
+
+    /// Returns the period in which the samples show whether a series of `writer` is late.
+    fn evidence(&self, writer: &LateWriter) -> TimeRange {
+        let before_ms = match &writer.kind {
+            WriterKind::Sender(sender) => self.shared.down_after + 2 * sender.interval_ms,
+            WriterKind::Rule(group, _) => self.lookback_ms().max(2 * group.interval),
+        };
+        // All series count as late at the start of a long backlog, which is not evaluated.
+        let end =
+            if writer.missing_ms < self.oldest_timestamp() { writer.missing_ms } else { i64::MAX };
+        TimeRange::new(writer.missing_ms.saturating_sub(before_ms), end)
+    }
+
+    fn lookback_ms(&self) -> i64 {
+        self.shared.storage.querier.engine_options().lookback_ms
+    }
+
+    /// Returns for each of `writers` that has late series the first evaluation timestamp that lacks a
+    /// sample, by position in `writers`.
+    pub(super) async fn late_series(
+        &self,
+        selectors: &[Selector],
+        writers: &[&LateWriter],
+        timestamp: i64,
+    ) -> Result<BTreeMap<usize, i64>, Error> {
+        let mut late = BTreeMap::new();
+        for (selector, tenant) in self.reads(selectors) {
+            let Some(offset_ms) = selector.offset_ms else { continue };
+            let end = timestamp.saturating_sub(offset_ms);
+            let mut candidates: Vec<_> = writers.iter().enumerate().collect();
+            candidates.retain(|(_, w)| {
+                w.tenant == *tenant && w.missing_ms <= end && w.may_feed(selector)
+            });
+            let periods = candidates.iter().map(|(_, writer)| self.evidence(writer));
+            let range =
+                periods.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end)));
+            let Some(range) = range else { continue };
+            let mut common = candidates[0].1.matchers();
+            for (_, writer) in &candidates[1..] {
+                let own = writer.matchers();
+                common.retain(|matcher| own.contains(matcher));
+            }
+            let visit = |series: &Series| {
+                let samples = timestamps(series);
+                for (position, writer) in &candidates {
+                    if writer.may_write(&series.labels, &self.graph)
+                        && let Some(due) =
+                            self.first_missing(writer, &samples, (end, selector.range_ms))
+                    {
+                        let first = late.entry(*position).or_insert(i64::MAX);
+                        *first = (due + offset_ms).min(*first);
+                    }
+                }
+                false
+            };
+            self.find_series(tenant, (selector, common), range, visit).await?;
+        }
+        Ok(late)
+    }
+
+    /// Returns whether the selectors match series that are on time at `timestamp`. Their offsets are
+    /// ignored, because the old samples of a late series do not make the series on time.
+    pub(super) async fn other_series(
+        &self,
+        selectors: &[Selector],
+        timestamp: i64,
+    ) -> Result<OtherSeries, Error> {
+        let mut found = OtherSeries::NoSeries;
+        for (selector, tenant) in self.reads(selectors) {
+            let writers: Vec<_> = (self.writers.iter())
+                .filter(|w| {
+                    w.tenant == *tenant && w.missing_ms <= timestamp && w.may_feed(selector)
+                })
+                .collect();
+            let is_on_time = |series: &Series| {
+                let samples = timestamps(series);
+                let is_late = |writer: &&LateWriter| match &writer.kind {
+                    WriterKind::Sender(sender) if !sender.is_partial => sender.is_overdue,
+                    // The series may also have ended long before the writer fell behind.
+                    WriterKind::Sender(_) if samples.last() < Some(&(writer.missing_ms, false)) => {
+                        true
+                    }
+                    _ => self
+                        .first_missing(writer, &samples, (timestamp, selector.range_ms))
+                        .is_some(),
+                };
+                let is_live = samples.last().is_some_and(|(_, is_marker)| !is_marker);
+                found = if is_live { OtherSeries::NoneOnTime } else { found };
+                let mut own = writers.iter().filter(|w| w.may_write(&series.labels, &self.graph));
+                is_live && !own.any(is_late)
+            };
+            let range = TimeRange::new(timestamp - self.lookback_ms(), i64::MAX);
+            if self.find_series(tenant, (selector, Vec::new()), range, is_on_time).await?
+                || self.has_remote_series(tenant, selector, timestamp).await
+            {
+                return Ok(OtherSeries::SomeOnTime);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns each selector with each tenant that it reads.
+    fn reads<'s>(&'s self, selectors: &'s [Selector]) -> Vec<(&'s Selector, &'s TenantId)> {
+        let sources = |selector| self.group.sources.iter().map(move |tenant| (selector, tenant));
+        let all = selectors.iter().flat_map(sources);
+        all.filter(|(selector, tenant)| selector.allows(TENANT_LABEL, tenant.as_str())).collect()
+    }
+
+    /// Reads the local series that match the selector and further matchers, until `is_found` returns
+    /// `true`. Returns whether it has.
+    async fn find_series(
+        &self,
+        tenant: &TenantId,
+        (selector, further): (&Selector, Vec<Matcher>),
+        range: TimeRange,
+        mut is_found: impl FnMut(&Series) -> bool,
+    ) -> Result<bool, Error> {
+        let query =
+            SamplesQuery::new(stored_matchers(selector).cloned().chain(further).collect(), range);
+        let caller = Caller { is_rule: true, is_builtin: true, ..Caller::default() };
+        let SourceReader { querier, tenant } =
+            self.shared.storage.reader(&self.group.key.tenant, slice::from_ref(tenant), caller)?;
+        let mut batches = querier.read(tenant, query).await?.batches;
+        while let Some(batch) = batches.next().await {
+            let is_selected =
+                |s: &&Series| !selector.is_converted || !s.histograms.times.is_empty();
+            if batch?.series.iter().filter(is_selected).any(&mut is_found) {
+                return Ok(true);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(false)
+    }
+
+    /// Returns whether a federated cluster has series for the selector. They count as on time.
+    async fn has_remote_series(&self, tenant: &TenantId, selector: &Selector, at: i64) -> bool {
+        let all = &self.shared.storage;
+        let Some(querier) = all.querier.local_querier().filter(|_| !selector.is_converted) else {
+            return false;
+        };
+        let matchers: Vec<_> = stored_matchers(selector).map(Matcher::to_string).collect();
+        let expr = format!("count({{{}}})", matchers.join(","));
+        let sources = slice::from_ref(tenant);
+        let scope = Scope { sources, strategy: Strategy::Warn, ..self.group.scope() };
+        let count = async |storage: &Storage| {
+            let result = storage.query(scope, &expr, at).await.unwrap_or_default();
+            match result.samples.first().map(|sample| &sample.value) {
+                Some(Value::Float(count)) => *count,
+                _ => 0.0,
+            }
+        };
+        // The local series are counted last, because more of them may arrive in between.
+        count(all).await > count(&Storage { querier, ..all.clone() }).await
+    }
+}

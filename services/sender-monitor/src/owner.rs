@@ -1,0 +1,144 @@
+//! The built-in alerts, which only one ruler (the owner) evaluates and sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use varve_alerting::AlertSink;
+use varve_alerting::alerts::{self, Alerts, Conditions, Durations};
+use varve_model::{Labels, TenantId};
+use varve_ruler_state::StateStore;
+
+use crate::builtin::{self, BuiltinAlert, ConditionsByTenant};
+use crate::monitor::CHECK_CONCURRENCY;
+use crate::saved::OwnerFields;
+use crate::{SenderMonitor, collision, growth, liveness};
+
+/// Number of check intervals between two checks of series growth.
+const CHECKS_PER_GROWTH_CHECK: i64 = 4;
+
+/// The state of the owner.
+pub(crate) struct Owner {
+    /// The term of the majority view in which the state was loaded.
+    pub(crate) term: Option<u64>,
+    pub(crate) alerts: BTreeMap<String, Alerts>,
+    /// The result of each tenant's last label collision check.
+    pub(crate) collisions: ConditionsByTenant,
+    /// The result of each tenant's last series growth check.
+    pub(crate) spikes: ConditionsByTenant,
+    growth_checked_ms: i64,
+}
+
+impl Owner {
+    /// Continues with the alerts that the previous owner has saved.
+    pub(crate) fn load(store: &StateStore, term: Option<u64>) -> Self {
+        let alerts = OwnerFields::load(store).into_alerts();
+        let active = |name: &str| -> ConditionsByTenant {
+            let conditions = |of_tenant| alerts::active_conditions(of_tenant, name);
+            alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
+        };
+        let (collisions, spikes) = (active(collision::ALERT), active(growth::ALERT));
+        Self { term, alerts, collisions, spikes, growth_checked_ms: i64::MIN }
+    }
+
+    /// Returns the tenant and labels of each active alert.
+    fn active_alerts(&self) -> Vec<(String, Labels)> {
+        let all =
+            self.alerts.iter().flat_map(|(tenant, all)| all.values().map(move |a| (tenant, a)));
+        let active = all.filter(|(_, alert)| alert.is_active());
+        active.map(|(tenant, alert)| (tenant.clone(), alert.labels.clone())).collect()
+    }
+}
+
+impl SenderMonitor {
+    /// Checks each tenant for label collisions and, if it is time, for series growth.
+    pub(crate) async fn query_tenants(&self, now: i64) {
+        let threshold = self.options.series_growth_threshold;
+        let since_ms = now - CHECKS_PER_GROWTH_CHECK * self.check_interval_ms();
+        let check_growth = self.owner.lock().as_mut().is_some_and(|owner| {
+            let is_due = threshold > 0 && owner.growth_checked_ms <= since_ms;
+            owner.growth_checked_ms = if is_due { now } else { owner.growth_checked_ms };
+            is_due
+        });
+        let querier = &self.local_querier();
+        let check = |tenant| async move {
+            let collisions = collision::find(&**querier, &tenant, now).await;
+            let spikes = match check_growth {
+                true => Some(growth::find(&**querier, &tenant, now, threshold).await),
+                false => None,
+            };
+            (collisions, spikes, tenant)
+        };
+        let tenants = self.table.lock().tenants();
+        let mut results = stream::iter(tenants).map(check).buffer_unordered(CHECK_CONCURRENCY);
+        while let Some((collisions, spikes, tenant)) = results.next().await {
+            let [collisions, spikes] = [Some(collisions), spikes].map(|result| match result? {
+                Ok(conditions) => Some(self.of_tracked_senders(&tenant, conditions)),
+                Err(error) => {
+                    tracing::debug!(%tenant, %error, "failed to check the series of senders");
+                    None
+                }
+            });
+            let Some(owner) = &mut *self.owner.lock() else { return };
+            owner.spikes.extend(spikes.map(|spikes| (tenant.to_string(), spikes)));
+            let Some(collisions) = collisions else { continue };
+            let known = owner.collisions.entry(tenant.to_string()).or_default();
+            for (_, new) in collisions.iter().filter(|(labels, _)| !known.contains_key(*labels)) {
+                tracing::warn!(%tenant, "{}", new.annotations.values().next().map_or("", |text| text));
+            }
+            *known = collisions;
+        }
+    }
+
+    /// Removes the conditions of senders that are not tracked, so that `max_senders` bounds them.
+    fn of_tracked_senders(&self, tenant: &TenantId, mut conditions: Conditions) -> Conditions {
+        let table = self.table.lock();
+        let servers: BTreeSet<_> =
+            table.senders_of(tenant.as_str()).map(|(id, _)| id.server()).collect();
+        conditions.retain(|at, _| servers.contains(&(at.get("cluster"), at.get("prometheus"))));
+        conditions
+    }
+
+    /// Evaluates and sends the alerts. Returns whether the set of active alerts has changed.
+    pub(crate) fn send_alerts(&self, now: i64) -> bool {
+        let table = self.table.lock();
+        let Some(owner) = &mut *self.owner.lock() else { return false };
+        let before = owner.active_alerts();
+        let mut by_tenant = liveness::find(&table, now, self.options.down_after.as_ms());
+        for checks in [&mut owner.collisions, &mut owner.spikes] {
+            checks.retain(|tenant, _| table.senders_of(tenant).next().is_some());
+            for (tenant, conditions) in checks {
+                by_tenant.entry(tenant.clone()).or_default().extend(conditions.clone());
+            }
+        }
+        drop(table);
+        // Include tenants without conditions, so that their alerts resolve.
+        for tenant in owner.alerts.keys() {
+            by_tenant.entry(tenant.clone()).or_default();
+        }
+        for (tenant, conditions) in by_tenant {
+            let tenant_alerts = owner.alerts.entry(tenant).or_default();
+            alerts::update(tenant_alerts, &conditions, now, Durations::default());
+        }
+        owner.alerts.retain(|_, alerts| !alerts.is_empty());
+
+        if self.deps.store.has_several_tenants(owner.alerts.keys().map(String::as_str)) {
+            self.deps.notifier.label_tenants();
+        }
+        let sink: &dyn AlertSink = &*self.deps.notifier;
+        let timing = (self.check_interval_ms(), self.options.resend_delay.as_ms());
+        for (tenant, alerts) in &mut owner.alerts {
+            for BuiltinAlert { name, .. } in builtin::ALERTS {
+                let named =
+                    alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
+                sink.send_due(
+                    tenant,
+                    named,
+                    now,
+                    timing,
+                    &builtin::display_expr(name, &self.options),
+                );
+            }
+        }
+        owner.active_alerts() != before
+    }
+}

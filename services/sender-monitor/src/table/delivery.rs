@@ -1,0 +1,110 @@
+//! Determines how far each sender has delivered its series, whichever replica has sent them.
+//!
+//! The replicas of an HA pair have the same series, so each replica covers the other. Shards have
+//! different series, so a lost shard stays behind.
+
+use std::collections::{HashMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::series::Series;
+use super::{Entry, Sender, Timing};
+
+/// One in this number of series may lack a sample while their sender is not behind.
+const LATE_SERIES_RATIO: usize = 8;
+
+/// The progress of a sender as of the last poll.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Delivery {
+    /// The timestamp from which more than an eighth of the series lack a sample.
+    pub(crate) missing_ms: i64,
+    /// The timestamp from which seven eighths of the series lack a sample.
+    pub(super) reached_ms: i64,
+    /// Whether other senders deliver the series in place of this sender.
+    pub(crate) is_replaced: bool,
+    /// The time since which the sender has delayed rules without being down or recovering.
+    pub(crate) behind_since_ms: Option<i64>,
+    /// The end of the outage of Varve from which the sender is recovering.
+    pub(super) outage_ms: Option<i64>,
+    /// The last poll at which no sender of the cluster was on time.
+    pub(super) stalled_ms: i64,
+    /// The overdue values of `missing_ms` in the last moments, each with the time of its replacement.
+    #[serde(skip)]
+    recent: VecDeque<(i64, i64)>,
+}
+
+impl Delivery {
+    /// Returns `missing_ms` as it was a moment ago, if the sender was overdue then. The last queues
+    /// of a backlog arrive after the others, and may have less than an eighth of the series.
+    pub(super) fn settled_missing_ms(&self) -> i64 {
+        self.recent.iter().map(|(missing_ms, _)| *missing_ms).fold(self.missing_ms, i64::min)
+    }
+
+    fn set(&mut self, (missing_ms, reached_ms): (i64, i64), now: i64, timing: Timing) {
+        let since_ms = now - timing.normal_delay;
+        self.recent.retain(|(_, replaced_ms)| *replaced_ms > since_ms);
+        if (1..since_ms).contains(&self.missing_ms) {
+            self.recent.push_back((self.missing_ms, now));
+        }
+        (self.missing_ms, self.reached_ms) = (missing_ms, reached_ms);
+    }
+}
+
+/// The samples of one series from all senders.
+#[derive(Clone, Copy)]
+struct MergedSeries {
+    newest: Series,
+    /// Whether a sender that is not down delivers the series.
+    has_sender: bool,
+}
+
+/// Updates the senders that share their tenant, `cluster` and `prometheus` labels. Silence is known up
+/// to `observed_ms`.
+pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), timing: Timing) {
+    let is_down = |sender: &Sender| sender.is_down(observed_ms, timing);
+    let mut merged: HashMap<u64, MergedSeries> = HashMap::new();
+    for (_, sender) in &*server {
+        let is_up = !is_down(sender);
+        for (id, series) in &sender.sample.series {
+            let entry =
+                merged.entry(*id).or_insert(MergedSeries { newest: *series, has_sender: false });
+            entry.has_sender |= is_up && !series.has_marker;
+            if series.newest_ms > entry.newest.newest_ms {
+                entry.newest = *series;
+            }
+        }
+    }
+    let running = || server.iter().map(|(_, sender)| &**sender).filter(|sender| !is_down(sender));
+    let (is_any_up, level) = (running().next().is_some(), running().map(|s| s.sample.level).max());
+    // Until an interval is known, assume one minute with the default settings.
+    let newest_ms = server.iter().map(|(_, sender)| sender.newest_ms).max().unwrap_or(0);
+    let assumed_ms = newest_ms.saturating_add(2 * timing.normal_delay);
+
+    for (_, sender) in server {
+        let mut own: Vec<(u64, &Series)> = sender.sample.expected(timing).collect();
+        // Compare only the series that the other senders sample too, if enough of them remain.
+        own.sort_by_key(|(id, _)| std::cmp::Reverse(id.trailing_zeros()));
+        let shared = own.partition_point(|(id, _)| Some(id.trailing_zeros()) >= level);
+        own.truncate(shared.max(LATE_SERIES_RATIO));
+        let own: Vec<_> = own.iter().map(|(id, series)| (merged[id], series.interval_ms)).collect();
+
+        let continued = own.iter().filter(|(at, _)| at.has_sender || at.newest.has_marker).count();
+        let is_replaced = is_down(sender) && is_any_up && 2 * continued >= own.len();
+        sender.delivery.is_replaced =
+            is_replaced || (sender.delivery.is_replaced && is_down(sender));
+        if is_replaced {
+            // These series would otherwise become late one by one, as the other sender ends them.
+            sender.sample.series.clear();
+        }
+        let live = own.iter().filter(|(at, _)| !at.newest.has_marker && !is_replaced);
+        let mut due: Vec<i64> =
+            live.map(|(at, interval)| at.newest.newest_ms.saturating_add(*interval)).collect();
+        due.sort_unstable();
+        let quantiles = match (due.len(), due.len() / LATE_SERIES_RATIO) {
+            (0, _) => (assumed_ms, assumed_ms),
+            (count, eighth) => (due[eighth], due[count - 1 - eighth]),
+        };
+        sender.delivery.set(quantiles, now, timing);
+    }
+}

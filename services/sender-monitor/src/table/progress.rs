@@ -1,0 +1,99 @@
+//! Derives the progress that rules follow from the senders of one tenant.
+
+use varve_service::{SenderProgress, TenantProgress};
+
+use super::outage::{self, PollTimes};
+use super::{Entry, Sender, SenderId, Timing, delivery};
+
+/// Updates the senders of one tenant after a poll, and returns their progress. Silence is known up to
+/// `observed_ms`.
+pub(super) fn update(
+    tenant: &mut [Entry<'_>],
+    poll: PollTimes,
+    observed_ms: i64,
+    timing: Timing,
+) -> TenantProgress {
+    outage::start_recoveries(tenant, poll, timing);
+    for server in tenant.chunk_by_mut(|(a, _), (b, _)| a.server() == b.server()) {
+        delivery::update(server, (poll.now, observed_ms), timing);
+    }
+    for (_, sender) in &mut *tenant {
+        outage::end_recovery(sender, poll.now, timing);
+        let delays_rules = !sender.is_down(observed_ms, timing)
+            && sender.delivery.outage_ms.is_none()
+            && sender.delivery.missing_ms < poll.now - timing.query_offset.max(timing.normal_delay);
+        let since_ms = sender.delivery.behind_since_ms.unwrap_or(poll.now);
+        sender.delivery.behind_since_ms = delays_rules.then_some(since_ms);
+    }
+    let mut progress = TenantProgress::default();
+    for cluster in tenant.chunk_by_mut(|(a, _), (b, _)| a.cluster == b.cluster) {
+        add_cluster(&mut progress, cluster, poll, timing);
+    }
+    progress
+}
+
+fn expects_samples(sender: &Sender) -> bool {
+    !sender.properties.has_ended && !sender.delivery.is_replaced
+}
+
+fn add_cluster(
+    progress: &mut TenantProgress,
+    cluster: &mut [Entry<'_>],
+    poll: PollTimes,
+    timing: Timing,
+) {
+    let (name, on_time_ms) = (&cluster[0].0.cluster, poll.now - timing.normal_delay);
+    let is_regular =
+        |id, sender: &Sender| expects_samples(sender) && !sender.is_short_lived_job(id);
+    let has_regular = cluster.iter().any(|(id, sender)| is_regular(id, sender));
+    let is_auxiliary =
+        |id: &SenderId, sender: &Sender| has_regular && sender.is_short_lived_job(id);
+
+    let main = cluster.iter().filter(|(id, s)| expects_samples(s) && !is_auxiliary(id, s));
+    let reached_ms = main.map(|(_, sender)| sender.delivery.reached_ms).max();
+    if let Some(reached_ms) = reached_ms.filter(|ms| *ms < on_time_ms) {
+        // A sender that was lost before the others is not awaited again.
+        let since_ms = reached_ms.min(poll.previous) - timing.down_after;
+        for (_, Sender { delivery, .. }) in &mut *cluster {
+            if delivery.reached_ms.max(delivery.stalled_ms) >= since_ms {
+                delivery.stalled_ms = poll.now;
+            }
+        }
+    }
+
+    for server in cluster.chunk_by(|(a, _), (b, _)| a.server() == b.server()) {
+        let current = server.iter().filter(|(_, sender)| sender.delivery.reached_ms >= on_time_ms);
+        let advanced_ms = current.map(|(_, sender)| sender.advanced_ms).max();
+        for (id, sender) in server.iter().filter(|(_, sender)| expects_samples(sender)) {
+            let delivery = &sender.delivery;
+            let missing_ms = match id.is_identified() || delivery.outage_ms.is_some() {
+                true => delivery.settled_missing_ms(),
+                false => i64::MAX,
+            };
+            let is_partial = advanced_ms > Some(missing_ms.saturating_add(timing.normal_delay));
+            progress.senders.push(SenderProgress {
+                cluster: id.cluster.clone(),
+                prometheus: id.prometheus.clone(),
+                name: if is_partial { id.describe() } else { id.describe_server() },
+                missing_ms,
+                reached_ms: delivery.reached_ms,
+                interval_ms: sender.sample.intervals().max().unwrap_or(0),
+                is_overdue: missing_ms < on_time_ms,
+                is_partial,
+                is_auxiliary: is_auxiliary(id, sender),
+                recovery_until_ms: sender.recovery_until_ms(timing),
+                is_stalled: delivery.stalled_ms == poll.now,
+                stalled_ms: delivery.stalled_ms,
+            });
+        }
+    }
+
+    if cluster.iter().any(|(_, sender)| sender.properties.is_independent) {
+        progress.independent.insert(name.clone());
+    }
+    let monitored = cluster.iter().filter(|(id, s)| s.is_sender() && !s.is_short_lived_job(id));
+    let newest_ms = monitored.map(|(_, sender)| sender.newest_ms).max();
+    if !name.is_empty() && newest_ms.is_some_and(|ms| ms < poll.now - timing.down_after) {
+        progress.stale.insert(name.clone());
+    }
+}
