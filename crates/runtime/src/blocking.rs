@@ -83,6 +83,8 @@ fn needs_handover() -> bool {
 }
 
 /// Runs a future on a dedicated thread. [`may_block`] returns `true` inside that future.
+///
+/// In a simulation (see `SimScheduler`), the future runs as a local task on the calling thread.
 pub fn spawn_on_own_thread<T: Send + 'static>(
     work: impl AsyncFnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -94,6 +96,15 @@ pub fn spawn_on_own_thread<T: Send + 'static>(
         }
     }
     let span = Span::current();
+    #[cfg(feature = "failpoints")]
+    if crate::simulation::SimScheduler::current().is_some() {
+        let mut work = Box::pin(async move { work().await });
+        return tokio::task::spawn_local(std::future::poll_fn(move |context| {
+            let _guard = FlagGuard;
+            HAS_OWN_THREAD.set(true);
+            span.in_scope(|| work.as_mut().poll(context))
+        }));
+    }
     tokio::task::spawn_blocking(move || {
         let _guard = FlagGuard;
         HAS_OWN_THREAD.set(true);
