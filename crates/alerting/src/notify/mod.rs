@@ -96,6 +96,7 @@ pub struct Notifier {
     labels_tenants: AtomicBool,
     queue_memory: MemoryPool,
     metrics: Metrics,
+    observer: Option<Arc<dyn AlertSink>>,
 }
 
 impl Notifier {
@@ -131,7 +132,13 @@ impl Notifier {
             labels_tenants: AtomicBool::new(false),
             queue_memory,
             metrics,
+            observer: None,
         })
+    }
+
+    /// Also passes all alerts to `observer` if it is `Some`, before they are relabeled.
+    pub fn with_observer(self, observer: Option<Arc<dyn AlertSink>>) -> Self {
+        Self { observer, ..self }
     }
 
     /// Replaces the Alertmanagers that the limits configure. `default` applies to the tenants that
@@ -194,6 +201,9 @@ impl AlertSink for Notifier {
     fn send(&self, tenant: &str, alerts: Vec<OutgoingAlert>) {
         if alerts.is_empty() {
             return;
+        }
+        if let Some(observer) = &self.observer {
+            observer.send(tenant, alerts.clone());
         }
         let relabeled = |alert: OutgoingAlert| {
             let mut labels = alert.labels.builder();
