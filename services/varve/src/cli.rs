@@ -19,7 +19,7 @@ use crate::tenants::TenantsCommand;
 use crate::{run, tools};
 
 /// The error type of commands. Its message is shown to the user.
-pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Horizontally scalable long-term storage for Prometheus.
 #[derive(Debug, Parser)]

@@ -1,38 +1,10 @@
-//! The `varve` binary: flags, configuration and the wiring of roles.
-//!
-//! Without arguments, it runs all roles in one process and stores data in a local directory. See
-//! `cli.rs` for the commands, `varve-config` for the settings and `run/` for how the roles are
-//! connected.
-
-mod allocator;
-mod cli;
-mod cluster;
-mod config;
-mod connections;
-mod demo;
-mod environment;
-mod failpoints;
-mod files;
-mod process_memory;
-mod rules;
-mod run;
-mod tenants;
-mod tools;
+//! The entry point of the `varve` binary.
 
 use std::process::ExitCode;
 
-#[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 fn main() -> ExitCode {
     disable_error_backtraces();
-    allocator::disable_huge_pages();
-    files::raise_limit();
-    match environment::parse::<cli::Cli>().execute() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("varve: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    varve::main()
 }
 
 /// Prevents libraries from capturing backtraces for their errors, because a CPU profile must not

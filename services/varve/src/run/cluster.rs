@@ -6,12 +6,12 @@ use std::time::Duration;
 use prometheus::{Gauge, Registry};
 use tokio::sync::watch;
 use varve_bucket::Bucket;
-use varve_cluster::{Address, Cluster, ClusterError, Deps, NodeConfig, Pool, Topology};
+use varve_cluster::{Cluster, ClusterError, Deps, NodeConfig, Topology};
 use varve_config::Config;
-use varve_disk::RealDisk;
 use varve_model::format;
-use varve_runtime::{Clock, Shutdown, ShutdownToken};
+use varve_runtime::{Shutdown, ShutdownToken};
 
+use super::NodeDeps;
 use super::table_store::BucketTableStore;
 use crate::cli::Failure;
 
@@ -21,14 +21,12 @@ const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Creates this process's cluster node, backed by the cluster table in the bucket.
 pub(super) async fn open(
     config: &Config,
-    address: Address,
+    deps: &NodeDeps,
     bucket: &Bucket,
-    pool: &Arc<Pool>,
-    clock: &Arc<dyn Clock>,
 ) -> Result<Cluster, Failure> {
     let node = NodeConfig {
         data_dir: config.data_dir.clone(),
-        address,
+        address: deps.address.clone(),
         roles: config.roles.iter().map(|role| role.name().to_owned()).collect(),
         cluster: config.cluster.clone(),
         host_name: super::host_name(),
@@ -36,9 +34,9 @@ pub(super) async fn open(
     };
     let deps = Deps {
         store: Arc::new(BucketTableStore(bucket.clone())),
-        pool: Arc::clone(pool),
-        disk: Arc::new(RealDisk),
-        clock: Arc::clone(clock),
+        pool: Arc::clone(&deps.pool),
+        disk: Arc::clone(&deps.disk),
+        clock: Arc::clone(&deps.clock),
     };
     Ok(Cluster::open(node, deps).await?)
 }

@@ -19,6 +19,7 @@ mod ingesters;
 mod limits;
 mod listen;
 mod memory;
+mod node;
 mod pacer;
 mod raw_expiry;
 mod roles;
@@ -36,26 +37,27 @@ mod zone;
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use prometheus::{PullingGauge, Registry};
+use prometheus::Registry;
 use tokio::sync::{oneshot, watch};
+use varve_alerting::AlertSink;
 use varve_bucket::{Bucket, Catalog};
-use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_local, serve_tcp};
-use varve_config::{Config, Role};
+use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_tcp};
+use varve_config::Config;
 use varve_disk::{Disk, RealDisk};
 use varve_runtime::config::Settings;
-use varve_runtime::{Clock, Opaque, Shutdown, SystemClock, init_tracing, watch_files};
-use varve_service::{ServiceSlot, TenantRegistry, Tenants};
-use varve_telemetry::{ExportSettings, ExportStatus, ProcessCollector, TraceExport};
+use varve_runtime::{Clock, Shutdown, SystemClock, init_tracing};
+use varve_service::{Querier, TenantRegistry};
+use varve_telemetry::{ExportSettings, ProcessCollector, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
 use access::{TlsEndpoints, authenticator};
-use admin::ProcessAdmin;
 pub(crate) use check::check_config;
 pub(crate) use limits::retention;
 use listen::Listeners;
+pub use node::{JoinedNode, Node, NodeDeps, OpenNode, RunningNode};
+pub use roles::ServiceSlots;
 pub(crate) use table_store::BucketTableStore;
 
 /// The first shutdown stage: listeners.
@@ -93,6 +95,7 @@ struct SharedDeps {
     url: String,
     config: Config,
     clock: Arc<dyn Clock>,
+    disk: Arc<dyn Disk>,
     registry: Registry,
     shutdown: Shutdown,
     cluster: Cluster,
@@ -102,6 +105,8 @@ struct SharedDeps {
     catalog: Arc<Catalog>,
     overrides: watch::Receiver<Arc<varve_distributor::Overrides>>,
     tenants: Arc<TenantRegistry>,
+    alert_observer: Option<Arc<dyn AlertSink>>,
+    rule_querier: fn(Arc<dyn Querier>) -> Arc<dyn Querier>,
 }
 
 /// A server that accepts requests.
@@ -127,48 +132,32 @@ pub(crate) async fn serve(
     registry.register(Box::new(tasks::TaskMetrics::new()?))?;
     pacer::spawn(&registry)?;
     connection_slots.export_metrics(&registry)?;
-    let trace_export = ExportStatus::new(&registry)?;
-    let instance = listeners.address.to_string();
+    let encryption = TlsEndpoints::new(&config)?;
+    let is_encrypted = encryption.http.is_some();
+    let local_network = Arc::new(LocalNetwork::new());
+    let pool = Pool::new(config.rpc.clone(), Arc::clone(&local_network));
+    let http_address = listeners.http_address()?;
+    let _fixed_memory = memory::reserve_fixed_sizes(&config);
+    let deps = NodeDeps {
+        address: listeners.address.clone(),
+        http_address,
+        url: format!("{}://{http_address}", if is_encrypted { "https" } else { "http" }),
+        clock: Arc::new(SystemClock),
+        disk: Arc::new(RealDisk),
+        pool: Arc::new(pool.encrypted(encryption.connector)),
+        local_network,
+        registry: registry.clone(),
+        authenticator: authenticator(&config, &listeners)?,
+        alert_observer: None,
+        rule_querier: std::convert::identity,
+    };
+    let node = Node::new(config.clone(), deps)?;
+    let (slots, shutdown) = (node.slots.clone(), node.admin.shutdown.clone());
+    let (instance, trace_export) = (listeners.address.to_string(), &node.admin.trace_export);
     let _traces = ExportSettings::from_environment()?
         .map(|settings| TraceExport::start(&settings, &instance, trace_export.clone()))
         .transpose()?;
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let shutdown = Shutdown::new();
-    let local = Arc::new(LocalNetwork::new());
-    let encryption = TlsEndpoints::new(&config)?;
-    let pool = Pool::new(config.rpc.clone(), Arc::clone(&local));
-    let pool = Arc::new(pool.encrypted(encryption.connector));
 
-    let slots = roles::ServiceSlots::new(&config);
-    let http_address = listeners.http_address()?;
-    let _fixed_memory = memory::reserve_fixed_sizes(&config);
-    let limits_config = config.clone();
-    let overrides =
-        watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
-    let authenticator = authenticator(&config, &listeners)?;
-    let admin = Arc::new(ProcessAdmin {
-        config: config.clone(),
-        listen: http_address,
-        overrides: overrides.clone(),
-        cluster: Opaque::new(OnceLock::new()),
-        topology: Opaque::new(OnceLock::new()),
-        pool: Arc::clone(&pool),
-        registry: registry.clone(),
-        trace_export,
-        ready: AtomicBool::new(false),
-        catalog: Opaque::new(OnceLock::new()),
-        compactor: Opaque::new(OnceLock::new()),
-        distributor: Opaque::new(OnceLock::new()),
-        querier: Opaque::new(OnceLock::new()),
-        federation: Opaque::new(OnceLock::new()),
-        ruler: Opaque::new(OnceLock::new()),
-        ingester: Opaque::new(OnceLock::new()),
-        gateway: Opaque::new(OnceLock::new()),
-        tenant_manager: Opaque::new(OnceLock::new()),
-        shutdown: shutdown.clone(),
-    });
-    let tenants = tenants::registry(&config, overrides.clone(), authenticator.clone());
-    let tenants_slot = ServiceSlot::<dyn Tenants>::default();
     let requests = varve_service::RequestPool::new(config.server.max_inflight_request_bytes);
     let delivery = varve_api::Delivery::new(config.querier.timeout.0, &registry)?;
     let router = varve_api::router(varve_api::Services {
@@ -177,11 +166,11 @@ pub(crate) async fn serve(
         rules: slots.rules.clone(),
         pushes: slots.pushes.clone(),
         senders: slots.senders.clone(),
-        tenants: Arc::clone(&tenants_slot),
-        tenant_registry: Arc::clone(&tenants),
-        admin: Arc::clone(&admin) as Arc<dyn varve_service::Admin>,
+        tenants: Arc::clone(&node.tenants_slot),
+        tenant_registry: Arc::clone(&node.tenants),
+        admin: Arc::clone(&node.admin) as Arc<dyn varve_service::Admin>,
         registry: registry.clone(),
-        clock: Arc::clone(&clock),
+        clock: Arc::clone(&node.deps.clock),
         build: varve_api::BuildInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..varve_api::BuildInfo::default()
@@ -192,13 +181,12 @@ pub(crate) async fn serve(
         delivery: delivery.clone(),
         tenant_header: config.server.tenant_header.clone(),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
-        authenticator,
+        authenticator: node.deps.authenticator.clone(),
         path_prefix: config.server.path_prefix.clone(),
         cors_origins: config.server.cors_origins.clone(),
         allowed_hosts: config.server.allowed_hosts.clone(),
         trusted_proxies: config.server.trusted_proxies.clone(),
     })?;
-    let is_encrypted = encryption.http.is_some();
     for listener in listeners.http {
         let token = shutdown.register(STAGE_LISTENERS, "http");
         let (router, requests) = (router.clone(), requests.clone());
@@ -210,154 +198,50 @@ pub(crate) async fn serve(
         });
     }
 
-    RealDisk.create_dir_all(&config.data_dir).map_err(|e| {
-        format!("failed to create data directory {}: {e}", config.data_dir.display())
-    })?;
-    if config.has(Role::StoreGateway) {
-        // Detect missing permissions before the process joins the cluster.
-        let dir = config.cache_dir();
-        std::fs::create_dir_all(&dir).map_err(|e| {
-            format!("failed to create {} (store_gateway.cache.disk_dir): {e}", dir.display())
-        })?;
-    }
+    node.create_directories()?;
     let mut bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &registry)?;
     if let Some(path) = config.bucket.objstore_config_file.clone() {
         let (variables, client) = (config.variables.clone(), config.bucket.client.clone());
         bucket = bucket.reload_on_change(path, variables, client)?;
     }
-    let writes = config.has(Role::Ingester) || config.has(Role::Compactor);
-    varve_runtime::spawn(bucket.clone().watch(writes));
-    let catalog =
-        Arc::new(Catalog::open(bucket.clone(), Arc::clone(&clock), config.catalog.clone())?);
-    let known = Arc::clone(&tenants);
-    catalog.set_tenant_filter(move |tenant| known.exists(tenant));
-    if config.has(Role::Querier) || config.has(Role::StoreGateway) {
-        catalog.keep_leaves_in(config.catalog_dir());
-    }
-    let cached = Arc::clone(&catalog);
-    registry.register(Box::new(PullingGauge::new(
-        "varve_catalog_leaf_cache_bytes",
-        "Memory used by the cached catalog leaves, in bytes.",
-        Box::new(move || cached.cache_memory() as f64),
-    )?))?;
-    varve_runtime::spawn(Catalog::clone(&catalog).watch_damage());
-    let _ = admin.catalog.set(Arc::clone(&catalog));
-
-    let cluster = cluster::open(&config, listeners.address, &bucket, &pool, &clock).await?;
-    let _ = admin.cluster.set(cluster.clone());
-    suitability::spawn_checks(&bucket, &cluster);
-    let process = Arc::clone(&admin);
-    cluster.set_problems(move || process.problems());
-    // Serve the same routes over TCP and in memory, so that single-process and distributed
-    // deployments share one code path.
-    let routes = cluster.routes();
+    let node = node.open(bucket).await?;
     tracing::info!(address = %listeners.grpc.local_addr()?, "gRPC server is listening");
-    for (name, tcp_listener) in [("grpc", Some(listeners.grpc)), ("grpc-local", None)] {
-        let token = shutdown.register(STAGE_LISTENERS, name);
-        let (routes, local, shutdown) = (routes.clone(), Arc::clone(&local), shutdown.clone());
-        let connections = (Arc::clone(&connection_slots.grpc), encryption.grpc.clone());
-        varve_runtime::spawn(async move {
-            let result = match tcp_listener {
-                Some(listener) => serve_tcp(listener, routes, connections, token).await,
-                None => serve_local(local, routes, token).await,
-            };
-            if let Err(error) = result {
-                tracing::error!(%error, name, "gRPC server failed");
-                shutdown.fail(format!("{name} server failed: {error}"));
-            }
-        });
-    }
-    let token = shutdown.register(STAGE_CACHES, "cluster");
-    varve_runtime::spawn(cluster::run_membership(cluster.clone(), token, shutdown.clone()));
+    let connections = (Arc::clone(&connection_slots.grpc), encryption.grpc);
+    node.spawn_grpc_server("grpc", |routes, token| {
+        serve_tcp(listeners.grpc, routes, connections, token)
+    });
     // Install the handlers before waiting: PID 1 in a container ignores signals that have no
     // handler.
     let mut signal = pin!(stop_signal()?);
-    let topology = tokio::select! {
-        joined = cluster.joined() => joined?,
-        error = suitability::refuse_new_cluster(&bucket, &cluster) => return Err(error.into()),
+    let node = tokio::select! {
+        joined = node.join() => joined?,
         name = &mut signal => {
             tracing::info!(signal = name, "stopping before joining the cluster");
             return Ok(());
         }
     };
-    let _ = admin.topology.set(topology.clone());
-    cluster::export_metrics(&registry, cluster.clone(), topology.clone())?;
-
-    let timeout = config.server.shutdown_timeout.0;
-    let shared = SharedDeps {
-        url: format!("{}://{http_address}", if is_encrypted { "https" } else { "http" }),
-        config,
-        clock,
-        registry,
-        shutdown,
-        cluster,
-        topology,
-        pool,
-        bucket,
-        catalog,
-        overrides,
-        tenants,
-    };
-    let tenant_manager = tenants::manager(&shared, Arc::clone(&admin))?;
-    let _ = admin.tenant_manager.set(Arc::downgrade(&tenant_manager));
-    // Deleted tenants must be known before the roles accept requests.
-    let is_loaded = tenant_manager.load().await;
-    let mut started = roles::start(&shared, &slots, &admin).await?;
-    tenants::spawn(&shared, Arc::clone(&tenant_manager), is_loaded);
-    tenant_manager.add_routes(&mut started.routes);
-    started.routes.add_service(diagnostics::service(Arc::clone(&admin)));
-    routes.complete(started.routes.routes());
-    let _ = tenants_slot.set(tenant_manager);
+    let node = node.start().await?;
     let querier = slots.querier.and_then(|querier| querier.get().cloned());
     let rules = slots.rules.and_then(|rules| rules.get().cloned());
     if let Some((listener, roles)) = listeners.store_api.zip(querier.zip(rules)) {
         let connections = Arc::clone(&connection_slots.store_api);
-        store_api::start(listener, roles, connections, (requests, delivery), &shared)?;
+        store_api::start(listener, roles, connections, (requests, delivery), &node.shared)?;
     }
     // The process can be stopped while it waits for the warm-up.
     let become_ready = async {
-        if shared.config.has(Role::Querier) || started.file_cache.is_some() {
-            let (catalog, max_wait) =
-                (Catalog::clone(&shared.catalog), shared.config.server.warm_up_timeout.0);
-            warm_up::warm_up(catalog, started.file_cache, max_wait).await;
-        }
-        admin.ready.store(true, Ordering::Release);
-        tracing::info!(roles = ?shared.config.roles, bucket = shared.bucket.url(), files, "ready");
+        node.become_ready().await;
+        tracing::info!(roles = ?config.roles, bucket = node.shared.bucket.url(), files, "ready");
         if let Some(on_ready) = on_ready {
-            let _ = on_ready.send(ReadyServer { http_address, shutdown: shared.shutdown.clone() });
+            let _ = on_ready.send(ReadyServer { http_address, shutdown });
         }
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = become_ready => {}
         name = signal => tracing::info!(signal = name, "stopping"),
-        () = shared.shutdown.requested() => tracing::info!("stopping after an internal shutdown request"),
+        () = node.shutdown_requested() => tracing::info!("stopping after an internal shutdown request"),
     }
-    admin.ready.store(false, Ordering::Release);
-    if let Some(cause) = shared.shutdown.failure() {
-        shared.cluster.fail(cause).await;
-    }
-    if let Some(ingester) = &started.ingester {
-        // Transfer leadership while other nodes can still reach this one.
-        ingester.abdicate().await;
-    }
-    let pending = shared.shutdown.run(timeout).await;
-    if !pending.is_empty() {
-        return Err(format!(
-            "failed to stop within {timeout:?} (server.shutdown_timeout); still running: {}",
-            pending.join(", ")
-        )
-        .into());
-    }
-    if let Some(cause) = shared.shutdown.failure() {
-        return Err(cause.into());
-    }
-    if started.ingester.is_some_and(|ingester| ingester.has_stopped_empty()) {
-        shared.cluster.stopped_empty().await;
-    }
-    shared.cluster.report_clean_stop().await;
-    tracing::info!("stopped");
-    Ok(())
+    node.stop().await
 }
 
 fn process_info() -> Result<varve_api::ProcessInfo, Failure> {

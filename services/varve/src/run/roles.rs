@@ -8,7 +8,6 @@ use varve_bucket::{CacheConfig, Catalog, FileCache};
 use varve_cluster::MAX_MESSAGE;
 use varve_compactor::{Compactor, Membership};
 use varve_config::{Config, Role};
-use varve_disk::RealDisk;
 use varve_distributor::{Distributor, GrpcPartitions};
 use varve_federation::Federation;
 use varve_ingester::Ingester;
@@ -38,12 +37,17 @@ pub(super) struct StartedRoles {
 /// The services behind the HTTP routes. A slot is `None` if this process has no role that provides
 /// the service.
 #[derive(Clone, Default)]
-pub(super) struct ServiceSlots {
-    pub(super) writer: Option<ServiceSlot<dyn Writer>>,
-    pub(super) querier: Option<ServiceSlot<dyn Querier>>,
-    pub(super) rules: Option<ServiceSlot<dyn Rules>>,
-    pub(super) pushes: Option<ServiceSlot<dyn PushStore>>,
-    pub(super) senders: Option<ServiceSlot<dyn Senders>>,
+pub struct ServiceSlots {
+    /// The write path.
+    pub writer: Option<ServiceSlot<dyn Writer>>,
+    /// The read path.
+    pub querier: Option<ServiceSlot<dyn Querier>>,
+    /// The rules and alerts API.
+    pub rules: Option<ServiceSlot<dyn Rules>>,
+    /// The Pushgateway API.
+    pub pushes: Option<ServiceSlot<dyn PushStore>>,
+    /// The senders API.
+    pub senders: Option<ServiceSlot<dyn Senders>>,
 }
 
 impl ServiceSlots {
@@ -147,7 +151,7 @@ async fn ingester(shared: &SharedDeps) -> Result<varve_ingester::StartedIngester
         pool: Arc::clone(&shared.pool),
         catalog: Arc::clone(&shared.catalog),
         clock: Arc::clone(&shared.clock),
-        disk: Arc::new(RealDisk),
+        disk: Arc::clone(&shared.disk),
         registry: shared.registry.clone(),
         shutdown: shared.shutdown.register(STAGE_ROLES, "ingester"),
     };

@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use tonic::{Request, Response, Status};
 use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_config::Role;
-use varve_disk::RealDisk;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_pushgateway::Pushgateway;
 use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler, SourceGrantsFn};
@@ -42,13 +41,17 @@ impl RulerServices {
     ) -> Result<Self, Failure> {
         let config = &shared.config.ruler;
         let rulers = members(shared, Role::Ruler);
-        let notifier = Arc::new(config.notifier(&shared.url, &shared.registry)?);
+        let notifier = config.notifier(&shared.url, &shared.registry)?;
+        let notifier = Arc::new(notifier.with_observer(shared.alert_observer.clone()));
         alertmanagers::follow_limits(Arc::clone(&notifier), shared.overrides.clone());
 
         let (cluster, directory) = (shared.cluster.clone(), shared.config.data_dir.join("ruler"));
         let store = StateStore::new(varve_ruler_state::Deps {
             bucket: shared.bucket.clone(),
-            directory: shared.config.has(Role::Ruler).then(|| (Arc::new(RealDisk) as _, directory)),
+            directory: shared
+                .config
+                .has(Role::Ruler)
+                .then(|| (Arc::clone(&shared.disk), directory)),
             rulers: Arc::new(move || cluster.majority_view(Role::Ruler.name())),
             peers: Arc::clone(&shared.pool) as _,
             clock: Arc::clone(&shared.clock),
@@ -93,7 +96,7 @@ impl RulerServices {
         let cluster = shared.cluster.clone();
         let deps = varve_ruler::Deps {
             has_rulers: Box::new(move || cluster.has_node_with(Role::Ruler.name())),
-            querier,
+            querier: (shared.rule_querier)(querier),
             writer,
             notifier,
             bucket: shared.bucket.clone(),
