@@ -36,6 +36,7 @@ mod zone;
 
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -96,6 +97,7 @@ struct SharedDeps {
     config: Config,
     clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
+    cache_dir: Option<PathBuf>,
     registry: Registry,
     shutdown: Shutdown,
     cluster: Cluster,
@@ -144,6 +146,7 @@ pub(crate) async fn serve(
         url: format!("{}://{http_address}", if is_encrypted { "https" } else { "http" }),
         clock: Arc::new(SystemClock),
         disk: Arc::new(RealDisk),
+        cache_dir: Some(config.cache_dir()),
         pool: Arc::new(pool.encrypted(encryption.connector)),
         local_network,
         registry: registry.clone(),

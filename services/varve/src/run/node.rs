@@ -8,6 +8,7 @@
 //! start its listeners in between, and can cancel the steps that wait for other nodes.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -45,6 +46,8 @@ pub struct NodeDeps {
     /// The disk for the cluster state, the ingester and the ruler state. Caches and temporary files
     /// always use the real file system.
     pub disk: Arc<dyn Disk>,
+    /// The directory of the store-gateway's disk cache. With `None`, it caches only in memory.
+    pub cache_dir: Option<PathBuf>,
     /// The connections to other nodes.
     pub pool: Arc<Pool>,
     /// The in-process network of `pool`.
@@ -113,10 +116,11 @@ impl Node {
         self.deps.disk.create_dir_all(&config.data_dir).map_err(|e| {
             format!("failed to create data directory {}: {e}", config.data_dir.display())
         })?;
-        if config.has(Role::StoreGateway) {
+        if let Some(dir) = &self.deps.cache_dir
+            && config.has(Role::StoreGateway)
+        {
             // Detect missing permissions before the process joins the cluster.
-            let dir = config.cache_dir();
-            std::fs::create_dir_all(&dir).map_err(|e| {
+            std::fs::create_dir_all(dir).map_err(|e| {
                 format!("failed to create {} (store_gateway.cache.disk_dir): {e}", dir.display())
             })?;
         }
@@ -231,6 +235,7 @@ impl JoinedNode {
             config: admin.config.clone(),
             clock: deps.clock,
             disk: deps.disk,
+            cache_dir: deps.cache_dir,
             registry: deps.registry,
             shutdown: admin.shutdown.clone(),
             cluster,

@@ -165,7 +165,7 @@ const MAX_SUSPECTS: usize = 64;
 
 async fn open_file_cache(shared: &SharedDeps) -> Result<FileCache, Failure> {
     let settings = &shared.config.store_gateway;
-    let cache = CacheConfig { disk_dir: Some(shared.config.cache_dir()), ..settings.cache.clone() };
+    let cache = CacheConfig { disk_dir: shared.cache_dir.clone(), ..settings.cache.clone() };
     let cache = FileCache::open(shared.bucket.clone(), cache).await?;
     let (sender, suspects) = mpsc::channel(MAX_SUSPECTS);
     cache.report_suspects(sender);
