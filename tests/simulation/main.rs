@@ -15,6 +15,8 @@
 //! A *schedule* is the sequence of faults for one seed. It includes a split of the tenant's
 //! partition. `VARVE_CASES` sets the number of schedules, and `VARVE_SEED` sets the first seed.
 //! A failed schedule prints its log.
+//!
+//! The module [`rules`] simulates rules and late data on a whole server.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stderr,
@@ -27,6 +29,7 @@ mod faults;
 mod history;
 mod ledger;
 mod process;
+mod rules;
 #[path = "../../services/varve/src/run/table_store.rs"]
 mod table_store;
 #[path = "../../crates/cluster/src/tests/zone_spread.rs"]
@@ -88,7 +91,8 @@ mod subprocess {
 /// Runs the schedule for `seed` in a child process and returns its log.
 fn run_schedule(seed: u64) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--ignored", "--nocapture"]).env("VARVE_SEED", seed.to_string());
+    command.args(["--ignored", "--nocapture", "--exact", "subprocess::one_schedule"]);
+    command.env("VARVE_SEED", seed.to_string());
     let output = command.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !log.contains("panicked"), "{log}\nVARVE_SEED={seed}");

@@ -1,0 +1,163 @@
+//! Deterministic simulation of rules and late data on a whole server.
+//!
+//! ```text
+//! seed ─▶ scenario ─▶ model senders ─▶ Varve nodes ─▶ notifications, recorded series
+//!             └─────────▶ oracle ◀─────────────────────────┘
+//! ```
+//!
+//! The nodes have the wiring of the binary and the default ruler settings. `VARVE_CASES` sets the
+//! number of schedules, and `VARVE_SEED` sets the first seed. All schedules run even if some fail.
+//! The output lists the seeds for each violated check, and explains the first failed schedule.
+
+mod alertmanager;
+mod faulty_querier;
+mod generate;
+mod machine;
+mod oracle;
+mod rule_files;
+mod rule_shapes;
+mod scenario;
+mod schedule;
+mod senders;
+mod series;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::sync::Mutex;
+use std::thread;
+
+use varve_runtime::{LogFormat, SimScheduler, init_tracing};
+use varve_tests::seed;
+
+use crate::require_determinism;
+
+/// The number of schedules from which every kind of check must have been applied.
+const MIN_CASES_FOR_ALL_CHECKS: u64 = 100;
+/// The pseudo-check for a schedule that panics or ends without a report.
+const COMPLETES: &str = "completes";
+/// Maximum number of seeds that are listed for one violated check.
+const MAX_LISTED_SEEDS: usize = 12;
+
+/// Entry points that other tests run in a child process.
+mod subprocess {
+    use super::*;
+
+    /// Runs the schedule of `VARVE_SEED`, and prints its scenario, its log and the oracle's report.
+    /// A schedule needs its own process because of Tokio's seeds and the working directory.
+    #[test]
+    #[ignore = "started by other tests"]
+    fn rule_schedule() {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the log filter is read from the environment"
+        )]
+        let filter = std::env::var("VARVE_SIM_LOG").unwrap_or_else(|_| "error".to_owned());
+        init_tracing(&filter, LogFormat::Text).unwrap();
+        let seed = seed::seed("rule_schedule");
+        let (directory, previous) =
+            (tempfile::tempdir().unwrap(), std::env::current_dir().unwrap());
+        std::env::set_current_dir(&directory).unwrap();
+        SimScheduler::new(seed).enter();
+        let scenario = generate::scenario(seed);
+        eprint!("{scenario}");
+        let history = schedule::run(&scenario);
+        std::env::set_current_dir(previous).unwrap();
+        let report = oracle::check(&scenario, &history);
+        let times = history.notifications.iter().map(|one| scenario.to_time(one.received_ms));
+        eprintln!("notifications: {}, checksum {}", times.len(), times.sum::<i64>());
+        let kinds: Vec<_> = report.checks.iter().map(|(kind, _)| *kind).collect();
+        for of_kind in kinds.chunk_by(|a, b| a == b) {
+            eprintln!("checked {} {}", of_kind[0], of_kind.len());
+        }
+        for ((kind, subject), explanation) in &report.violations {
+            eprintln!("violated {kind} by {subject}: {explanation}");
+        }
+    }
+}
+
+/// Runs the schedule for `seed` in a child process and returns its log.
+fn run_schedule(seed: u64) -> String {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--ignored", "--nocapture", "--exact", "rules::subprocess::rule_schedule"]);
+    let output = command.env("VARVE_SEED", seed.to_string()).output().unwrap();
+    let mut log = String::from_utf8_lossy(&output.stderr).into_owned();
+    if !output.status.success() || log.contains("panicked") {
+        log += &format!("\nviolated {COMPLETES} by the process: {}\n", output.status);
+    }
+    log
+}
+
+#[derive(Default)]
+struct Summary {
+    /// The number of alerts, series or senders to which each check was applied.
+    checks: BTreeMap<String, u64>,
+    /// The seeds that violated each check.
+    violations: BTreeMap<String, BTreeSet<u64>>,
+    /// The lowest failed seed and its log.
+    first_failure: Option<(u64, String)>,
+}
+
+impl Summary {
+    fn add(&mut self, seed: u64, log: &str) {
+        for line in log.lines() {
+            match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+                ["checked", kind, count] => {
+                    *self.checks.entry(kind.to_owned()).or_default() +=
+                        count.parse::<u64>().unwrap();
+                }
+                ["violated", kind, _] => {
+                    self.violations.entry(kind.to_owned()).or_default().insert(seed);
+                    if self.first_failure.as_ref().is_none_or(|(first, _)| seed < *first) {
+                        self.first_failure = Some((seed, log.to_owned()));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn print(&self) {
+        eprintln!("{:<28} {:>8} {:>7}  seeds", "check", "applied", "failed");
+        for kind in oracle::CHECKS.into_iter().chain([COMPLETES]) {
+            let applied = self.checks.get(kind).unwrap_or(&0);
+            let seeds: Vec<_> = self.violations.get(kind).into_iter().flatten().collect();
+            let listed = &seeds[..seeds.len().min(MAX_LISTED_SEEDS)];
+            eprintln!("{kind:<28} {applied:>8} {:>7}  {listed:?}", seeds.len());
+        }
+    }
+}
+
+#[test]
+fn rules_page_on_time_and_never_falsely() {
+    if !require_determinism() {
+        return;
+    }
+    let (first, cases) = (seed::from_env().unwrap_or(0), varve_testkit::cases(30, 10_000));
+    let (seeds, summary) = (Mutex::new(first..first + cases), Mutex::new(Summary::default()));
+    let next_seed = || seeds.lock().unwrap().next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let log = run_schedule(seed);
+                    summary.lock().unwrap().add(seed, &log);
+                }
+            });
+        }
+    });
+    let summary = summary.into_inner().unwrap();
+    summary.print();
+    if let Some((seed, log)) = &summary.first_failure {
+        let failed = summary.violations.values().flatten().collect::<BTreeSet<_>>().len();
+        panic!("{log}\n{failed} of {cases} schedules failed, first VARVE_SEED={seed}");
+    }
+    let unused = oracle::CHECKS.into_iter().find(|kind| !summary.checks.contains_key(*kind));
+    assert!(cases < MIN_CASES_FOR_ALL_CHECKS || unused.is_none(), "{unused:?} was never applied");
+}
+
+#[test]
+fn rule_simulation_is_deterministic_for_a_seed() {
+    if require_determinism() {
+        assert_eq!(run_schedule(3), run_schedule(3));
+    }
+}
