@@ -12,9 +12,10 @@
 #             templates of Alertmanager are installed on the system.
 #   chromium  Chromium, the only program that is installed on the system
 #   peers     VictoriaMetrics and Cortex, which only the long tier uses
+#   sloth     Sloth, which generates SLO rules for `make fleet` and for a benchmark
 #
-# By default, all groups except `peers` are installed, in parallel. A group is skipped with a
-# message if its installer is missing.
+# By default, all groups except `peers` and `sloth` are installed, in parallel. A group is skipped
+# with a message if its installer is missing.
 # A package is installed again only if its pinned version has changed.
 # shellcheck disable=SC2329 # The functions are called by name.
 set -euo pipefail
@@ -68,11 +69,15 @@ build_go_module() { # OUTPUT MODULE VERSION ARGUMENT...
   go_build "$1" "$(go env GOMODCACHE)/$2@v$3" "${@:3}"
 }
 
-install_go() {
+# All programs use the oracle's toolchain, so that they share compiled packages.
+select_go_toolchain() {
   have go || skip "install Go 1.21 or later (https://go.dev/dl)"
-  # All programs use the oracle's toolchain, so that they share compiled packages.
   GOTOOLCHAIN=go$(sed -n 's/^go //p' "$tests/oracle/go.mod")
   export GOTOOLCHAIN CGO_ENABLED=0
+}
+
+install_go() {
+  select_go_toolchain
   # Prometheus has the version of the oracle. Version 3.17.0 of the server is module v0.317.0.
   local version
   version=$(sed -n 's|.*github.com/prometheus/prometheus v0\.3|3.|p' "$tests/oracle/go.mod")
@@ -90,6 +95,14 @@ install_go() {
 install_peers() {
   have go || skip "install Go 1.21 or later (https://go.dev/dl)"
   bash "$tests/../benches/peers.sh" "$tools/bin" victoria-metrics cortex
+}
+
+install_sloth() {
+  select_go_toolchain
+  local module=github.com/slok/sloth version=0.16.0
+  # The generator does not run the Kubernetes client, which compiles faster without optimization.
+  pinned bin/sloth build_go_module "$module" "$version" -gcflags 'k8s.io/...=-N -l -dwarf=false' \
+    -ldflags "-s -w -X $module/internal/info.Version=v$version" ./cmd/sloth
 }
 
 create_venv() { # DIRECTORY PYTHON_VERSION PACKAGE...

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use varve_testkit::dependency::Program;
 use varve_tests::guide::{merge, parse_yaml};
 
-use super::rules;
+use super::rules::RuleFile;
 use super::scale::{FAILOVER_MS, Scale};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../charts/varve");
@@ -22,7 +22,12 @@ pub(super) struct Pod {
 }
 
 /// Returns the values that the test adds to the example. A real-time run changes no interval.
-pub(super) fn values(scale: Scale, bucket: SocketAddr, alertmanager: SocketAddr) -> Value {
+pub(super) fn values(
+    scale: Scale,
+    rules: &[RuleFile],
+    bucket: SocketAddr,
+    alertmanager: SocketAddr,
+) -> Value {
     let options = json!({"aws_endpoint": format!("http://{bucket}"), "allow_http": "true"});
     let alertmanager = json!({"static_configs": [{"targets": [alertmanager.to_string()]}]});
     let mut values = json!({"config": {
@@ -40,7 +45,7 @@ pub(super) fn values(scale: Scale, bucket: SocketAddr, alertmanager: SocketAddr)
         let querier = json!({"lookback_delta": five_minutes});
         merge(&mut values["config"], json!({"ruler": ruler, "querier": querier}));
     }
-    for file in &rules::FILES {
+    for file in rules {
         let mut entry = json!({"tenant": file.tenant, "groups": file.groups(scale)});
         if file.is_per_cluster {
             entry["forEach"] = "cluster".into();

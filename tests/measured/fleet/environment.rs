@@ -19,10 +19,11 @@ use super::noisy_tenant::overload::{self, Overload};
 use super::options::Options;
 use super::scale::Scale;
 use super::schedule::{Fault, Schedule};
-use super::senders::{Sender, SenderSetup};
-use super::sites::{HA_PAIR, SITES, Site};
+use super::senders::{Sender, SenderSetup, SiteServers};
+use super::short_lived_job::ShortLivedJob;
+use super::sites::{CUT_SHARD, HA_PAIR, SHARDED, SITES, Site};
 use super::targets::Targets;
-use super::{TICK, chart, rules};
+use super::{TICK, chart, rules, slos};
 
 /// Timeout for each step of the warm-up.
 const WARM_UP_TIMEOUT: Duration = Duration::from_secs(360);
@@ -31,13 +32,16 @@ const WARM_UP_TIMEOUT: Duration = Duration::from_secs(360);
 pub(super) struct Programs {
     prometheus: &'static Program,
     helm: &'static Program,
+    /// Sloth, if the run has SLOs.
+    sloth: Option<&'static Program>,
 }
 
 impl Programs {
     /// Reports a skipped test and returns `None` if a program is missing.
-    pub(super) fn require() -> Option<Self> {
+    pub(super) fn require(options: &Options) -> Option<Self> {
         let prometheus = dependency::PROMETHEUS_3.require()?;
-        Some(Self { prometheus, helm: dependency::HELM.require()? })
+        let sloth = if options.slos > 0 { Some(dependency::SLOTH.require()?) } else { None };
+        Some(Self { prometheus, helm: dependency::HELM.require()?, sloth })
     }
 }
 
@@ -56,7 +60,9 @@ pub(super) struct Environment {
     pub(super) client_link: Proxy,
     /// The Alertmanager of Varve.
     pub(super) alertmanager: Alertmanager,
-    senders: Vec<Sender>,
+    scale: Scale,
+    sites: Vec<SiteServers>,
+    short_lived_job: Option<ShortLivedJob>,
     bucket_link: Proxy,
     _bucket: Server,
     _senders_alertmanager: Alertmanager,
@@ -79,13 +85,17 @@ impl Environment {
             Alertmanager::start_muting("alertmanager-actual", dir, &actual, overload::TENANT)?;
         let bucket = servers::seaweedfs(chart::BUCKET)?.expect("start SeaweedFS");
 
-        let (mut all_targets, mut senders) = (Vec::new(), Vec::new());
+        let rules = &rules::files(
+            programs.sloth.map(|sloth| slos::generate_rules(sloth, options.slos, dir)),
+        );
+        let (mut all_targets, mut sites) = (Vec::new(), Vec::new());
         for site in SITES {
             let own = incidents.iter().filter(|incident| incident.site == site).cloned().collect();
             let targets = Targets::start(scale, own);
             let (program, alertmanager) = (programs.prometheus, &of_senders);
-            let setup = SenderSetup { program, dir, scale, site, targets: &targets, alertmanager };
-            senders.extend((0..site.replicas).map(|replica| setup.start(replica)));
+            let setup =
+                SenderSetup { program, dir, scale, site, targets: &targets, rules, alertmanager };
+            sites.push(setup.start());
             all_targets.push(targets);
         }
 
@@ -94,7 +104,8 @@ impl Environment {
         let bucket_link = link(SocketAddr::from(([127, 0, 0, 1], bucket.port())));
         let address = of_varve.address().parse().expect("parse the address");
         let alertmanager_link = link(address);
-        let values = chart::values(scale, bucket_link.address(), alertmanager_link.address());
+        let values =
+            chart::values(scale, rules, bucket_link.address(), alertmanager_link.address());
         let pod = chart::render(programs.helm, dir, &values);
         let nodes = Nodes::new(options, dir, network, &containers, &pod);
         let mut fleet = Self {
@@ -106,14 +117,16 @@ impl Environment {
             nodes,
             client_link: Proxy::start_on("127.0.0.1", Vec::new()).expect("start a proxy"),
             alertmanager: of_varve,
-            senders,
+            scale,
+            sites,
+            short_lived_job: None,
             bucket_link,
             _bucket: bucket,
             _senders_alertmanager: of_senders,
         };
         // Each site also has a Watchdog alert.
         let initial_alerts = incidents.iter().filter(|i| i.is_initial()).count() + SITES.len();
-        fleet.warm_up(scale, initial_alerts);
+        fleet.warm_up(initial_alerts);
         fleet.origin_ms = SystemClock.now_ms();
         all_targets.iter().for_each(|targets| targets.start_scenario(fleet.origin_ms));
         Some(fleet)
@@ -124,10 +137,10 @@ impl Environment {
         SystemClock.now_ms() - self.origin_ms
     }
 
-    /// Returns the base URLs of the Prometheus servers of `site`.
+    /// Returns the base URLs of the Prometheus servers that have all series of `site`.
     pub(super) fn prometheus_urls(&self, site: &Site) -> Vec<String> {
-        let own = self.senders.iter().filter(|sender| sender.site == site);
-        own.map(|sender| sender.prometheus.url("")).collect()
+        let own = self.sites.iter().filter(|servers| servers.site == site);
+        own.flat_map(SiteServers::oracle_urls).collect()
     }
 
     /// Applies the scheduled faults until the scenario time `until_ms`.
@@ -148,21 +161,30 @@ impl Environment {
         self.nodes.apply(faults);
         self.overload.set_active(faults.contains(&Fault::Overload));
         self.client_link.set_targets(self.nodes.endpoints());
-        for Sender { site, replica, link, .. } in &self.senders {
-            let is_cut_off = faults.contains(&Fault::SiteCutOff(site))
-                || (*site == HA_PAIR && faults.contains(&Fault::ReplicaCutOff(*replica)));
-            link.set_targets(if is_cut_off { Vec::new() } else { self.nodes.endpoints() });
+        for SiteServers { site, senders, .. } in &self.sites {
+            for Sender { replica, shard, link, .. } in senders {
+                let is_cut_off = faults.contains(&Fault::SiteCutOff(site))
+                    || (*site == HA_PAIR && faults.contains(&Fault::ReplicaCutOff(*replica)))
+                    || (*site == SHARDED
+                        && *shard == CUT_SHARD
+                        && faults.contains(&Fault::ShardCutOff));
+                link.set_targets(if is_cut_off { Vec::new() } else { self.nodes.endpoints() });
+            }
         }
+        let job_site = SITES.into_iter().find(|site| faults.contains(&Fault::ShortLivedJob(site)));
+        let running = self.short_lived_job.take();
+        let start = |site| ShortLivedJob::start(&self.client_link.url(), site, self.scale);
+        self.short_lived_job = job_site.map(|site| running.unwrap_or_else(|| start(site)));
     }
 
-    fn warm_up(&mut self, scale: Scale, initial_alerts: usize) {
+    fn warm_up(&mut self, initial_alerts: usize) {
         self.run_until("the cluster is healthy", |fleet| fleet.nodes.is_healthy());
         self.run_until("the initial alerts are notified", |fleet| {
             [&fleet.expected, &fleet.actual].iter().all(|r| r.alerts().len() >= initial_alerts)
         });
         for site in SITES {
             let url = format!("{}/api/v1/query", self.nodes.tenant_url(site.tenant));
-            for rule in rules::recordings(site, scale) {
+            for rule in rules::recordings(site, self.scale) {
                 let selector = format!("{}{{cluster=\"{}\"}}", rule.name, site.name);
                 self.run_until(&format!("{selector} is recorded"), |_| {
                     http::get(&url, &[("query", &selector)]).json()["data"]["result"][0].is_object()

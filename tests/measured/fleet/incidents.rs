@@ -9,8 +9,11 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::schedule::Schedule;
-use super::sites::{MAIN_TENANT, SITES, Site};
+use super::schedule::{Fault, Schedule};
+use super::sites::{MAIN_TENANT, SHARDED, SITES, Site};
+
+/// Minutes for which a sender has been silent when a job of its site fails.
+const SILENCE_MINUTES: f64 = 1.5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -52,15 +55,19 @@ impl Incident {
     }
 }
 
-/// Returns two incidents per fault and site of the main tenant. The first incident ends during the
-/// fault. The second begins during the fault, and ends during a later fault if there is enough time.
-pub(super) fn generate(schedule: &Schedule, random: &mut StdRng) -> Vec<Incident> {
+/// Returns the incidents of each site of the main tenant.
+///
+/// The first `slos` services have an SLO. Most faults also get two incidents. The first incident
+/// ends during the fault. The second begins during the fault, and ends during a later fault if there
+/// is enough time.
+pub(super) fn generate(schedule: &Schedule, slos: usize, random: &mut StdRng) -> Vec<Incident> {
     let detected = |kind: Kind, time_ms| time_ms + schedule.scale.minutes(kind.detection_minutes());
     let fits = |kind, time_ms| detected(kind, time_ms) <= schedule.length_ms;
     let mut incidents = Vec::new();
     for site in SITES.into_iter().filter(|site| site.tenant == MAIN_TENANT) {
-        let times: Vec<i64> =
-            schedule.faults.iter().map(|(_, span)| random.random_range(span.clone())).collect();
+        incidents.extend((0..slos).map(|slo| budget_burn(schedule, site, slo, random)));
+        let faults = schedule.faults.iter().filter(|fault| silent_sender(fault).is_none());
+        let times: Vec<i64> = faults.map(|(_, span)| random.random_range(span.clone())).collect();
         let mut repeatable = [Kind::Errors, Kind::Latency, Kind::UnavailableReplicas];
         repeatable.shuffle(random);
         let mut kinds: Vec<Kind> = repeatable.into_iter().cycle().take(times.len()).collect();
@@ -73,5 +80,34 @@ pub(super) fn generate(schedule: &Schedule, random: &mut StdRng) -> Vec<Incident
             incidents.push(Incident { site, kind, span: time..end.unwrap_or(i64::MAX) });
         }
     }
+    // The silent sender has no series of these incidents, so it must not delay their pages.
+    for (site, silent_ms) in schedule.faults.iter().filter_map(silent_sender) {
+        let start = silent_ms + schedule.scale.minutes(SILENCE_MINUTES);
+        incidents.push(Incident { site, kind: Kind::FailedJob, span: start..i64::MAX });
+    }
     incidents
+}
+
+/// Returns the errors of a service with an SLO. Three of four SLOs start to burn at a random time,
+/// and burn until the end.
+fn budget_burn(
+    schedule: &Schedule,
+    site: &'static Site,
+    slo: usize,
+    random: &mut StdRng,
+) -> Incident {
+    let kind = Kind::Errors;
+    let latest = schedule.length_ms - schedule.scale.minutes(kind.detection_minutes());
+    let start = if slo % 4 == 3 { i64::MAX } else { random.random_range(0..latest) };
+    Incident { site, kind, span: start..i64::MAX }
+}
+
+/// Returns the site and the time at which a shard or a short-lived job stops writing, if the fault
+/// has that effect.
+fn silent_sender((fault, span): &(Fault, Range<i64>)) -> Option<(&'static Site, i64)> {
+    match fault {
+        Fault::ShardCutOff => Some((SHARDED, span.start)),
+        Fault::ShortLivedJob(site) => Some((site, span.end)),
+        _ => None,
+    }
 }

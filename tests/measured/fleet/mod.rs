@@ -8,12 +8,13 @@
 //! ```
 //!
 //! Each Prometheus server evaluates the same rules as Varve on its local data, which no fault
-//! affects. Varve must end up with the same samples, recorded series and notifications.
+//! affects. Varve must end up with the same samples, recorded series and notifications. Its
+//! pages must arrive on time.
 //!
 //! | Part | Modules |
 //! |---|---|
-//! | The scenario | [`sites`], [`rules`], [`schedule`], [`incidents`], [`noisy_tenant`], [`zones`] |
-//! | The programs | [`targets`], [`senders`], [`chart`], [`nodes`], [`environment`] |
+//! | The scenario | [`sites`], [`rules`], [`schedule`], [`slos`], [`incidents`], [`noisy_tenant`], [`zones`] |
+//! | The programs | [`targets`], [`senders`], [`short_lived_job`], [`chart`], [`nodes`], [`environment`] |
 //! | The comparison | [`checks`], [`global_endpoint`], [`probe`], [`report`] |
 //!
 //! docs/development/fleet-test.md describes how to run the test.
@@ -32,7 +33,9 @@ mod rules;
 mod scale;
 mod schedule;
 mod senders;
+mod short_lived_job;
 mod sites;
+mod slos;
 mod targets;
 mod zones;
 
@@ -56,18 +59,19 @@ const TICK: Duration = Duration::from_millis(200);
 #[ignore = "long tier"]
 fn fleet_agrees_with_prometheus_through_faults() {
     let _guard = exclusive_machine();
-    let Some(programs) = Programs::require() else { return };
     let options = Options::for_faults();
+    let Some(programs) = Programs::require(&options) else { return };
     let mut random = StdRng::seed_from_u64(options.seed);
     let upgrades = options.previous_binary.is_some();
     let mut schedule = Schedule::generate(options.scale, options.minutes, upgrades, &mut random);
-    let incidents = incidents::generate(&schedule, &mut random);
+    let incidents = incidents::generate(&schedule, options.slos, &mut random);
     if options.is_control_run {
         schedule.faults.retain(|(fault, _)| matches!(fault, Fault::Rollout(..)));
     }
     with_fleet(&programs, &options, &schedule, incidents, |fleet, schedule| {
         let mut outcome =
             global_endpoint::query_during(&options.binary, fleet, schedule, run_until_clean);
+        checks::pages::compare(fleet, schedule, &mut outcome);
         let section = outcome.section("Cluster format");
         section.compared += options.zones.len();
         section.differences.extend(fleet.nodes.with_old_format());

@@ -12,6 +12,8 @@ const SHORT_MINUTES: f64 = 30.0;
 const SETUP_MINUTES: f64 = 4.5;
 /// Length of the short variant's overload, in scaled minutes.
 const SHORT_OVERLOAD_MINUTES: f64 = 20.0;
+/// Number of SLOs per site in a real-time run. The short variant has none, so CI needs no Sloth.
+const REAL_TIME_SLOS: usize = 12;
 /// The zone of each node, unless the scenario has other zones.
 const ONE_NODE_PER_ZONE: [usize; NODES] = [0, 1, 2];
 
@@ -20,6 +22,8 @@ pub(super) struct Options {
     pub(super) scale: Scale,
     /// Length of the scenario, or of its overload, in scaled minutes.
     pub(super) minutes: f64,
+    /// Number of SLOs in each site of the main tenant.
+    pub(super) slos: usize,
     /// The zone of each node.
     pub(super) zones: &'static [usize],
     /// Whether each node has CPU and memory limits.
@@ -44,7 +48,10 @@ impl Options {
         };
         let is_control_run = variable("VARVE_FLEET_CONTROL").is_some();
         let previous_binary = variable("VARVE_UPGRADE_FROM");
-        Self { is_control_run, previous_binary, ..Self::new(scale, minutes) }
+        let default_slos = if scale == Scale::REAL_TIME { REAL_TIME_SLOS } else { 0 };
+        let slos = variable("VARVE_FLEET_SLOS")
+            .map_or(default_slos, |count| count.parse().expect("parse VARVE_FLEET_SLOS"));
+        Self { slos, is_control_run, previous_binary, ..Self::new(scale, minutes) }
     }
 
     /// Returns the options of the noisy tenant scenario.
@@ -66,6 +73,7 @@ impl Options {
             seed: seed("fleet"),
             scale,
             minutes,
+            slos: 0,
             zones: &ONE_NODE_PER_ZONE,
             has_limits: false,
             binary: variable("VARVE_FLEET_BINARY").unwrap_or_else(|| BINARY.to_owned()),

@@ -23,15 +23,27 @@ impl Scale {
         (minutes * self.minute_ms as f64).round() as i64
     }
 
+    /// Converts real milliseconds to scaled seconds.
+    pub(super) fn seconds(self, time_ms: i64) -> f64 {
+        60.0 * time_ms as f64 / self.minute_ms as f64
+    }
+
     /// Formats scaled minutes as a duration for a configuration file.
     pub(super) fn duration(self, minutes: f64) -> String {
         format!("{}ms", self.minutes(minutes))
     }
 
-    /// Scales every duration of the form `5m` in `text`.
+    /// Scales every duration of the form `5m`, `6h` or `3d` in `text`.
     pub(super) fn durations_in(self, text: &str) -> String {
-        let pattern = Regex::new(r"\b(\d+)m\b").expect("the pattern is valid");
-        let scaled = |found: &Captures<'_>| self.duration(found[1].parse().expect("parse digits"));
+        let pattern = Regex::new(r"\b(\d+)([mhd])\b").expect("the pattern is valid");
+        let scaled = |found: &Captures<'_>| {
+            let unit_minutes = match &found[2] {
+                "m" => 1.0,
+                "h" => 60.0,
+                _ => 24.0 * 60.0,
+            };
+            self.duration(unit_minutes * found[1].parse::<f64>().expect("parse digits"))
+        };
         pattern.replace_all(text, scaled).into_owned()
     }
 

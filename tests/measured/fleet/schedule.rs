@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::scale::Scale;
-use super::sites::{HA_PAIR, SINGLE_SERVERS, Site};
+use super::sites::{HA_PAIR, SHARDED, SINGLE_SERVERS, Site};
 
 /// Number of Varve nodes, except in the zone scenario.
 pub(super) const NODES: usize = 3;
@@ -33,6 +33,10 @@ pub(super) enum Fault {
     SiteCutOff(&'static Site),
     /// One server of the HA pair does not reach Varve.
     ReplicaCutOff(usize),
+    /// One shard of the sharded site does not reach Varve.
+    ShardCutOff,
+    /// A job writes series with the site's `cluster` label, and ends without stale markers.
+    ShortLivedJob(&'static Site),
     /// The bucket accepts connections but does not respond.
     HangingBucket,
     /// The node reaches the bucket and Alertmanager, but no other node.
@@ -49,6 +53,22 @@ pub(super) enum Fault {
     BrokenLink(usize, usize),
     /// A noisy tenant overloads all nodes.
     Overload,
+}
+
+impl Fault {
+    /// Returns whether the fault keeps some or all series of `site` from a running Varve.
+    pub(super) fn cuts_off(self, site: &'static Site) -> bool {
+        self == Self::SiteCutOff(site) || (self == Self::ShardCutOff && site == SHARDED)
+    }
+
+    /// Returns whether other nodes must take over the work of a node.
+    pub(super) fn causes_failover(self) -> bool {
+        use Fault::{BrokenLink, Crash, Isolation, Rollout, Shutdown, ZoneCutOff};
+        matches!(
+            self,
+            Isolation(_) | Crash(_) | Shutdown(_) | Rollout(..) | ZoneCutOff(_) | BrokenLink(..)
+        )
+    }
 }
 
 /// The binary and the format setting of a node.
@@ -74,12 +94,14 @@ struct Episode {
 }
 
 /// Returns one episode of each kind, by priority and with random victims. The first two contain
-/// every kind of fault of this scenario. A site stays cut off into the following pause, so that
-/// `SenderDown` fires.
+/// every kind of fault of this scenario. A site or a shard stays cut off into the following pause,
+/// so that `SenderDown` fires.
 fn episodes(random: &mut StdRng) -> Vec<Episode> {
     use Fault::{Crash, HangingBucket, Isolation, Outage, ReplicaCutOff, Shutdown, SiteCutOff};
     let [a, b, c] = [(); 3].map(|()| random.random_range(0..NODES));
-    let single = SINGLE_SERVERS[random.random_range(0..SINGLE_SERVERS.len())];
+    let mut single_servers = SINGLE_SERVERS;
+    single_servers.shuffle(random);
+    let [single, connected] = single_servers;
     let any = if random.random_bool(0.5) { HA_PAIR } else { single };
     let replica = random.random_range(0..HA_PAIR.replicas);
     let episode = |minutes, faults: &[_]| Episode { minutes, faults: faults.to_vec() };
@@ -89,6 +111,8 @@ fn episodes(random: &mut StdRng) -> Vec<Episode> {
             7.0,
             &[
                 (SiteCutOff(single), 0.0..8.5),
+                (Fault::ShardCutOff, 0.0..8.5),
+                (Fault::ShortLivedJob(connected), 0.0..2.5),
                 (HangingBucket, 0.0..5.5),
                 (Crash(a), 1.0..1.5),
                 (ReplicaCutOff(replica), 2.0..4.0),
@@ -214,13 +238,18 @@ impl Schedule {
         self.faults.iter().filter(move |(other, _)| *other == fault).map(|(_, span)| span)
     }
 
+    /// Returns the times during which some or all servers of `site` are cut off.
+    pub(super) fn cuts(&self, site: &'static Site) -> impl Iterator<Item = &Range<i64>> {
+        self.faults.iter().filter(move |(fault, _)| fault.cuts_off(site)).map(|(_, span)| span)
+    }
+
     /// Returns the time by which Varve must react to an event at `time_ms`. Only an outage extends
-    /// that time and, if the event is in the data of `site`, the loss of that site's connection.
+    /// that time and, if the event is in the data of `site`, the loss of a connection of that site.
     pub(super) fn deadline(&self, time_ms: i64, site: Option<&'static Site>) -> i64 {
         let delay_ms = self.scale.max_delay_ms();
         let mut deadline = time_ms + delay_ms;
         for (fault, span) in &self.faults {
-            let blocks = *fault == Fault::Outage || Some(*fault) == site.map(Fault::SiteCutOff);
+            let blocks = *fault == Fault::Outage || site.is_some_and(|site| fault.cuts_off(site));
             if blocks && span.start <= deadline {
                 deadline = deadline.max(span.end + delay_ms);
             }
@@ -244,6 +273,9 @@ impl fmt::Display for Schedule {
             match fault {
                 Fault::SiteCutOff(site) => {
                     writeln!(f, "{start:>6} to {end}: SiteCutOff({})", site.name)
+                }
+                Fault::ShortLivedJob(site) => {
+                    writeln!(f, "{start:>6} to {end}: ShortLivedJob({})", site.name)
                 }
                 _ => writeln!(f, "{start:>6} to {end}: {fault:?}"),
             }?;
@@ -270,7 +302,7 @@ mod tests {
             let schedule =
                 Schedule::generate(scale, minutes, false, &mut StdRng::seed_from_u64(seed));
             let kinds: HashSet<_> = schedule.faults.iter().map(|f| discriminant(&f.0)).collect();
-            assert_eq!(kinds.len(), 7, "{schedule}");
+            assert_eq!(kinds.len(), 9, "{schedule}");
             assert_eq!(schedule.length_ms, scale.minutes(minutes), "{schedule}");
             assert!(schedule.faults.is_sorted_by_key(|(_, span)| span.start), "{schedule}");
             assert!(schedule.faults.iter().all(|(_, span)| span.end < schedule.length_ms));

@@ -26,11 +26,11 @@ const STATUS_MARGIN_MS: i64 = 2_000;
 #[ignore = "long tier"]
 fn zone_loss_and_broken_links_pause_writes_briefly() {
     let _guard = exclusive_machine();
-    let Some(programs) = Programs::require() else { return };
     let options = Options::for_zones();
+    let Some(programs) = Programs::require(&options) else { return };
     let mut random = StdRng::seed_from_u64(options.seed);
     let schedule = Schedule::with_zone_faults(options.scale, options.zones, &mut random);
-    let incidents = incidents::generate(&schedule, &mut random);
+    let incidents = incidents::generate(&schedule, options.slos, &mut random);
     with_fleet(&programs, &options, &schedule, incidents, run);
 }
 

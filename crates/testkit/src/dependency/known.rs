@@ -8,6 +8,7 @@ pub(crate) const PROMETHEUS_MODULE: &str = "github.com/prometheus/prometheus";
 
 const WITH_GO: &str = "install Go (https://go.dev/dl), then run `make test-deps`";
 const WITH_PEERS: &str = "install Go (https://go.dev/dl), then run `tests/install-deps.sh peers`";
+const WITH_SLOTH: &str = "install Go (https://go.dev/dl), then run `tests/install-deps.sh sloth`";
 const WITH_GO_PROXY: &str = "install Go (https://go.dev/dl) and allow access to a module proxy";
 const WITH_MICROMAMBA: &str =
     "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`";
@@ -70,6 +71,9 @@ pub static CORTEX: Dependency =
 pub static VICTORIA_METRICS: Dependency =
     Dependency::new(&["victoria-metrics"], &[Probe::version("VictoriaMetrics", "~1.154")])
         .remedy(WITH_PEERS);
+/// Sloth, a generator of SLO rules.
+pub static SLOTH: Dependency =
+    Dependency::new(&["sloth"], &[Probe::run("Sloth", "~0.16", &["version"])]).remedy(WITH_SLOTH);
 /// The OpenTelemetry Collector in `tests/collector`.
 pub static COLLECTOR: Dependency =
     Dependency::new(&["collector"], &[Probe::version("the OpenTelemetry Collector", "~0.165")])

@@ -2,14 +2,17 @@
 
 mod matrix;
 mod notifications;
+pub(super) mod pages;
 mod recorded;
 mod samples;
 
+use std::ops::Range;
+
 use super::environment::Environment;
-use super::report::Report;
-use super::rules;
-use super::schedule::Schedule;
+use super::report::{Report, Section};
+use super::schedule::{Fault, Schedule};
 use super::sites::SITES;
+use super::{rules, short_lived_job};
 use matrix::Api;
 
 /// The servers that hold the series of one site.
@@ -41,6 +44,9 @@ pub(super) fn compare(fleet: &Environment, schedule: &Schedule) -> Report {
         if let Err(error) = samples::compare(&sources, site, schedule.scale, &window, section) {
             section.differences.push(error);
         }
+        for span in schedule.spans(Fault::ShortLivedJob(site)) {
+            check_job_samples(&sources.varve, span, report.section("samples of short-lived jobs"));
+        }
         for rule in rules::recordings(site, schedule.scale) {
             let section = report.section(&format!("results of {}", rule.name));
             if let Err(error) = recorded::compare(&sources, site, &rule, schedule, &window, section)
@@ -50,4 +56,13 @@ pub(super) fn compare(fleet: &Environment, schedule: &Schedule) -> Report {
         }
     }
     report
+}
+
+/// Checks that Varve has stored samples of a short-lived job. Otherwise, the job had no effect.
+fn check_job_samples(varve: &Api, span: &Range<i64>, section: &mut Section) {
+    match varve.samples(short_lived_job::METRIC, span).map(|stored| matrix::count(&stored)) {
+        Ok(0) => section.differences.push("the job has no samples".to_owned()),
+        Ok(count) => section.compared += count,
+        Err(error) => section.differences.push(error),
+    }
 }

@@ -62,12 +62,12 @@ fn received(receiver: &Receiver, origin_ms: i64) -> impl Iterator<Item = (Value,
     })
 }
 
-fn site_of(labels: &Value) -> Option<&'static Site> {
+pub(super) fn site_of(labels: &Value) -> Option<&'static Site> {
     SITES.into_iter().find(|site| labels["cluster"] == site.name)
 }
 
 /// Formats an alert without the labels that only Prometheus or only Varve adds.
-fn identity(labels: &Value) -> String {
+pub(super) fn identity(labels: &Value) -> String {
     let mut ignored = vec!["alertname", "prometheus", "prometheus_replica"];
     if site_of(labels).is_some_and(|site| labels["varve_tenant"] == site.tenant) {
         ignored.push("varve_tenant");
@@ -84,7 +84,7 @@ fn sender_alerts(schedule: &Schedule) -> BTreeMap<String, Vec<Expectation>> {
     for site in SITES {
         let labels =
             json!({"alertname": "SenderDown", "cluster": site.name, "severity": "critical"});
-        for cut in schedule.spans(Fault::SiteCutOff(site)) {
+        for cut in schedule.cuts(site) {
             let outage = schedule.outage_before(cut);
             // The last request precedes the silence by less than a minute.
             let earliest = outage.unwrap_or(cut).start + minutes(4.0);

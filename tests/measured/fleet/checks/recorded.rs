@@ -10,7 +10,7 @@ use super::matrix::{Matrix, check_all, check_equal, count, value_at};
 use crate::fleet::report::Section;
 use crate::fleet::rules::Recording;
 use crate::fleet::scale::{FAILOVER_MS, Scale};
-use crate::fleet::schedule::{Fault, Schedule};
+use crate::fleet::schedule::Schedule;
 use crate::fleet::sites::Site;
 
 /// The relative error of a rate over deduplicated samples. A switch between the replicas can move
@@ -95,9 +95,9 @@ fn input_shifts(site: &Site, input_age: Option<i64>, scale: Scale) -> Vec<i64> {
 }
 
 /// Returns the times at which a rule may lack the samples of `site`. A rule over all clusters does
-/// not wait for a cluster that is cut off (docs/query/rules.md).
+/// not wait for a cluster or a shard that is cut off (docs/query/rules.md).
 fn incomplete_spans(site: &'static Site, rule: &Recording, schedule: &Schedule) -> Vec<Range<i64>> {
-    let cuts = schedule.spans(Fault::SiteCutOff(site)).filter(|_| !rule.is_per_cluster);
+    let cuts = schedule.cuts(site).filter(|_| !rule.is_per_cluster);
     let span = |cut: &Range<i64>| {
         let silent_since = schedule.outage_before(cut).unwrap_or(cut).start;
         silent_since - schedule.scale.minutes(1.0) - FAILOVER_MS..cut.end

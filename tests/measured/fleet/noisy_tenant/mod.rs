@@ -31,11 +31,11 @@ const MIN_OVERLOAD_ALERTS: u64 = 2000;
 #[ignore = "long tier"]
 fn noisy_tenant_does_not_affect_quiet_tenants() {
     let _guard = exclusive_machine();
-    let Some(programs) = Programs::require() else { return };
     let options = Options::for_overload();
+    let Some(programs) = Programs::require(&options) else { return };
     let mut random = StdRng::seed_from_u64(options.seed);
     let schedule = Schedule::with_overload(options.scale, options.minutes, &mut random);
-    let incidents = incidents::generate(&schedule, &mut random);
+    let incidents = incidents::generate(&schedule, options.slos, &mut random);
     with_fleet(&programs, &options, &schedule, incidents, run);
 }
 

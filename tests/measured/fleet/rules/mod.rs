@@ -1,37 +1,41 @@
 //! The rule files, which both Varve and the Prometheus servers evaluate.
 
+use std::borrow::Cow;
+
 use serde_json::Value;
 use varve_tests::guide::parse_yaml;
 
 use super::scale::Scale;
 use super::sites::{MAIN_TENANT, QUIET_TENANT, Site};
 
+#[derive(Clone)]
 pub(super) struct RuleFile {
     pub(super) name: &'static str,
     pub(super) tenant: &'static str,
     /// Whether Varve evaluates the file with `for_each: cluster`.
     pub(super) is_per_cluster: bool,
-    text: &'static str,
+    text: Cow<'static, str>,
 }
 
-pub(super) static FILES: [RuleFile; 3] = [
+/// The handwritten files.
+static FILES: [RuleFile; 3] = [
     RuleFile {
         name: "per-cluster",
         tenant: MAIN_TENANT,
         is_per_cluster: true,
-        text: include_str!("per-cluster.yml"),
+        text: Cow::Borrowed(include_str!("per-cluster.yml")),
     },
     RuleFile {
         name: "global",
         tenant: MAIN_TENANT,
         is_per_cluster: false,
-        text: include_str!("global.yml"),
+        text: Cow::Borrowed(include_str!("global.yml")),
     },
     RuleFile {
         name: "quiet",
         tenant: QUIET_TENANT,
         is_per_cluster: false,
-        text: include_str!("quiet.yml"),
+        text: Cow::Borrowed(include_str!("quiet.yml")),
     },
 ];
 
@@ -49,7 +53,7 @@ pub(super) struct Recording {
 impl RuleFile {
     /// Returns the list of groups, with scaled durations.
     pub(super) fn groups(&self, scale: Scale) -> Value {
-        parse_yaml(&scale.durations_in(self.text))["groups"].take()
+        parse_yaml(&scale.durations_in(&self.text))["groups"].take()
     }
 
     fn recordings(&self, scale: Scale) -> Vec<Recording> {
@@ -74,14 +78,21 @@ impl RuleFile {
     }
 }
 
-/// Returns the rule files that apply to the series of `site`.
-pub(super) fn files(site: &Site) -> impl Iterator<Item = &'static RuleFile> {
-    FILES.iter().filter(|file| file.tenant == site.tenant)
+/// Returns the handwritten files, and a file with the generated `slo_rules` of each cluster.
+pub(super) fn files(slo_rules: Option<String>) -> Vec<RuleFile> {
+    let file = |text: String| RuleFile {
+        name: "slos",
+        tenant: MAIN_TENANT,
+        is_per_cluster: true,
+        text: text.into(),
+    };
+    FILES.iter().cloned().chain(slo_rules.map(file)).collect()
 }
 
-/// Returns the recording rules that apply to the series of `site`.
+/// Returns the handwritten recording rules that apply to the series of `site`.
 pub(super) fn recordings(site: &Site, scale: Scale) -> Vec<Recording> {
-    files(site).flat_map(|file| file.recordings(scale)).collect()
+    let files = FILES.iter().filter(|file| file.tenant == site.tenant);
+    files.flat_map(|file| file.recordings(scale)).collect()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

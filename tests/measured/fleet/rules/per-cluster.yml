@@ -1,4 +1,5 @@
 # Rules of the main tenant with `for_each: cluster`. They aggregate the cluster label away.
+# checks/pages.rs describes the annotations.
 groups:
   - name: services
     rules:
@@ -24,6 +25,7 @@ groups:
       - alert: HighErrorRatio
         expr: service:http_errors:ratio5m > 0.25
         for: 1m
+        annotations: {reads_groups: services}
   - name: pods
     rules:
       - record: pod:container_cpu_usage_seconds:rate5m
@@ -36,9 +38,11 @@ groups:
         expr: group(up)
       - alert: KubeJobFailed
         expr: max by (namespace, job_name) (kube_job_failed) > 0
+        annotations: {reads_job: kube-state-metrics}
       - alert: KubeDeploymentReplicasUnavailable
         expr: kube_deployment_status_replicas_unavailable > 0
         for: 2m
+        annotations: {reads_job: kube-state-metrics}
       - alert: DatabaseDown
         expr: absent(up{job="database"} == 1)
         for: 3m

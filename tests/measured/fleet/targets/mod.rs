@@ -46,7 +46,7 @@ impl Targets {
     }
 
     /// Returns the `scrape_configs`, with the target labels of kube-prometheus-stack.
-    pub(super) fn scrape_configs(&self) -> Value {
+    pub(super) fn scrape_configs(&self) -> Vec<Value> {
         let job = |name: &str, labels: Value| {
             json!({
                 "job_name": name, "metrics_path": format!("/{name}"), "honor_labels": true,
@@ -64,12 +64,12 @@ impl Targets {
             "node": "node-1", "metrics_path": "/metrics/cadvisor", "endpoint": "https-metrics",
             "instance": "10.0.0.1:10250",
         });
-        json!([
+        vec![
             job("kube-state-metrics", pod("monitoring", "kube-state-metrics", "10.1.0.2:8080")),
             job("kubelet", kubelet),
             job("gateway", pod("shop", "gateway", "10.1.0.3:8080")),
             job("database", pod("shop", "database", "10.1.0.4:9187")),
-        ])
+        ]
     }
 }
 
