@@ -13,7 +13,7 @@ set -euo pipefail
 all=(
   write write-series write-connections ha-pair replicas lifecycle freshness
   bytes memory memory-million
-  recent recent-shipped recent-million queries history rules alerts clusters bucket labels
+  recent recent-shipped recent-million queries history rules alerts slos clusters bucket labels
   wide wide-unshared wide-histograms
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
@@ -39,6 +39,7 @@ run() { # BENCHMARK
     wide-*) cost wide --data "${1#wide-}" ;;
     history) cost history "${thanos[@]}" ;;
     rules) cost rules --minutes 2 --idle 1 ;;
+    slos) cost slos --sloth "${VARVE_TOOLS:-$HOME/.cache/varve-tools}/bin/sloth" ;;
     clusters) cost clusters "${thanos[@]}" ;;
     fleet-queries) cost fleet-queries --series 20000 ;;
     fleet-series) cost --servers varve,victoria fleet-series ;;

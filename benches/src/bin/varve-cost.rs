@@ -11,7 +11,7 @@ use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
     alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
     history, idle, labels, large_bucket, lifecycle, memory, outage, queries, recent, refresh,
-    replicas, restart, rules, tenants, wide, write,
+    replicas, restart, rules, slos, tenants, wide, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -55,6 +55,8 @@ enum Benchmark {
     Rules(rules::Params),
     /// Measure the bucket requests of quiet rule groups, and the time to notify.
     Alerts(alerts::Params),
+    /// Measure the cost of generated SLOs, and the delay of their pages.
+    Slos(slos::Params),
     /// Measure how long senders take to catch up after an outage.
     Outage(outage::Params),
     /// Measure the cost of federated queries over several clusters.
@@ -115,6 +117,7 @@ fn main() -> io::Result<()> {
         Benchmark::Replicas(params) => replicas::run(builds, params),
         Benchmark::Rules(params) => rules::run(&all.only(|kind| kind != Kind::Victoria), params),
         Benchmark::Alerts(params) => alerts::run(builds, params),
+        Benchmark::Slos(params) => slos::run(&all.only(|kind| kind != Kind::Victoria), &params),
         Benchmark::Outage(params) => outage::run(builds, params),
         Benchmark::Clusters(params) => clusters::run(builds, params),
         Benchmark::Consensus(params) => consensus::run(builds, &params),

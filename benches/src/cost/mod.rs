@@ -10,6 +10,7 @@
 //! | Send requests | [`client`], [`dashboards`], [`timing`], [`query_result`] |
 //! | Write reports | [`figures`], [`targets`], [`report`], [`plot`], [`machine`] |
 
+mod alert_receiver;
 pub mod alerts;
 pub mod bench;
 pub mod block_copies;
@@ -46,6 +47,7 @@ pub mod rules;
 pub mod scrape_target;
 pub mod server;
 pub mod setup;
+pub mod slos;
 pub mod targets;
 pub mod tenants;
 pub mod timing;

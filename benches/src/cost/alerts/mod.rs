@@ -5,7 +5,6 @@
 //! load the same files from the same paths, so they evaluate each group at the same times.
 
 mod groups;
-mod receiver;
 mod senders;
 
 use std::io;
@@ -15,8 +14,8 @@ use serde_json::{Value, json};
 use varve_testkit::{BucketProxy, Fault};
 
 use self::groups::{Detection, QUIET_GROUPS, RuleFiles};
-use self::receiver::Receiver;
 use self::senders::{Incident, Senders};
+use super::alert_receiver::Receiver;
 use super::bench::{Bench, log_progress, maximum, median, quantile};
 use super::bucket_server::BucketServer;
 use super::figures::{self, Figures};

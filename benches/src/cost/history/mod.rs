@@ -19,7 +19,7 @@ mod compactors;
 mod dataset;
 mod imports;
 mod months;
-mod populate;
+pub(super) mod populate;
 mod queries;
 mod rate_interval;
 mod report;

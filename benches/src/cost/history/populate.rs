@@ -83,18 +83,22 @@ fn populate_and_compact(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resu
         return Ok(setup);
     }
     let started = Instant::now();
+    compact(&setup)?;
+    let seconds = started.elapsed().as_secs_f64();
+    log_progress(&format!("{}: Varve compacted in {seconds:.0} s", data.describe()));
+    std::fs::write(marker, "").map(|()| setup)
+}
+
+/// Runs a compactor on the data of a stopped Varve server until no work remains.
+pub(in crate::cost) fn compact(setup: &Setup) -> io::Result<()> {
     let server = Server::open(setup.clone().with_roles("compactor"))?;
     // A run can leave work for the next run, such as merging the blocks that it created.
     for _ in 0..MAX_COMPACTOR_RUNS {
         if !server.post("/api/v1/admin/compact")?.body.contains("\"created\":[\"") {
-            server.stop()?;
-            let seconds = started.elapsed().as_secs_f64();
-            log_progress(&format!("{}: Varve compacted in {seconds:.0} s", data.describe()));
-            return std::fs::write(marker, "").map(|()| setup);
+            return server.stop();
         }
     }
-    let name = data.describe();
-    Err(io::Error::other(format!("{name}: compaction continues after {MAX_COMPACTOR_RUNS} runs")))
+    Err(io::Error::other(format!("compaction continues after {MAX_COMPACTOR_RUNS} runs")))
 }
 
 /// Returns the setup of a server that is ready to serve the dataset. Varve has compacted it.
@@ -108,7 +112,7 @@ pub(super) fn prepared(bench: &Bench, data: &Dataset, kind: Kind) -> io::Result<
 }
 
 /// Returns the command that imports the blocks in `source` into a Varve server's bucket.
-pub(super) fn import_command(source: &Path, setup: &Setup) -> Command {
+pub(in crate::cost) fn import_command(source: &Path, setup: &Setup) -> Command {
     let data = setup.dir.join("data");
     let mut command = Command::new(&setup.program);
     command.args(["tools", "import"]).arg(source);

@@ -196,30 +196,31 @@ impl MeasuredServer {
         lags.sort_unstable_by(f64::total_cmp);
         Ok(lags)
     }
-
-    /// Returns the numbers of failed and missed evaluations.
-    fn failures(&self) -> io::Result<[f64; 2]> {
-        let metrics = self.server.get("/metrics")?.body;
-        let sum = |name: &str| -> f64 {
-            let lines = metrics.lines().filter(|line| line.starts_with(name));
-            let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-            values.fold(0.0, |sum, value| sum + value)
-        };
-        Ok(match self.server.setup.kind {
-            Kind::Varve | Kind::Baseline => [
-                "varve_ruler_evaluations_total{outcome=\"failed\"}",
-                "varve_ruler_missed_evaluations_total",
-            ],
-            _ => [
-                "prometheus_rule_evaluation_failures_total{",
-                "prometheus_rule_group_iterations_missed_total{",
-            ],
-        }
-        .map(sum))
-    }
 }
 
-fn query_value(server: &Server, path: &str) -> io::Result<f64> {
+/// Returns the numbers of failed and missed evaluations.
+pub(super) fn failures(server: &Server) -> io::Result<[f64; 2]> {
+    let metrics = server.get("/metrics")?.body;
+    let sum = |name: &str| -> f64 {
+        let lines = metrics.lines().filter(|line| line.starts_with(name));
+        let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        values.fold(0.0, |sum, value| sum + value)
+    };
+    Ok(match server.setup.kind {
+        Kind::Varve | Kind::Baseline => [
+            "varve_ruler_evaluations_total{outcome=\"failed\"}",
+            "varve_ruler_missed_evaluations_total",
+        ],
+        _ => [
+            "prometheus_rule_evaluation_failures_total{",
+            "prometheus_rule_group_iterations_missed_total{",
+        ],
+    }
+    .map(sum))
+}
+
+/// Returns the value of the first series in the result of an instant query, or 0.
+pub(super) fn query_value(server: &Server, path: &str) -> io::Result<f64> {
     let response: Value =
         serde_json::from_str(&server.get(path)?.body).map_err(io::Error::other)?;
     let value = response["data"]["result"][0]["value"][1].as_str();
@@ -261,7 +262,7 @@ fn write_report(
     for measured in all {
         let lags = measured.lags()?;
         let p99 = lags.get(lags.len() * 99 / 100).copied().unwrap_or(f64::NAN);
-        let [failed, missed] = measured.failures()?;
+        let [failed, missed] = failures(&measured.server)?;
         figures.push((measured.total_cpu, measured.total_cpu - measured.write_cpu, p99));
         let row = vec![
             measured.server.setup.kind.name().to_owned(),
