@@ -23,11 +23,14 @@ use varve_service::{
 
 /// The marker of a query that takes [`SLOW_QUERY_SECONDS`].
 pub(super) const SLOW_MARKER: &str = "90080";
+/// The marker of a query that takes [`HEAVY_QUERY_TIME`].
+pub(super) const HEAVY_MARKER: &str = "90009";
 /// The marker of a query that times out.
 pub(super) const TIMEOUT_MARKER: &str = "90120";
 /// The marker of a query that fails immediately, like an error in its expression.
 pub(super) const ERROR_MARKER: &str = "90500";
 pub(super) const SLOW_QUERY_SECONDS: i64 = 80;
+const HEAVY_QUERY_TIME: Duration = Duration::from_secs(9);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct FaultyQuerier(Arc<dyn Querier>);
@@ -39,7 +42,9 @@ impl FaultyQuerier {
 }
 
 fn is_marked(query: &InstantQuery) -> bool {
-    [SLOW_MARKER, TIMEOUT_MARKER, ERROR_MARKER].iter().any(|one| query.query.text.contains(one))
+    [SLOW_MARKER, HEAVY_MARKER, TIMEOUT_MARKER, ERROR_MARKER]
+        .iter()
+        .any(|one| query.query.text.contains(one))
 }
 
 #[async_trait]
@@ -61,10 +66,12 @@ impl Querier for FaultyQuerier {
             sleep(QUERY_TIMEOUT).await;
             return Err(Error::new(ErrorKind::Timeout, "simulated query timeout"));
         }
-        let is_slow = has_marker(SLOW_MARKER);
+        let (is_slow, is_heavy) = (has_marker(SLOW_MARKER), has_marker(HEAVY_MARKER));
         let response = self.0.instant(tenant, query).await;
         if is_slow {
             sleep(Duration::from_secs(SLOW_QUERY_SECONDS.unsigned_abs())).await;
+        } else if is_heavy {
+            sleep(HEAVY_QUERY_TIME).await;
         }
         response
     }

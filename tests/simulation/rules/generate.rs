@@ -3,7 +3,6 @@
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use varve_model::WINDOW_MS;
 
 use super::rule_files::Condition;
 use super::rule_shapes;
@@ -20,22 +19,21 @@ pub(super) fn scenario(seed: u64) -> Scenario {
     let random = &mut StdRng::seed_from_u64(seed);
     let count = pick(random, &[1, 2, 2, 2, 2, 3]);
     let clusters: Vec<_> = (0..count).map(|index| cluster(random, index == 0)).collect();
-    let rulers = pick(random, &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2]);
+    let rulers = if random.random_bool(0.1) { random.random_range(1..=2) } else { 0 };
     let known_from = clusters.iter().map(Cluster::known_from).max().unwrap();
     let faults = faults(random, &clusters, rulers, known_from.max(420));
     let ends = faults.iter().map(|fault| match fault.span.end {
         NEVER => fault.span.start + 1500,
-        end => end + 600,
+        end => end + 480,
     });
-    let duration = ends.max().unwrap_or(0).max(known_from + 1200);
-    // Most schedules stay within one block window, because shipping costs CPU time.
-    let offset_ms = if random.random_bool(0.05) { WINDOW_MS - 300_000 } else { 60_000 };
+    let duration = ends.max().unwrap_or(0).max(known_from + 1000);
+
     let mut scenario = Scenario {
-        origin_ms: START_MS + offset_ms,
+        origin_ms: START_MS + 60_000,
         duration,
         rulers,
         // With four seconds between two ticks, a ruler would lose its contact with the majority.
-        tick: pick(random, if rulers == 0 { &[1, 3, 3, 3, 3, 3, 3, 3, 3, 3] } else { &[2] }),
+        tick: if rulers == 0 && random.random_bool(0.04) { 1 } else { 3 },
         rules: rule_shapes::generate(random, &clusters, duration),
         incidents: Vec::new(),
         jobs: (0..pick(random, &[0, 0, 0, 1])).map(|_| job(random, count, duration)).collect(),
@@ -62,7 +60,7 @@ fn cluster(random: &mut StdRng, dense: bool) -> Cluster {
         queues: pick(random, &[1, 1, 1, 2, 4]),
         lag: pick(
             random,
-            if is_unusual { &[-240, -30, 35, 90, 150, 240, 420] } else { &[1, 2, 5] },
+            if is_unusual { &[-240, -30, 35, 90, 150, 240, 420, 420] } else { &[1, 2, 5] },
         ),
         phase: STEP * random.random_range(0..interval / STEP),
         fillers: if random.random_bool(0.04) { 200 } else { pick(random, &[2, 6, 12]) },

@@ -135,6 +135,7 @@ impl Machine {
     }
 
     /// Returns the settings. Paths are relative, because a group's path affects its schedule.
+    /// Ingesters ship no blocks, because an upload reads its files on another thread.
     fn config(&self) -> Config {
         let Self { name, roles, .. } = self;
         let yaml = format!(
@@ -143,7 +144,7 @@ roles: [{roles}]
 data_dir: {name}
 cluster: {{node_name: {name}, partitions: 1}}
 querier: {{threads: 1}}
-ingester: {{wal_segment_size: 256KiB}}
+ingester: {{wal_segment_size: 256KiB, cut_delay: 12h}}
 store_gateway: {{cache: {{memory_size: 16MiB}}}}
 ruler: {{rule_files: [{GLOBAL_FILE}, {{path: {FOR_EACH_FILE}, for_each: cluster}}]}}
 "

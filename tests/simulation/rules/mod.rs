@@ -32,7 +32,7 @@ use varve_tests::seed;
 use crate::require_determinism;
 
 /// The number of schedules from which every kind of check must have been applied.
-const MIN_CASES_FOR_ALL_CHECKS: u64 = 100;
+const MIN_CASES_FOR_ALL_CHECKS: u64 = 300;
 /// The pseudo-check for a schedule that panics or ends without a report.
 const COMPLETES: &str = "completes";
 /// Maximum number of seeds that are listed for one violated check.

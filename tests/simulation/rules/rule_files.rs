@@ -13,7 +13,8 @@ pub(super) struct Rule {
     pub(super) interval: i64,
     pub(super) for_each: bool,
     pub(super) name: String,
-    /// The value of the `id` label, which distinguishes rules with the same name.
+    /// The value of the `id` label, which distinguishes rules with the same name. It is a fixed
+    /// label, unless the expression sets it with `label_replace`.
     pub(super) id: String,
     pub(super) expr: String,
     /// The `for` duration of an alerting rule, or `None` for a recording rule.
@@ -101,7 +102,12 @@ pub(super) fn write(scenario: &Scenario, now: i64) {
                     None => format!("record: '{name}'"),
                 };
                 let expr = if edits % 2 == 1 { format!("({expr}) * 1") } else { expr.clone() };
-                writeln!(yaml, "  - {{{kind}, expr: '{expr}', labels: {{id: {id}}}}}").unwrap();
+                let label = if expr.contains("label_replace") {
+                    String::new()
+                } else {
+                    format!("id: {id}")
+                };
+                writeln!(yaml, "  - {{{kind}, expr: '{expr}', labels: {{{label}}}}}").unwrap();
             }
         }
         std::fs::write(path, yaml).unwrap();

@@ -3,7 +3,7 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::faulty_querier::{ERROR_MARKER, SLOW_MARKER, TIMEOUT_MARKER};
+use super::faulty_querier::{ERROR_MARKER, HEAVY_MARKER, SLOW_MARKER, TIMEOUT_MARKER};
 use super::generate::pick;
 use super::rule_files::{Condition, Model, Rule};
 use super::scenario::{Cluster, NEVER};
@@ -40,7 +40,8 @@ pub(super) fn generate(random: &mut StdRng, clusters: &[Cluster], duration: i64)
         }
     }
     if shapes.random.random_bool(0.02) {
-        (0..12).for_each(|_| shapes.sloth(None));
+        // These groups meet their interval only if they run concurrently.
+        (0..10).for_each(|_| shapes.sloth(Some(HEAVY_MARKER)));
     }
     shapes.rules
 }
@@ -153,7 +154,9 @@ impl Shapes<'_> {
         for deleted_at in [NEVER, self.deletion_time(0.25)] {
             let family = self.family(Condition::TickSum);
             let sum = family.aggregate("sum", &family.select("ticks", ""));
-            let rule = family.record("sum", "ticks:sum", sum);
+            // Only the results of these rules differ, and not their names or their fixed labels.
+            let expr = format!(r#"label_replace({sum}, "id", "{}", "", "")"#, family.id);
+            let rule = family.record("sum", "ticks:sum", expr);
             let is_first = !self.rules.iter().any(|other| other.name == rule.name);
             if is_first || deleted_at != NEVER {
                 self.rules.push(Rule { deleted_at, model: Some(family.model), ..rule });
@@ -206,7 +209,7 @@ impl Shapes<'_> {
         let burn_rate = format!("slo:burn_rate{{id=\"{}\"}}", family.id);
         let input = if reads_metadata { &burn_rate } else { &recorded };
         let mut alert = family.alert("alerts", "ErrorBudgetBurn", format!("{input} > 0.5"));
-        alert.model.take_if(|_| marker.is_some_and(|marker| marker != SLOW_MARKER));
+        alert.model.take_if(|_| matches!(marker, Some(TIMEOUT_MARKER | ERROR_MARKER)));
         self.rules.extend([
             family.record("sli", SLI, ratio),
             family.record(

@@ -1,7 +1,7 @@
 //! The lower bounds: the samples for which an evaluation must wait, and the alerts that must not
 //! resolve. There is no guarantee if the specification is unclear about a combination of faults.
 
-use super::{DETECTION_DELAY, MAX_SENDER_WAIT, Output, QUERY_OFFSET, SENDER_DOWN_AFTER};
+use super::{DETECTION_DELAY, MAX_SENDER_WAIT, Output, QUERY_OFFSET, SENDER_DOWN_AFTER, delays};
 use crate::rules::scenario::{
     Cause, Cluster, Fault, FaultKind, Metric, NEVER, Part, Span, overlap,
 };
@@ -106,6 +106,12 @@ fn behind_period(output: &Output<'_>, fault: &Fault, limit: i64) -> Option<Span>
         }
         Part::Cluster | Part::Shard(_) => {}
     }
+    for outage in delays::outages(output.scenario, output.history) {
+        // After an outage, a server that stays silent has the shorter limit.
+        if limit != NEVER && overlap(&outage, &fault.span) && outage.end < fault.span.end {
+            end = end.min(outage.end + SENDER_DOWN_AFTER - 2 * DETECTION_DELAY);
+        }
+    }
     // A sender that is cut off during or soon after an outage may not have been seen on time.
     let onset = around(servers, fault.span.start..fault.span.start);
     let is_unclear = output.faults().any(|(other, caught_up_at)| {
@@ -125,7 +131,8 @@ fn around(servers: &Cluster, span: Span) -> Span {
 fn is_near_other_fault(output: &Output<'_>, outage: &Fault, series: &Series) -> bool {
     let period = around(output.servers_of(series), outage.span.start..outage.span.end + 600);
     output.faults().any(|(other, caught_up_at)| {
-        matches!(other.kind, FaultKind::Cut { cluster, .. } if cluster == series.cluster)
+        matches!(other.kind, FaultKind::Cut { cluster, .. } | FaultKind::ScaleDown { cluster }
+                if cluster == series.cluster)
             && overlap(&period, &(other.span.start..caught_up_at))
     })
 }

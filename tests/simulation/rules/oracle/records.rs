@@ -3,7 +3,7 @@
 use super::conditions::{Evaluator, Truth};
 use super::delays::{self, Delays};
 use super::{Output, Report};
-use crate::rules::scenario::{NEVER, Scenario, Span, overlap};
+use crate::rules::scenario::{FaultKind, NEVER, Scenario, Span, overlap};
 use crate::rules::schedule::History;
 
 /// The default of `ruler.catch_up_window`.
@@ -34,7 +34,9 @@ pub(super) fn check(output: &Output<'_>, report: &mut Report) {
     let is_due = |slots: &Span| {
         let evaluated_by = delays.evaluated_by(slots.end);
         // A renamed group has other evaluation times, and does not repeat earlier evaluations.
-        let is_edited = |edit| (slots.start - rule.interval..evaluated_by).contains(edit);
+        let waits = delays.waits.iter().filter(|wait| overlap(&wait.span, slots));
+        let since = waits.map(|wait| wait.span.start).fold(slots.start, i64::min) - rule.interval;
+        let is_edited = |edit| (since..evaluated_by).contains(edit);
         evaluated_by < ends_at.min(slots.start + CATCH_UP_WINDOW)
             && !scenario.edits.iter().any(is_edited)
             && slots.clone().step_by(5).all(|t| evaluator.evaluate(t).available == Truth::True)
@@ -52,6 +54,9 @@ pub(super) fn check(output: &Output<'_>, report: &mut Report) {
 pub(super) fn check_deletions(scenario: &Scenario, history: &History, report: &mut Report) {
     let mut disturbed = delays::outages(scenario, history);
     let faults = scenario.faults.iter().zip(&history.caught_up_at);
+    let faults = faults.filter(|(fault, _)| {
+        matches!(fault.kind, FaultKind::Outage { .. } | FaultKind::RulerDown { .. })
+    });
     disturbed.extend(faults.map(|(fault, caught_up_at)| fault.span.start..*caught_up_at + 60));
     for &(index, now, count) in &history.remaining_series {
         let rule = &scenario.rules[index];

@@ -3,6 +3,7 @@
 use super::alerts::may_have_expired;
 use super::notifications::{State, Timeline};
 use super::{DETECTION_DELAY, MAX_SENDER_WAIT, QUERY_OFFSET, Report, SENDER_DOWN_AFTER, delays};
+use crate::rules::rule_files::{Condition, Model};
 use crate::rules::scenario::{Cause, FaultKind, NEVER, Part, STEP, Scenario, Span, overlap};
 use crate::rules::schedule::History;
 
@@ -106,11 +107,21 @@ fn behind(scenario: &Scenario, history: &History, own: usize) -> Expectation {
     if servers.lags() {
         expected.may.push(0..NEVER);
     }
-    let has_rules = scenario.rules.iter().any(|rule| rule.for_each && rule.deleted_at == NEVER);
+    let has_rules = scenario.rules.iter().any(|rule| {
+        let is_own = |model: Model| rule.for_each || model.cluster == Some(own);
+        rule.deleted_at == NEVER
+            && rule.model.is_some_and(|model| is_own(model) && model.condition != Condition::Absent)
+    });
     if servers.lag > SENDER_DOWN_AFTER + QUERY_OFFSET && servers.interval <= 60 && has_rules {
-        let faults = scenario.faults.iter().map(|fault| fault.span.start);
+        let faults = scenario.faults.iter().filter(|fault| match fault.kind {
+            FaultKind::Cut { cluster, .. }
+            | FaultKind::Churn { cluster, .. }
+            | FaultKind::ScaleDown { cluster } => cluster == own,
+            FaultKind::Outage { .. } | FaultKind::RulerDown { .. } => true,
+        });
+        let ends = faults.map(|fault| fault.span.start);
         let start = servers.known_from() + SENDER_DOWN_AFTER + QUERY_OFFSET + DETECTION_DELAY;
-        expected.must.push(start..faults.min().unwrap_or(NEVER));
+        expected.must.push(start..ends.min().unwrap_or(NEVER));
     }
     for (fault, caught_up_at) in scenario.faults.iter().zip(&history.caught_up_at) {
         let is_affected = match fault.kind {
