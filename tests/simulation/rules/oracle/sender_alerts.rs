@@ -90,10 +90,8 @@ fn down(scenario: &Scenario, history: &History, own: usize) -> Expectation {
                 let recovered_at = (caught_up_at + servers.interval).min(removed_at);
                 expected.may.push(earliest..after(&interruptions, recovered_at, RESOLVE_DELAY));
             }
-            // Varve cannot distinguish the silence of its only sender from a failed sender.
-            FaultKind::Outage { cause: Cause::Network, .. }
-                if scenario.clusters.len() == 1 || scenario.faults.len() > 1 =>
-            {
+            // Varve cannot distinguish a failed network from the failure of all senders.
+            FaultKind::Outage { cause: Cause::Network, .. } => {
                 expected.may.push(earliest..caught_up_at + servers.interval + RESOLVE_DELAY);
             }
             _ => {}
