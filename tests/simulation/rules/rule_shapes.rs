@@ -186,7 +186,7 @@ impl Shapes<'_> {
         self.rules.push(family.alert("unless", "HeartbeatMissing", expr));
     }
 
-    /// Returns a new SLO, the expression for its error ratio, and the selector of its recorded ratio.
+    /// Returns a new SLO, its error ratio, and the selector of its recorded ratio.
     fn slo(&mut self, allows_for_each: bool) -> (Family, String, String) {
         let mut family = self.family(Condition::Errors(self.slos));
         family.for_each &= allows_for_each;

@@ -117,7 +117,7 @@ impl Alert<'_> {
         has_paged || is_firing
     }
 
-    /// Checks that a firing alert whose condition holds does not resolve while its cluster is behind.
+    /// Checks that an alert whose condition holds keeps firing while its cluster is behind.
     fn check_hold(&self, now: i64, hold: &Span, report: &mut Report) {
         let slots = self.slots(self.delays.oldest_state(hold.start), now);
         if hold.contains(&now)

@@ -93,7 +93,7 @@ impl<'a> Evaluator<'a> {
             {
                 let until = (*until).min(NEVER - 1);
                 fewest = fewest.max(count(slot - margin, until));
-                // An evaluation does not have to wait if only samples within the margin are missing.
+                // An evaluation need not wait if only samples within the margin are missing.
                 if *margin == 0 || count(slot - margin, until) < count(slot - margin, NEVER) {
                     waits_until = waits_until.max(until);
                 }
