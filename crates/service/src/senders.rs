@@ -72,7 +72,7 @@ pub struct SenderProgress {
     pub is_auxiliary: bool,
     /// The time until which all rules wait for the sender's backlog after an outage of Varve, or 0.
     pub recovery_until_ms: i64,
-    /// Whether no sender of the cluster is on time.
+    /// Whether no sender of the cluster is on time, and no sender is clearly ahead of this one.
     pub is_stalled: bool,
     /// The last time at which `is_stalled` was set, or 0.
     pub stalled_ms: i64,

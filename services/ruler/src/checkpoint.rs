@@ -62,6 +62,8 @@ pub(crate) struct Backlog {
     pub(crate) repeats: Option<Range<i64>>,
     /// Whether the rule waits for its input.
     pub(crate) is_waiting: bool,
+    /// Whether the last query has failed.
+    pub(crate) is_failing: bool,
     /// The IDs of the rules through which the rule waits.
     pub(crate) chain: Vec<u64>,
     /// The time until which all readers wait, after an outage of Varve or of a ruler.

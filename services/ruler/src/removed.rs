@@ -25,6 +25,7 @@ pub(crate) struct DeletedGroup {
     /// The time at which this node noticed the deletion.
     since_ms: i64,
     has_ended_series: bool,
+    has_resolved_alerts: bool,
     /// The tenants that the group has read, if its definition is known.
     sources: Option<Sources>,
 }
@@ -44,7 +45,12 @@ impl Ruler {
         let (shared, now) = (&self.shared, self.shared.clock.now_ms());
         let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
         let mut add = |id, sources| {
-            let group = DeletedGroup { since_ms: now, has_ended_series: false, sources };
+            let group = DeletedGroup {
+                since_ms: now,
+                has_ended_series: false,
+                has_resolved_alerts: false,
+                sources,
+            };
             deleted.entry(id).or_insert(group);
         };
         for (key, group) in previous.iter().filter(|(key, _)| !groups.contains_key(key)) {
@@ -72,14 +78,16 @@ impl Ruler {
                 }
                 group.has_ended_series =
                     group.has_ended_series || shared.end_series_of(&key, &saved).await;
-                if !group.has_ended_series
-                    || (saved.has_active_alerts() && group.since_ms > until_ms)
-                {
-                    continue;
-                }
-                if saved.has_active_alerts() {
+                if saved.has_active_alerts() && !group.has_resolved_alerts {
+                    if group.since_ms > until_ms {
+                        continue;
+                    }
                     let Some(active) = active.of(&key.tenant).await else { continue };
                     shared.resolve(&key.tenant, saved.rules.drain(..), active);
+                    group.has_resolved_alerts = true;
+                }
+                if !group.has_ended_series {
+                    continue;
                 }
             }
             shared.store.delete(&state::name(id));

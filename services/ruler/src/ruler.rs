@@ -78,6 +78,8 @@ pub struct Deps {
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
     pub backfiller: Backfiller,
+    /// The name and this cluster's value of `federation.label`, if it is set.
+    pub federation_label: Option<(String, String)>,
     /// The feature flags for recording rules.
     pub metadata_features: MetadataFeatures,
     /// Whether this node has the ruler role. Without it, the ruler only serves the API.
@@ -153,6 +155,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         graph: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
+        federation_label: deps.federation_label,
         external_labels: config.labels().map_err(StartError::Config)?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,

@@ -41,7 +41,8 @@ pub(crate) fn find(table: &SenderTable, now: i64, down_after_ms: i64) -> Conditi
             (None, None) => continue,
         };
         let since = CivilTime::from_unix(since_ms.div_euclid(1_000));
-        let summary = format!("{problem} since {since}Z. Rules that read its series are delayed.");
+        let summary =
+            format!("{problem} since {since}Z. Alerts on its series are late or missing.");
         let seconds = now.saturating_sub(since_ms) / 1_000;
         let alert = builtin::alert(kind, server, summary, seconds.to_string());
         conditions.entry(tenant.clone()).or_default().extend(alert);

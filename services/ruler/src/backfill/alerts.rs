@@ -31,8 +31,8 @@ impl AlertState {
         group: &Group,
         first_slot: i64,
     ) -> Result<Self, Error> {
-        let outputs = Output::of(&group.rules[0]);
-        let Some(output) = outputs.iter().find(|output| output.metric == ALERTS_FOR_STATE) else {
+        let mut outputs = Output::of(&group.rules[0]);
+        let Some(output) = outputs.find(|output| output.metric == ALERTS_FOR_STATE) else {
             return Ok(Self::default());
         };
         let each = group.key.each.iter().map(|each| Matcher::equal(&each.label, &each.value));

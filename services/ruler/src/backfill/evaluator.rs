@@ -58,7 +58,7 @@ impl Evaluator {
         let rule = &group.rules[0];
         let expr = parse_expr(&rule.expr, &shared.storage.parse_options());
         let max_steps = if expr.is_ok_and(|expr| expr.is_stepwise()) { MAX_STEPS } else { 1 };
-        let limit = |o: &Output<'_>| Some((o.metric.to_owned(), limits.series_limit(o.metric)?));
+        let limit = |o: Output<'_>| Some((o.metric.to_owned(), limits.series_limit(o.metric)?));
         let next_slot = group.schedule.after(group.schedule.last(range.start));
         Ok(Self {
             next_slot,
@@ -66,7 +66,7 @@ impl Evaluator {
             steps: FIRST_STEPS.min(max_steps),
             max_steps,
             retries: 0,
-            series_limits: Output::of(rule).iter().filter_map(limit).collect(),
+            series_limits: Output::of(rule).filter_map(limit).collect(),
             active_series: LabelSet::default(),
             alerts: AlertState::restore(shared, &group, next_slot).await?,
             group,

@@ -32,8 +32,8 @@ impl Ruler {
             let (group, name) = (&other.group.key.name, &other.rule().name);
             let is_same =
                 |r: &Arc<SelectedRule>| r.group.key.name == *group && r.rule().name == *name;
-            let is_deleted = |o: &Output<'_>| selectors.iter().any(|s| o.may_match(o.metric, s));
-            if !rules.iter().any(is_same) && Output::of(other.rule()).iter().any(is_deleted) {
+            let is_deleted = |o: Output<'_>| selectors.iter().any(|s| o.may_match(o.metric, s));
+            if !rules.iter().any(is_same) && Output::of(other.rule()).any(is_deleted) {
                 return Err(Error::invalid(format!(
                     "replace would also delete the results of rule {name:?} in the loaded group \
                      {group:?}; include that group in the backfill"

@@ -110,7 +110,6 @@ impl GroupRunner {
             let (rule, started, started_ms) =
                 (&group.rules[i], Instant::now(), self.shared.clock.now_ms());
             let result = results.next().await;
-            *query_time += started.elapsed();
             let result =
                 result.unwrap_or_else(|| Err(Error::execution("the querier returned no result")));
             let mut memory = None;
@@ -126,6 +125,7 @@ impl GroupRunner {
                 self.with_rule(i, is_live, |state| Arc::clone(&state.written));
             let apply = || share.run(|| self.apply_result(evaluation, i, result?));
             let applied = if is_large { block_in_place(apply) } else { apply() };
+            *query_time += started.elapsed();
             outcomes.push(match applied {
                 Ok((samples, refusal)) => {
                     bytes += samples.iter().map(|s| s.labels.memory()).sum::<usize>();

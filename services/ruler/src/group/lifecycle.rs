@@ -33,7 +33,7 @@ struct Pass<'a> {
     is_new_slot: bool,
     resume_deadline: Option<Instant>,
     permit: Option<FairPermit>,
-    /// The time spent in the queue and in queries.
+    /// The time spent in the queue and in reads.
     busy: Duration,
     /// The indexes of the evaluated rules.
     evaluated: Vec<usize>,
@@ -93,14 +93,14 @@ impl GroupRunner {
 
     /// Waits until a slot is due or a waiting rule has a reason to check its input again.
     async fn next_pass(&self, group: &Group) {
-        loop {
-            let (now, next_ms) = (self.shared.clock.now_ms(), self.state.lock().next_ms);
-            let has_waits = self.state.lock().rules.iter().any(|rule| rule.wait().is_some());
-            if now >= next_ms || (has_waits && self.has_changed_input(group)) {
+        let has_waits = self.state.lock().rules.iter().any(|rule| rule.wait().is_some());
+        let longest = if has_waits { INPUT_CHECK_INTERVAL } else { Duration::MAX };
+        let remaining_ms = || self.state.lock().next_ms - self.shared.clock.now_ms();
+        while let remaining_ms @ 1.. = remaining_ms() {
+            sleep(Duration::from_millis(remaining_ms.unsigned_abs()).min(longest)).await;
+            if has_waits && self.has_changed_input(group) {
                 break;
             }
-            let remaining = Duration::from_millis((next_ms - now).unsigned_abs());
-            sleep(if has_waits { remaining.min(INPUT_CHECK_INTERVAL) } else { remaining }).await;
         }
         let now = self.shared.clock.now_ms();
         if self.state.lock().mark_interrupted(now, self.shared.max_wait) {
@@ -115,9 +115,7 @@ impl GroupRunner {
         let (input, state) = (self.late_input(group), self.state.lock());
         let mut rules = state.rules.iter().enumerate();
         !input.is_cluster_removed()
-            && rules.any(|(i, rule)| {
-                rule.wait().is_some_and(|at| input.has_changed(i, at, rule.next_ms))
-            })
+            && rules.any(|(i, rule)| rule.wait().is_some_and(|at| input.has_changed(i, at)))
     }
 
     async fn run_pass(&self, group: &Group) {
@@ -156,8 +154,7 @@ impl GroupRunner {
         for (i, rule) in
             self.state.lock().rules.iter().enumerate().take(range.end).skip(range.start)
         {
-            let has_changed =
-                || rule.wait().is_some_and(|at| input.has_changed(i, at, rule.next_ms));
+            let has_changed = || rule.wait().is_some_and(|at| input.has_changed(i, at));
             if rule.next_ms <= newest && (pass.is_new_slot || has_changed()) {
                 due.push((i, rule.next_ms));
                 // A slow rule lets the other groups go first.
@@ -170,7 +167,7 @@ impl GroupRunner {
         self.acquire_permit(pass).await;
         // The rules by slot and completeness. Those that have missed no slot come first.
         let mut selected = BTreeMap::<(bool, i64, bool), Vec<usize>>::new();
-        let input = self.late_input(group);
+        let (input, started) = (self.late_input(group), Instant::now());
         for (i, next_ms) in due {
             let decision = input.decide(i, (next_ms, newest)).await;
             let rule = &mut self.state.lock().rules[i];
@@ -179,6 +176,7 @@ impl GroupRunner {
                 selected.entry((slot > next_ms, slot, decision.is_complete)).or_default().push(i);
             }
         }
+        pass.busy += started.elapsed();
         self.report_backlogs();
         for ((has_missed, slot, is_complete), rules) in selected {
             if has_missed {

@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     /// groups only resend their alerts.
     pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) state_cache: Mutex<StateCache>,
+    /// The name and this cluster's value of `federation.label`.
+    pub(crate) federation_label: Option<(String, String)>,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
     pub(crate) metadata_features: MetadataFeatures,

@@ -26,7 +26,7 @@ pub(super) enum Delay {
     Interrupted,
 }
 
-/// The kind of error that needs its own treatment.
+/// The kind of error that decides how a rule is retried and reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// The query or the write failed, and the evaluation will be repeated.
@@ -118,6 +118,7 @@ impl RuleState {
             next_ms: self.delay.is_some().then_some(self.next_ms),
             repeats: self.repeat.as_ref().map(|repeat| repeat.slots.clone()),
             is_waiting: self.wait().is_some(),
+            is_failing: matches!(self.delay, Some(Delay::Unavailable)),
             chain: self.wait().map(|wait| wait.chain.clone()).unwrap_or_default(),
             recovery_until_ms: self.recovery_until_ms,
         })
@@ -129,7 +130,10 @@ impl RuleState {
         if let Some(slots) = backlog.repeats.clone() {
             let live_ms = std::mem::replace(&mut self.written_ms, timestamp_before(slots.start));
             self.previous_ms = self.written_ms;
+            let resumed_ms = group.schedule.last(slots.end - 1);
+            let is_open = backlog.next_ms == Some(slots.end);
             self.add_repeats(slots);
+            self.gap = Some(if is_open { Gap::Open } else { Gap::ClosedAt(resumed_ms) });
             (self.written_ms, self.previous_ms) = (live_ms, None);
         }
         if let Some(next_ms) = backlog.next_ms {

@@ -119,7 +119,7 @@ impl Shared {
 
     /// Returns whether a rule of another group may write the series, and has not been evaluated since
     /// `previous`, which is `age_ms` old. As in Prometheus, that rule gets two default intervals, unless
-    /// the last sample may be its own.
+    /// it is new or the last sample may be its own.
     fn may_continue(
         &self,
         key: &GroupKey,
@@ -134,14 +134,12 @@ impl Shared {
                 return false;
             }
             let position = self.checkpoints.latest(&group.key.id()).unwrap_or_default();
-            let has_followed = position.backlogs.iter().all(|backlog| backlog.index != *index)
-                && position.output.is_some_and(|output| {
-                    output.time_ms > previous.time_ms
-                        && output.metrics.contains(series.metric_name())
-                });
-            let slot = previous.time_ms + group.offset;
+            let output = position.output.filter(|at| at.metrics.contains(series.metric_name()));
+            let Some(Output { time_ms, .. }) = output else { return true };
+            let has_followed =
+                time_ms > previous.time_ms && position.backlogs.iter().all(|at| at.index != *index);
             !has_followed
-                && (age_ms < 2 * self.default_interval || group.schedule.last(slot) == slot)
+                && (age_ms < 2 * self.default_interval || group.has_timestamp(previous.time_ms))
         })
     }
 

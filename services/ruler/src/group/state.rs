@@ -118,8 +118,8 @@ impl GroupState {
         Some(Output { metrics, time_ms: time_ms? })
     }
 
-    /// Marks the rules that have missed a slot without a reason of their own, because no ruler has
-    /// evaluated the group. Returns whether there are any.
+    /// Marks the rules that have missed a slot because no ruler has evaluated the group.
+    /// Returns whether there are any.
     pub(super) fn mark_interrupted(&mut self, now: i64, max_wait: i64) -> bool {
         let (newest, mut has_marked) = (self.group.schedule.last(now), false);
         for rule in self.rules.iter_mut().filter(|at| at.delay.is_none() && at.next_ms < newest) {

@@ -1,10 +1,10 @@
 //! Selects the newest slot for which a rule can be evaluated, and limits its wait for later slots.
 
 use varve_model::TenantId;
-use varve_service::{SenderProgress, TENANT_LABEL};
+use varve_service::SenderProgress;
 
 use super::series::OtherSeries;
-use super::writer::{LateInput, LateWriter, WriterKind, may_send, rule_id};
+use super::writer::{LateInput, LateWriter, WriterKind, rule_id};
 use crate::rules::Selector;
 
 /// The kind of input that a rule waits for.
@@ -26,6 +26,8 @@ pub(crate) struct Wait {
     pub(crate) input: String,
     /// The time at which the wait ends without the input.
     deadline_ms: i64,
+    /// The timestamp that the writer must pass before the rule can advance.
+    timestamp: i64,
     /// The ID of the late writer, and whether the writer lacked its newest samples.
     writer: (u64, bool),
     /// The time until which all readers of the waiting rule wait too, or 0.
@@ -62,7 +64,7 @@ impl LateInput<'_> {
             writers.retain(|writer| {
                 writer.missing_ms <= timestamp
                     && self.may_hold(writer, own_id)
-                    && selectors.iter().any(|selector| writer.may_feed(selector))
+                    && selectors.iter().any(|selector| self.may_feed(writer, selector))
             });
             let (mut late, is_assumed) = self.find_late(&selectors, &writers, timestamp).await;
             if late.iter().any(|(writer, _)| is_assumed || writer.recovery_until_ms <= self.now) {
@@ -82,14 +84,18 @@ impl LateInput<'_> {
             let before = self.group.schedule.last(due + offset - 1);
             decision.slot = Some(before).filter(|slot| *slot >= first && !is_backlog);
             let next = decision.slot.map_or(first, |slot| self.group.schedule.after(slot));
-            decision.wait = Some(self.wait(writer, self.deadline(writer, due, is_mixed), next));
+            decision.wait = Some(self.wait(
+                writer,
+                self.deadline(writer, due, is_mixed),
+                due.max(next - offset),
+            ));
         }
         decision
     }
 
-    /// Returns whether a rule that waits with its slot `next` has a reason to check its input again.
-    pub(crate) fn has_changed(&self, index: usize, wait: &Wait, next: i64) -> bool {
-        let (timestamp, own_id) = (next - self.group.offset, rule_id(self.group, index));
+    /// Returns whether a waiting rule has a reason to check its input again.
+    pub(crate) fn has_changed(&self, index: usize, wait: &Wait) -> bool {
+        let (timestamp, own_id) = (wait.timestamp, rule_id(self.group, index));
         let is_unchanged = |writer: &LateWriter| {
             (writer.id, writer.lacks_newest(timestamp)) == wait.writer
                 && writer.missing_ms <= timestamp
@@ -129,8 +135,11 @@ impl LateInput<'_> {
     ) -> (Vec<Late<'w>>, bool) {
         let all = || writers.iter().map(|writer| (*writer, writer.missing_ms));
         // Do not read the last samples of a dead cluster from the bucket in every slot.
-        let is_long_stall = self.stall().0 && self.cluster().is_some();
-        if is_long_stall && all().all(|(_, missing_ms)| missing_ms < self.oldest_timestamp()) {
+        let is_long_stall = |writer: &&LateWriter| {
+            writer.missing_ms < self.oldest_timestamp()
+                && self.deadline(writer, writer.missing_ms, false) == i64::MAX
+        };
+        if writers.iter().all(is_long_stall) {
             return (all().collect(), false);
         }
         let late: Vec<Late<'w>> = match self.late_series(selectors, writers, timestamp).await {
@@ -161,9 +170,7 @@ impl LateInput<'_> {
     fn are_all_senders_behind(&self, selectors: &[Selector]) -> bool {
         let recent = || selectors.iter().filter(|selector| selector.offset_ms == Some(0));
         let may_match = |(tenant, sender): &(&TenantId, &SenderProgress)| {
-            !sender.is_auxiliary
-                && recent()
-                    .any(|at| at.allows(TENANT_LABEL, tenant.as_str()) && may_send(sender, at))
+            !sender.is_auxiliary && recent().any(|at| self.may_send((tenant, sender), at))
         };
         let mut matched = self.senders().filter(may_match).map(|(_, sender)| sender).peekable();
         matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)
@@ -183,6 +190,7 @@ impl LateInput<'_> {
         let limit = if is_mixed { max_wait.min(self.shared.down_after) } else { max_wait };
         let stall = self.cluster().map(|_| match &writer.kind {
             WriterKind::Sender(sender) => (sender.is_stalled, sender.stalled_ms),
+            WriterKind::Rule(_, backlog) if backlog.is_failing => (false, 0),
             WriterKind::Rule(..) => self.stall(),
         });
         let deadline = match stall {
@@ -194,7 +202,7 @@ impl LateInput<'_> {
         deadline.max(writer.recovery_until_ms)
     }
 
-    fn wait(&self, writer: &LateWriter, deadline_ms: i64, next: i64) -> Wait {
+    fn wait(&self, writer: &LateWriter, deadline_ms: i64, timestamp: i64) -> Wait {
         let is_recovering = writer.recovery_until_ms > self.now;
         let (cause, chain) = match &writer.kind {
             WriterKind::Sender(_) if is_recovering => (Cause::Outage, Vec::new()),
@@ -207,7 +215,8 @@ impl LateInput<'_> {
             cause,
             input: writer.describe(self.group),
             deadline_ms,
-            writer: (writer.id, writer.lacks_newest(next - self.group.offset)),
+            timestamp,
+            writer: (writer.id, writer.lacks_newest(timestamp)),
             // The readers wait longer, because this rule is evaluated only when its own wait ends.
             recovery_until_ms: match is_recovering {
                 true => writer.recovery_until_ms + self.shared.down_after / 10,

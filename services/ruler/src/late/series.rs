@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::slice;
+use std::time::Duration;
 
 use futures::StreamExt;
+use tokio::time::timeout;
 use varve_model::{Error, Matcher, Series, TenantId, TimeRange, is_stale};
 use varve_promql::value::Value;
 use varve_service::{Caller, SamplesQuery, TENANT_LABEL};
@@ -11,6 +13,9 @@ use varve_service::{Caller, SamplesQuery, TENANT_LABEL};
 use super::writer::{LateInput, LateWriter, WriterKind};
 use crate::rules::{Selector, Strategy};
 use crate::storage::{Scope, SourceReader, Storage};
+
+/// Timeout for counting remote series. The other rules of the batch wait meanwhile.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The series of a rule that are not late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +38,8 @@ fn timestamps(series: &Series) -> Vec<(i64, bool)> {
     all
 }
 
-/// Returns the matchers without those on the tenant label, which only selects among source tenants.
-fn stored_matchers(selector: &Selector) -> impl Iterator<Item = &Matcher> {
-    selector.matchers.iter().filter(|matcher| matcher.name() != TENANT_LABEL)
+fn last_time(samples: &[(i64, bool)]) -> i64 {
+    samples.last().map_or(0, |(timestamp, _)| *timestamp)
 }
 
 impl LateInput<'_> {
@@ -61,8 +65,7 @@ impl LateInput<'_> {
             }
             WriterKind::Rule(group, backlog) => {
                 let slot = |timestamp: i64| timestamp + group.offset;
-                let is_own = |(t, _): &&(i64, bool)| group.schedule.last(slot(*t)) == slot(*t);
-                let own = samples.iter().filter(is_own);
+                let own = samples.iter().filter(|(timestamp, _)| group.has_timestamp(*timestamp));
                 let following = own.clone().skip(1).map(|(t, _)| *t).chain([i64::MAX]);
                 own.zip(following).filter(|((_, is_marker), _)| !is_marker).find_map(
                     |(at, next)| {
@@ -83,9 +86,11 @@ impl LateInput<'_> {
             WriterKind::Sender(sender) => self.shared.down_after + 2 * sender.interval_ms,
             WriterKind::Rule(group, _) => self.lookback_ms().max(2 * group.interval),
         };
-        // All series count as late at the start of a long backlog, which is not evaluated.
-        let end =
-            if writer.missing_ms < self.oldest_timestamp() { writer.missing_ms } else { i64::MAX };
+        // The start of a long backlog is not evaluated. All series count as late there, unless some
+        // have returned without it.
+        let is_partial = matches!(&writer.kind, WriterKind::Sender(sender) if sender.is_partial);
+        let is_far_behind = writer.missing_ms < self.oldest_timestamp() && !is_partial;
+        let end = if is_far_behind { writer.missing_ms } else { i64::MAX };
         TimeRange::new(writer.missing_ms.saturating_sub(before_ms), end)
     }
 
@@ -107,7 +112,7 @@ impl LateInput<'_> {
             let end = timestamp.saturating_sub(offset_ms);
             let mut candidates: Vec<_> = writers.iter().enumerate().collect();
             candidates.retain(|(_, w)| {
-                w.tenant == *tenant && w.missing_ms <= end && w.may_feed(selector)
+                w.tenant == *tenant && w.missing_ms <= end && self.may_feed(w, selector)
             });
             let periods = candidates.iter().map(|(_, writer)| self.evidence(writer));
             let range =
@@ -121,7 +126,7 @@ impl LateInput<'_> {
             let visit = |series: &Series| {
                 let samples = timestamps(series);
                 for (position, writer) in &candidates {
-                    if writer.may_write(&series.labels, &self.graph)
+                    if writer.may_write(&series.labels, last_time(&samples), &self.graph)
                         && let Some(due) =
                             self.first_missing(writer, &samples, (end, selector.range_ms))
                     {
@@ -147,7 +152,7 @@ impl LateInput<'_> {
         for (selector, tenant) in self.reads(selectors) {
             let writers: Vec<_> = (self.writers.iter())
                 .filter(|w| {
-                    w.tenant == *tenant && w.missing_ms <= timestamp && w.may_feed(selector)
+                    w.tenant == *tenant && w.missing_ms <= timestamp && self.may_feed(w, selector)
                 })
                 .collect();
             let is_on_time = |series: &Series| {
@@ -164,10 +169,13 @@ impl LateInput<'_> {
                 };
                 let is_live = samples.last().is_some_and(|(_, is_marker)| !is_marker);
                 found = if is_live { OtherSeries::NoneOnTime } else { found };
-                let mut own = writers.iter().filter(|w| w.may_write(&series.labels, &self.graph));
+                let mut own = writers
+                    .iter()
+                    .filter(|w| w.may_write(&series.labels, last_time(&samples), &self.graph));
                 is_live && !own.any(is_late)
             };
-            let range = TimeRange::new(timestamp - self.lookback_ms(), i64::MAX);
+            let window_ms = selector.range_ms.min(self.shared.max_wait).max(self.lookback_ms());
+            let range = TimeRange::new(timestamp - window_ms, i64::MAX);
             if self.find_series(tenant, (selector, Vec::new()), range, is_on_time).await?
                 || self.has_remote_series(tenant, selector, timestamp).await
             {
@@ -184,8 +192,21 @@ impl LateInput<'_> {
         all.filter(|(selector, tenant)| selector.allows(TENANT_LABEL, tenant.as_str())).collect()
     }
 
+    /// Returns the matchers for stored series. Queries add the tenant label and this cluster's
+    /// federation label, which only rule results store.
+    fn stored_matchers<'s>(&self, selector: &'s Selector) -> impl Iterator<Item = &'s Matcher> {
+        let added = self
+            .shared
+            .federation_label
+            .as_ref()
+            .filter(|(name, value)| selector.allows(name, value));
+        selector.matchers.iter().filter(move |matcher| {
+            matcher.name() != TENANT_LABEL && added.is_none_or(|(name, _)| matcher.name() != name)
+        })
+    }
+
     /// Reads the local series that match the selector and further matchers, until `is_found` returns
-    /// `true`. Returns whether it has.
+    /// `true`. Returns whether a series was found.
     async fn find_series(
         &self,
         tenant: &TenantId,
@@ -193,8 +214,10 @@ impl LateInput<'_> {
         range: TimeRange,
         mut is_found: impl FnMut(&Series) -> bool,
     ) -> Result<bool, Error> {
-        let query =
-            SamplesQuery::new(stored_matchers(selector).cloned().chain(further).collect(), range);
+        let query = SamplesQuery::new(
+            self.stored_matchers(selector).cloned().chain(further).collect(),
+            range,
+        );
         let caller = Caller { is_rule: true, is_builtin: true, ..Caller::default() };
         let SourceReader { querier, tenant } =
             self.shared.storage.reader(&self.group.key.tenant, slice::from_ref(tenant), caller)?;
@@ -210,24 +233,31 @@ impl LateInput<'_> {
         Ok(false)
     }
 
-    /// Returns whether a federated cluster has series for the selector. They count as on time.
+    /// Returns whether a federated cluster has series for the selector, or responds slowly. Remote series
+    /// count as on time.
     async fn has_remote_series(&self, tenant: &TenantId, selector: &Selector, at: i64) -> bool {
         let all = &self.shared.storage;
         let Some(querier) = all.querier.local_querier().filter(|_| !selector.is_converted) else {
             return false;
         };
-        let matchers: Vec<_> = stored_matchers(selector).map(Matcher::to_string).collect();
-        let expr = format!("count({{{}}})", matchers.join(","));
         let sources = slice::from_ref(tenant);
         let scope = Scope { sources, strategy: Strategy::Warn, ..self.group.scope() };
-        let count = async |storage: &Storage| {
+        let count = async |storage: &Storage, matchers: Vec<&Matcher>| {
+            let matchers: Vec<_> = matchers.into_iter().map(Matcher::to_string).collect();
+            let expr = format!("count({{{}}})", matchers.join(","));
             let result = storage.query(scope, &expr, at).await.unwrap_or_default();
             match result.samples.first().map(|sample| &sample.value) {
                 Some(Value::Float(count)) => *count,
                 _ => 0.0,
             }
         };
+        let matchers = selector.matchers.iter().filter(|matcher| matcher.name() != TENANT_LABEL);
+        let Ok(total) = timeout(REMOTE_TIMEOUT, count(all, matchers.collect())).await else {
+            return true;
+        };
         // The local series are counted last, because more of them may arrive in between.
-        count(all).await > count(&Storage { querier, ..all.clone() }).await
+        total
+            > count(&Storage { querier, ..all.clone() }, self.stored_matchers(selector).collect())
+                .await
     }
 }

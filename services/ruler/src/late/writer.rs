@@ -1,11 +1,11 @@
-//! The senders and rules that are behind, as one group sees them.
+//! The senders and rules that are behind, and from which one group can read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use varve_model::{Labels, Matcher, TenantId};
-use varve_service::{Progress, SenderProgress};
+use varve_service::{Progress, SenderProgress, TENANT_LABEL};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::checkpoint::{Backlog, IncompleteResults, Position};
@@ -43,21 +43,17 @@ pub(super) enum WriterKind {
 }
 
 impl LateWriter {
-    /// Returns whether `selector` can match a series of the writer.
-    pub(super) fn may_feed(&self, selector: &Selector) -> bool {
-        match &self.kind {
-            WriterKind::Sender(sender) => may_send(sender, selector),
-            WriterKind::Rule(group, backlog) => group.may_feed(backlog.index, selector),
-        }
-    }
-
-    /// Returns whether the labels of a series fit the writer. No sender writes a recorded metric.
-    pub(super) fn may_write(&self, series: &Labels, graph: &RuleGraph) -> bool {
+    /// Returns whether the writer can have written a series whose last sample is at `last_ms`. A sender
+    /// and a rule can write the same metric, but only the rule writes at the times of its schedule.
+    pub(super) fn may_write(&self, series: &Labels, last_ms: i64, graph: &RuleGraph) -> bool {
+        let is_recorded = |(group, index): &(Arc<Group>, usize)| {
+            group.has_timestamp(last_ms) && group.may_write(*index, series)
+        };
         match &self.kind {
             WriterKind::Sender(sender) => {
                 series.get(CLUSTER_LABEL) == sender.cluster
                     && series.get(PROMETHEUS_LABEL) == sender.prometheus
-                    && graph.writers(&self.tenant, series.metric_name()).is_empty()
+                    && !graph.writers(&self.tenant, series.metric_name()).iter().any(is_recorded)
             }
             WriterKind::Rule(group, backlog) => group.may_write(backlog.index, series),
         }
@@ -71,10 +67,11 @@ impl LateWriter {
                 Matcher::equal(PROMETHEUS_LABEL, &sender.prometheus),
             ],
             WriterKind::Rule(group, backlog) => {
-                match &Output::of(&group.rules[backlog.index])[..] {
-                    [recorded] => recorded.selector(),
-                    _ => Vec::new(),
-                }
+                let rule = &group.rules[backlog.index];
+                Output::of(rule)
+                    .filter(|_| rule.is_recording())
+                    .flat_map(|at| at.selector())
+                    .collect()
             }
         }
     }
@@ -105,11 +102,6 @@ impl LateWriter {
             WriterKind::Rule(..) => format!("a rule in tenant {tenant}"),
         }
     }
-}
-
-pub(super) fn may_send(sender: &SenderProgress, selector: &Selector) -> bool {
-    selector.allows(CLUSTER_LABEL, &sender.cluster)
-        && selector.allows(PROMETHEUS_LABEL, &sender.prometheus)
 }
 
 /// The late writers from which one group can read, at one moment.
@@ -168,6 +160,30 @@ impl<'a> LateInput<'a> {
         tenants.flat_map(|(tenant, progress)| {
             progress.senders_of(self.cluster()).iter().map(move |sender| (tenant, sender))
         })
+    }
+
+    /// Returns whether `selector` can match a series of the sender.
+    pub(super) fn may_send(
+        &self,
+        (tenant, sender): (&TenantId, &SenderProgress),
+        selector: &Selector,
+    ) -> bool {
+        selector.allows(TENANT_LABEL, tenant.as_str())
+            && self
+                .shared
+                .federation_label
+                .as_ref()
+                .is_none_or(|(name, value)| selector.allows(name, value))
+            && selector.allows(CLUSTER_LABEL, &sender.cluster)
+            && selector.allows(PROMETHEUS_LABEL, &sender.prometheus)
+    }
+
+    /// Returns whether `selector` can match a series of the writer.
+    pub(super) fn may_feed(&self, writer: &LateWriter, selector: &Selector) -> bool {
+        match &writer.kind {
+            WriterKind::Sender(sender) => self.may_send((&writer.tenant, sender), selector),
+            WriterKind::Rule(group, backlog) => group.may_feed(backlog.index, selector),
+        }
     }
 
     /// Returns the senders that are behind. The normal delay of remote write exceeds a short query
@@ -240,7 +256,9 @@ impl<'a> LateInput<'a> {
             let WriterKind::Sender(sender) = &writer.kind else { return None };
             let is_late =
                 sender.is_overdue && !sender.is_auxiliary && sender.missing_ms <= timestamp;
-            is_late.then(|| (&sender.cluster, self.deadline(writer, sender.reached_ms, false)))
+            // Groups that read each other pass the deadline back and forth, so it must be finite.
+            let deadline = self.deadline(writer, sender.reached_ms, false);
+            is_late.then(|| (&sender.cluster, deadline.min(self.now + self.shared.max_wait)))
         });
         let inherited = self.incomplete.iter().filter(|(_, at)| timestamp < at.until_timestamp);
         let mut clusters = LateClusters::new();
@@ -282,6 +300,6 @@ impl<'a> LateInput<'a> {
         [first]
             .into_iter()
             .chain(earlier)
-            .any(|writer| selectors.iter().any(|s| writer.may_feed(s)))
+            .any(|writer| selectors.iter().any(|s| self.may_feed(writer, s)))
     }
 }

@@ -173,6 +173,11 @@ impl Group {
         self.sources.contains(&self.key.tenant)
     }
 
+    /// Returns whether one of the group's slots writes its samples at `timestamp`.
+    pub(crate) fn has_timestamp(&self, timestamp: i64) -> bool {
+        self.schedule.last(timestamp + self.offset) == timestamp + self.offset
+    }
+
     /// Returns the scope in which the group's expressions are evaluated.
     pub(crate) fn scope(&self) -> Scope<'_> {
         let GroupKey { tenant, each, .. } = &self.key;

@@ -117,8 +117,8 @@ impl Inputs {
     /// Returns how these inputs depend on the output of `writer`, if that rule writes to a tenant that
     /// they read.
     pub(crate) fn dependency(&self, writer: &Rule) -> Option<Dependency> {
-        let outputs = Output::of(writer);
-        let of_selector = |at: &Selector| outputs.iter().filter_map(|o| at.dependency(o)).max();
+        let of_selector =
+            |at: &Selector| Output::of(writer).filter_map(|o| at.dependency(&o)).max();
         let unknown = self.reads_unknown.then_some(Dependency::Possible);
         self.selectors.iter().filter_map(of_selector).max().or(unknown)
     }

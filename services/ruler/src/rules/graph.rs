@@ -65,6 +65,6 @@ impl Group {
         let rule = &self.rules[index];
         let each = self.key.each.as_ref().filter(|each| !rule.labels.contains_key(&each.label));
         each.is_none_or(|each| selector.allows(&each.label, &each.value))
-            && Output::of(rule).iter().any(|output| selector.dependency(output).is_some())
+            && Output::of(rule).any(|output| selector.dependency(&output).is_some())
     }
 }

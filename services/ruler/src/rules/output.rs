@@ -1,7 +1,5 @@
 //! The labels that all series of a rule's output have, as far as its definition determines them.
 
-use std::collections::BTreeMap;
-
 use varve_model::{Labels, METRIC_NAME, Matcher, is_metadata_label};
 
 use super::{Group, Kind, Rule};
@@ -9,41 +7,41 @@ use super::{Group, Kind, Rule};
 /// The metric that stores when each active alert became pending.
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
-/// The fixed labels of one metric that a rule writes.
+/// One metric that a rule writes.
 pub(crate) struct Output<'a> {
     pub(crate) metric: &'a str,
-    /// The other fixed labels. An empty value means that the label is absent.
-    labels: BTreeMap<&'a str, &'a str>,
+    rule: &'a Rule,
 }
 
 impl<'a> Output<'a> {
     /// Returns the outputs of a rule: its recorded metric, or the two metrics of alerts.
-    pub(crate) fn of(rule: &'a Rule) -> Vec<Self> {
-        let labels = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let labels = labels.filter(|(name, _)| !is_metadata_label(name));
-        match rule.kind {
-            Kind::Record(_) => vec![Self { metric: &rule.name, labels: labels.collect() }],
-            Kind::Alert { .. } => {
-                let plain =
-                    labels.filter(|(name, text)| *name != "alertstate" && !text.contains("{{"));
-                let labels: BTreeMap<_, _> = plain.chain([("alertname", &*rule.name)]).collect();
-                rule.metrics().map(|metric| Self { metric, labels: labels.clone() }).collect()
-            }
-        }
+    pub(crate) fn of(rule: &'a Rule) -> impl Iterator<Item = Self> {
+        rule.metrics().map(move |metric| Self { metric, rule })
+    }
+
+    /// Returns the other labels that all series have. An empty value means that the label is absent.
+    fn labels(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let alert = (!self.rule.is_recording()).then_some(("alertname", self.rule.name.as_str()));
+        let is_fixed = move |(name, text): &(&str, &str)| {
+            let may_vary = ["alertname", "alertstate"].contains(name) || text.contains("{{");
+            !is_metadata_label(name) && (alert.is_none() || !may_vary)
+        };
+        let labels = self.rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        labels.filter(is_fixed).chain(alert)
     }
 
     /// Returns a selector that matches every series of the output.
     pub(crate) fn selector(&self) -> Vec<Matcher> {
-        let labels = self.labels.iter().map(|(name, value)| Matcher::equal(name, value));
+        let labels = self.labels().map(|(name, value)| Matcher::equal(name, value));
         [Matcher::equal(METRIC_NAME, self.metric)].into_iter().chain(labels).collect()
     }
 
     /// Returns whether `selector` may match a series of the output that has the name `metric`.
     pub(crate) fn may_match(&self, metric: &str, selector: &[Matcher]) -> bool {
-        selector.iter().all(|matcher| match matcher.name() {
-            METRIC_NAME => matcher.matches(metric),
-            name => self.labels.get(name).is_none_or(|value| matcher.matches(value)),
-        })
+        let allows = |(name, value): (&str, &str)| {
+            selector.iter().all(|matcher| matcher.name() != name || matcher.matches(value))
+        };
+        allows((METRIC_NAME, metric)) && self.labels().all(allows)
     }
 }
 
@@ -63,12 +61,11 @@ impl Group {
     pub(crate) fn may_write(&self, index: usize, series: &Labels) -> bool {
         let rule = &self.rules[index];
         let each = self.key.each.as_ref().filter(|each| !rule.labels.contains_key(&each.label));
-        let has_labels = |output: &Output<'_>| {
+        let has_labels = |output: Output<'_>| {
             output.metric == series.metric_name()
-                && output.labels.iter().all(|(name, value)| series.get(name) == *value)
+                && output.labels().all(|(name, value)| series.get(name) == value)
         };
-        rule.metrics().any(|metric| metric == series.metric_name())
-            && each.is_none_or(|each| series.get(&each.label) == each.value)
-            && Output::of(rule).iter().any(has_labels)
+        each.is_none_or(|each| series.get(&each.label) == each.value)
+            && Output::of(rule).any(has_labels)
     }
 }

@@ -175,6 +175,7 @@ impl World {
             graph: Mutex::new(Arc::new(RuleGraph::new(Arc::clone(&self.groups)))),
             is_ready: watch::Sender::new(true),
             state_cache: Mutex::default(),
+            federation_label: None,
             external_labels: Labels::empty(),
             external_url: String::new(),
             metadata_features: MetadataFeatures { inference: false, labels: false },

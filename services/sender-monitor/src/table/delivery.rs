@@ -27,16 +27,16 @@ pub(crate) struct Delivery {
     pub(crate) behind_since_ms: Option<i64>,
     /// The end of the outage of Varve from which the sender is recovering.
     pub(super) outage_ms: Option<i64>,
-    /// The last poll at which no sender of the cluster was on time.
+    /// The last poll at which the sender was behind together with its whole cluster.
     pub(super) stalled_ms: i64,
-    /// The overdue values of `missing_ms` in the last moments, each with the time of its replacement.
+    /// The earlier values of `missing_ms` in the last `normal_delay`, each with the time of its replacement.
     #[serde(skip)]
     recent: VecDeque<(i64, i64)>,
 }
 
 impl Delivery {
-    /// Returns `missing_ms` as it was a moment ago, if the sender was overdue then. The last queues
-    /// of a backlog arrive after the others, and may have less than an eighth of the series.
+    /// Returns `missing_ms` as it was `normal_delay` ago, if the sender had a backlog then. The last
+    /// queues of a backlog arrive after the others, and may have less than an eighth of the series.
     pub(super) fn settled_missing_ms(&self) -> i64 {
         self.recent.iter().map(|(missing_ms, _)| *missing_ms).fold(self.missing_ms, i64::min)
     }
@@ -44,7 +44,7 @@ impl Delivery {
     fn set(&mut self, (missing_ms, reached_ms): (i64, i64), now: i64, timing: Timing) {
         let since_ms = now - timing.normal_delay;
         self.recent.retain(|(_, replaced_ms)| *replaced_ms > since_ms);
-        if (1..since_ms).contains(&self.missing_ms) {
+        if (1..since_ms - timing.query_offset).contains(&self.missing_ms) {
             self.recent.push_back((self.missing_ms, now));
         }
         (self.missing_ms, self.reached_ms) = (missing_ms, reached_ms);

@@ -41,6 +41,13 @@ pub(crate) struct Timing {
     pub(crate) query_offset: i64,
 }
 
+impl Timing {
+    /// Returns the lag from which a sender delays rules.
+    fn max_lag(self) -> i64 {
+        self.query_offset.max(self.normal_delay)
+    }
+}
+
 impl From<&Options> for Timing {
     fn from(options: &Options) -> Self {
         let (down_after, max_wait) = (options.down_after.as_ms(), options.max_wait.as_ms());
@@ -113,7 +120,7 @@ impl SenderTable {
         (self.polled_ms, self.has_polled) = (now, true);
         if let Some(since_ms) = polled_since.filter(|_| failures.is_empty()) {
             for sender in self.senders.values_mut() {
-                sender.unmonitored_ms += (since_ms - self.observed_ms.max(sender.seen_ms)).max(0);
+                sender.discount_outage(self.observed_ms..since_ms, self.timing);
             }
             self.observed_ms = now;
         }

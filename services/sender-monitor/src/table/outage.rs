@@ -38,15 +38,16 @@ fn outage_start(tenant: &[Entry<'_>], poll: PollTimes, timing: Timing) -> Option
         return None;
     }
     let has_failed = tenant.iter().any(|(_, sender)| sender.failed_ms > poll.previous);
-    // If several servers stop at the same time, the path to Varve has probably failed. They may also
-    // be dead, so the silence and the wait that follows it end within `max_wait`.
-    let stopped = tenant.iter().filter(|(_, sender)| {
+    // If all of several servers stop, the path to Varve has probably failed. They may also be dead,
+    // so the silence and the wait that follows it end within `max_wait`.
+    let mut active = tenant.iter().filter(|(_, sender)| {
         sender.properties.is_independent
-            && !sender.delivery.is_replaced
+            && sender.expects_samples()
             && sender.was_on_time(advanced_ms, timing)
-            && sender.delivery.missing_ms < poll.now - timing.normal_delay
     });
-    let have_all_stopped = stopped.map(|(id, _)| id.server()).collect::<BTreeSet<_>>().len() > 1
+    let have_all_stopped = active.clone().map(|(id, _)| id.server()).collect::<BTreeSet<_>>().len()
+        > 1
+        && active.all(|(_, sender)| sender.delivery.missing_ms < poll.now - timing.normal_delay)
         && silence_ms <= (timing.max_wait - timing.down_after).max(timing.down_after);
     (has_failed || have_all_stopped).then_some(advanced_ms)
 }
@@ -66,7 +67,7 @@ pub(super) fn start_recoveries(tenant: &mut [Entry<'_>], poll: PollTimes, timing
 
 /// Ends the recovery of a sender that is on time or has reached the limit.
 pub(super) fn end_recovery(sender: &mut Sender, now: i64, timing: Timing) {
-    let is_on_time = sender.delivery.settled_missing_ms() >= now - timing.normal_delay;
+    let is_on_time = sender.delivery.settled_missing_ms() >= now - timing.max_lag();
     if (is_on_time && sender.delivery.outage_ms < Some(now))
         || now >= sender.recovery_until_ms(timing)
     {

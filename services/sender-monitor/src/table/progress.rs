@@ -21,7 +21,7 @@ pub(super) fn update(
         outage::end_recovery(sender, poll.now, timing);
         let delays_rules = !sender.is_down(observed_ms, timing)
             && sender.delivery.outage_ms.is_none()
-            && sender.delivery.missing_ms < poll.now - timing.query_offset.max(timing.normal_delay);
+            && sender.delivery.missing_ms < poll.now - timing.max_lag();
         let since_ms = sender.delivery.behind_since_ms.unwrap_or(poll.now);
         sender.delivery.behind_since_ms = delays_rules.then_some(since_ms);
     }
@@ -32,10 +32,6 @@ pub(super) fn update(
     progress
 }
 
-fn expects_samples(sender: &Sender) -> bool {
-    !sender.properties.has_ended && !sender.delivery.is_replaced
-}
-
 fn add_cluster(
     progress: &mut TenantProgress,
     cluster: &mut [Entry<'_>],
@@ -44,19 +40,27 @@ fn add_cluster(
 ) {
     let (name, on_time_ms) = (&cluster[0].0.cluster, poll.now - timing.normal_delay);
     let is_regular =
-        |id, sender: &Sender| expects_samples(sender) && !sender.is_short_lived_job(id);
+        |id, sender: &Sender| sender.expects_samples() && !sender.is_short_lived_job(id);
     let has_regular = cluster.iter().any(|(id, sender)| is_regular(id, sender));
     let is_auxiliary =
         |id: &SenderId, sender: &Sender| has_regular && sender.is_short_lived_job(id);
 
-    let main = cluster.iter().filter(|(id, s)| expects_samples(s) && !is_auxiliary(id, s));
-    let reached_ms = main.map(|(_, sender)| sender.delivery.reached_ms).max();
+    let is_main =
+        |id: &SenderId, sender: &Sender| sender.expects_samples() && !is_auxiliary(id, sender);
+    let is_delivering = |sender: &Sender| {
+        sender.advanced_ms >= on_time_ms - sender.sample.intervals().min().unwrap_or(0)
+    };
+    let main = || cluster.iter().filter(|(id, sender)| is_main(id, sender)).map(|(_, at)| &**at);
+    let (reached_ms, is_silent) =
+        (main().map(|sender| sender.delivery.reached_ms).max(), !main().any(is_delivering));
     if let Some(reached_ms) = reached_ms.filter(|ms| *ms < on_time_ms) {
-        // A sender that was lost before the others is not awaited again.
-        let since_ms = reached_ms.min(poll.previous) - timing.down_after;
-        for (_, Sender { delivery, .. }) in &mut *cluster {
-            if delivery.reached_ms.max(delivery.stalled_ms) >= since_ms {
-                delivery.stalled_ms = poll.now;
+        // A sender that was lost earlier, or that stays silent while others deliver, has a limit.
+        for (id, sender) in &mut *cluster {
+            if is_main(id, sender)
+                && sender.delivery.reached_ms >= reached_ms - timing.down_after
+                && (is_silent || is_delivering(sender))
+            {
+                sender.delivery.stalled_ms = poll.now;
             }
         }
     }
@@ -64,7 +68,7 @@ fn add_cluster(
     for server in cluster.chunk_by(|(a, _), (b, _)| a.server() == b.server()) {
         let current = server.iter().filter(|(_, sender)| sender.delivery.reached_ms >= on_time_ms);
         let advanced_ms = current.map(|(_, sender)| sender.advanced_ms).max();
-        for (id, sender) in server.iter().filter(|(_, sender)| expects_samples(sender)) {
+        for (id, sender) in server.iter().filter(|(_, sender)| sender.expects_samples()) {
             let delivery = &sender.delivery;
             let missing_ms = match id.is_identified() || delivery.outage_ms.is_some() {
                 true => delivery.settled_missing_ms(),

@@ -1,6 +1,7 @@
 //! One entry of the sender table: a Prometheus server, one replica of an HA pair, or one shard.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use varve_service::LabelOrigin;
@@ -80,7 +81,7 @@ pub(crate) struct Sender {
     /// Time of the last write request.
     pub(crate) seen_ms: i64,
     /// The time since `seen_ms` in which the sender could not have been observed.
-    pub(super) unmonitored_ms: i64,
+    unmonitored_ms: i64,
     /// Time of the last write that failed because Varve was unavailable.
     pub(super) failed_ms: i64,
     /// Time of the last poll that showed new samples.
@@ -131,6 +132,10 @@ impl Sender {
         (self.origin != Some(LabelOrigin::Exporter) || is_independent) && !has_ended
     }
 
+    pub(super) fn expects_samples(&self) -> bool {
+        !self.properties.has_ended && !self.delivery.is_replaced
+    }
+
     pub(super) fn is_long_lived(&self) -> bool {
         self.seen_ms - self.first_ms >= LONG_LIVED_MS
     }
@@ -145,9 +150,25 @@ impl Sender {
     /// Returns whether an expected sample is missing, and no request has arrived for
     /// `sender_down_after`. Only monitored time up to `observed_ms` counts.
     pub(super) fn is_down(&self, observed_ms: i64, timing: Timing) -> bool {
+        self.remaining_silence_ms(observed_ms, timing) < 0
+    }
+
+    fn remaining_silence_ms(&self, time_ms: i64, timing: Timing) -> i64 {
         let interval_ms = self.sample.intervals().min().unwrap_or(0);
         let limit = timing.down_after.max(interval_ms.saturating_add(2 * timing.normal_delay));
-        observed_ms - self.seen_ms - self.unmonitored_ms > limit
+        limit - (time_ms - self.seen_ms - self.unmonitored_ms)
+    }
+
+    /// Excludes a period without polls from the sender's silence. A sender that was not down before
+    /// also gets time for its retry backoff.
+    pub(super) fn discount_outage(&mut self, period: Range<i64>, timing: Timing) {
+        let start_ms = period.start.max(self.seen_ms);
+        if period.end > start_ms {
+            let remaining_ms = self.remaining_silence_ms(start_ms, timing);
+            let backoff_ms =
+                if remaining_ms < 0 { 0 } else { timing.down_after / 2 - remaining_ms };
+            self.unmonitored_ms += period.end - start_ms + backoff_ms.max(0);
+        }
     }
 
     /// Returns whether the origin is not final and new samples may have changed it. The interval
