@@ -139,9 +139,8 @@ fn changing_senders_do_not_grow_the_sender_monitor() {
             varve.terminate();
         }
     }
-    // The progress of senders follows the list at its next poll.
-    let saved = wait_for("the progress of the newest sender is saved", TIMEOUT, || {
-        let saved = std::fs::read_to_string(varve.data_dir().join("ruler/progress.json")).ok()?;
+    let saved = wait_for("the newest sender is saved", TIMEOUT, || {
+        let saved = std::fs::read_to_string(varve.data_dir().join("ruler/senders.json")).ok()?;
         saved.contains("changing2b").then_some(saved)
     });
     assert!(!saved.contains("changing0"), "{saved}");

@@ -78,7 +78,7 @@ pub struct Deps {
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
     pub backfiller: Backfiller,
-    /// The name and this cluster's value of `federation.label`, if it is set.
+    /// The name and this cluster's value of `federation.label`, if queries add that label.
     pub federation_label: Option<(String, String)>,
     /// The feature flags for recording rules.
     pub metadata_features: MetadataFeatures,

@@ -104,3 +104,45 @@ fn silent_cluster_delays_only_its_own_groups() {
     assert_eq!(resolved, ["retired"]);
     assert!(!notified(&receiver, "firing", "alertname").contains(&"Gone".to_owned()));
 }
+
+#[test]
+fn rules_api_names_the_input_of_each_waiting_rule() {
+    let (temporary, receiver) =
+        (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let dir = temporary.path();
+    let rules = [
+        // The federation label is not stored, and a sender also writes the recorded metric.
+        r#"{record: copy, expr: 'up{region="home", cluster="eu"}'}"#,
+        r#"{record: load, expr: 'load{cluster="eu", job="api"}', labels: {job: copy}}"#,
+        "{alert: Reader, expr: copy}",
+        r#"{alert: OnTime, expr: 'up{cluster="us"}'}"#,
+        "{alert: Both, expr: up}",
+    ];
+    write_rules(dir, "one", &[("g", &rules)]);
+    let remote = Varve::new(BINARY, "remote", dir).started();
+    let config = format!(
+        "{}federation: {{label: region, label_value: home, clusters: [{{label_value: far, url: '{}'}}]}}",
+        config(dir, &receiver, "", "sender_down_after: 20s"),
+        remote.url("")
+    );
+    let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    let mut queues =
+        [("up", "us"), ("up", "eu"), ("load", "eu")].map(|(name, at)| Queue::new(name, at, "a"));
+    deliver_until("the reader fires", &varve, &mut queues, || {
+        notified(&receiver, "firing", "alertname").contains(&"Reader".to_owned())
+    });
+
+    let inputs = || {
+        let rules = groups(&varve)[0]["rules"].as_array().cloned().unwrap_or_default();
+        let input = |rule: &serde_json::Value| {
+            let text = rule["waiting"]["for"].as_str().unwrap_or_default();
+            text.split(" of ").next().unwrap_or_default().to_owned()
+        };
+        rules.iter().map(input).collect::<Vec<_>>()
+    };
+    let sender = r#"samples from cluster "eu""#;
+    deliver_until("only the rules with late input wait", &varve, &mut queues[..1], || {
+        inputs() == [sender, sender, r#"rule "copy" in group "g""#, "", ""]
+    });
+    deliver_until("no rule waits", &varve, &mut queues, || inputs() == [""; 5]);
+}

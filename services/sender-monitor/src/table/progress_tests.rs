@@ -267,6 +267,38 @@ fn steady_lag_raises_an_alert_after_it_has_delayed_rules() {
 }
 
 #[test]
+fn lag_within_the_query_offset_delays_no_rule() {
+    let mut fleet = Fleet::new(&["eu"]);
+    fleet.set(0, 64, Delivery::After(45 * SECOND));
+    for _ in 0..60 {
+        fleet.run(5 * SECOND);
+        assert_eq!(fleet.lag("eu"), 0);
+    }
+}
+
+#[test]
+fn lost_sender_does_not_share_the_stall_of_a_lagging_cluster() {
+    let mut fleet = Fleet::new(&["eu/lagging", "eu/lost"]);
+    fleet.set(0, 64, Delivery::After(3 * MINUTE));
+    fleet.set(1, 64, Delivery::Silent);
+    fleet.run(4 * MINUTE);
+    assert_eq!(Vec::from_iter(fleet.progress().iter().map(|at| at.is_stalled)), [true, false]);
+}
+
+#[test]
+fn pause_between_the_scrapes_of_the_last_running_sender_is_not_an_outage() {
+    let mut fleet = Fleet::prepare(&["eu/a", "eu/b", "us"], |fleet| {
+        fleet.senders[2].series.truncate(1);
+        fleet.senders[2].scrape_interval = MINUTE;
+    });
+    (0..2).for_each(|sender| fleet.set(sender, 64, Delivery::Silent));
+    for _ in 0..60 {
+        fleet.run(5 * SECOND);
+        assert_eq!(fleet.awaited(), None);
+    }
+}
+
+#[test]
 fn job_raises_an_alert_only_after_a_run_of_one_hour() {
     let mut fleet = Fleet::new(&["eu", "eu/k8s"]);
     let job = fleet.table.senders().next().unwrap().0.clone();

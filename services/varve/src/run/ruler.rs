@@ -111,7 +111,7 @@ impl RulerServices {
             source_grants: source_grants(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
-            federation_label: (!federation.label.is_empty())
+            federation_label: (!federation.label.is_empty() && !federation.clusters.is_empty())
                 .then(|| (federation.label.clone(), federation.label_value.clone())),
             metadata_features: varve_ruler::MetadataFeatures {
                 inference: features.is_enabled("auto-recording-metadata"),
