@@ -145,7 +145,7 @@ impl GroupRunner {
                 Err(error) => Outcome { error: Some(error.into()), replaced_series: None },
             });
             self.with_rule(i, is_live, |at| {
-                (at.started_ms, at.duration) = (started_ms, started.elapsed())
+                (at.started_ms, at.duration) = (started_ms, started.elapsed());
             });
         }
         share.measure(self.write(evaluation, output, &mut outcomes)).await;
