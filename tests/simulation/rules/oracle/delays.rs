@@ -246,7 +246,7 @@ fn behind_periods(output: &Output<'_>, outages: &[Span]) -> Vec<Span> {
                     add(fault.span.end, caught_up_at);
                 }
                 Part::Cluster | Part::Shard(_) => {
-                    add(fault.span.start, caught_up_at.min(removed_at))
+                    add(fault.span.start, caught_up_at.min(removed_at));
                 }
             },
             FaultKind::Outage { .. } => add(fault.span.start, caught_up_at),
