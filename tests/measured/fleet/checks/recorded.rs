@@ -16,9 +16,8 @@ use crate::fleet::sites::Site;
 /// The relative error of a rate over deduplicated samples. A switch between the replicas can move
 /// the edge of a range of ten scrapes by one and a half scrapes.
 const HA_TOLERANCE: f64 = 0.15;
-/// The delay of an input group that a group with less than twice this interval does not wait for
-/// (docs/query/rules.md).
-const UNAWAITED_DELAY_MS: i64 = 15_000;
+/// The delay of an input group that exceeds an interval only in a run with shortened intervals.
+const INPUT_DELAY_MS: i64 = 15_000;
 
 /// Checks that the rule has a correct result for every interval, and that ended series are stale.
 pub(super) fn compare(
@@ -82,12 +81,13 @@ pub(super) fn compare(
 /// latest first. `input_age` is the time since the last slot of the input's group, if that is
 /// another group.
 ///
+/// Groups do not wait for groups, so a rule reads the latest or the previous evaluation of its input.
 /// The servers of an HA pair scrape at different times.
 fn input_shifts(site: &Site, input_age: Option<i64>, scale: Scale) -> Vec<i64> {
     let interval = scale.minutes(1.0);
     let latest = -input_age.unwrap_or(0);
-    let may_be_older = input_age.is_some() && interval < 2 * UNAWAITED_DELAY_MS;
-    let oldest = latest - if may_be_older { UNAWAITED_DELAY_MS + interval } else { 0 };
+    let delay = if interval < 2 * INPUT_DELAY_MS { INPUT_DELAY_MS } else { 0 };
+    let oldest = latest - input_age.map_or(0, |_| interval + delay);
     let (margin, step) =
         if site.replicas > 1 { (interval, scale.scrape_interval_ms()) } else { (0, interval) };
     let shifts = (0..).map(|i| latest + margin - i * step);
