@@ -21,6 +21,8 @@ use crate::rules::Group;
 const MAX_RESUME_DELAY: Duration = Duration::from_secs(5);
 /// Interval between checks of whether a writer has advanced. The checks read no series.
 pub(super) const INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum duration of a single slow pass that loses no slot. A failover can delay queries this long.
+const MAX_REPEATED_OVERRUN: Duration = Duration::from_secs(30);
 /// Time for which an evaluation in progress may continue after the task was stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -224,13 +226,16 @@ impl GroupRunner {
             return;
         }
         self.shared.metrics.group_duration.observe(duration.as_secs_f64());
+        let limit = Duration::from_millis(interval.unsigned_abs());
+        let is_slow = pass.busy > limit && (state.was_slow || pass.busy > MAX_REPEATED_OVERRUN);
+        state.was_slow = pass.busy > limit;
         (state.started_ms, state.duration) = (started_ms, duration);
         if let Some(output) = LastOutput::of(&state) {
             state.recorded = Some(output);
         }
         // As in Prometheus, a group that is too slow for its interval skips slots.
         let skipped_ms = schedule.last(self.shared.clock.now_ms()) - schedule.after(pass.newest);
-        if pass.busy.as_millis() > interval.unsigned_abs().into() && skipped_ms > 0 {
+        if is_slow && skipped_ms > 0 {
             self.shared.metrics.missed.inc_by((skipped_ms / interval).unsigned_abs());
             state.next_ms += skipped_ms;
             for i in &pass.evaluated {

@@ -29,6 +29,8 @@ pub(crate) struct GroupState {
     /// The actual start of the last evaluation.
     pub(crate) started_ms: i64,
     pub(crate) duration: Duration,
+    /// Whether the queries of the last pass took longer than the interval.
+    pub(super) was_slow: bool,
     /// Removed rules with active alerts. The rules may reappear in another group.
     pub(super) removed: Vec<RuleAlerts>,
     /// The last output of the metrics that the group no longer writes, until their series are ended.
@@ -50,6 +52,7 @@ impl GroupState {
             recorded: None,
             started_ms: evaluated_ms,
             duration: Duration::ZERO,
+            was_slow: false,
             removed: saved.rules,
             removed_output: None,
             incomplete: BTreeMap::new(),
