@@ -144,7 +144,7 @@ impl Ruler {
         // Problems that are reported like errors, although all sources were read completely.
         let mut ignored = Vec::new();
         let mut sources = Vec::new();
-        for files in &self.config.rule_files {
+        for files in &self.shared.config.rule_files {
             let matched = paths(Path::new(&files.path));
             if matched.is_empty() {
                 let pattern = std::path::absolute(&files.path).unwrap_or_default();
@@ -311,8 +311,7 @@ impl Ruler {
             groups.insert(key, Arc::clone(previous));
             return;
         }
-        let parse_options = self.shared.storage.parse_options();
-        match Group::new(key.clone(), config, &self.config, &parse_options) {
+        match self.shared.compile(key.clone(), config) {
             Ok(group) => drop(groups.insert(key, Arc::new(group))),
             Err(error) => {
                 errors.push(format!("failed to load rule file {}: {error}", key.file));

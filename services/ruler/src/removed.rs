@@ -62,7 +62,7 @@ impl Ruler {
         let Some(rulers) = shared.store.rulers().filter(|rulers| rulers.is_current) else { return };
         deleted.retain(|id, _| !existing.contains(id) && rulers.members.owns(id));
 
-        let until_ms = now - shared.resend_delay.max(MIN_REMOVAL_DELAY_MS);
+        let until_ms = now - shared.config.resend_delay.as_ms().max(MIN_REMOVAL_DELAY_MS);
         let mut active = ActiveAlerts { ruler: self, by_tenant: BTreeMap::new() };
         let mut finished = Vec::new();
         for (id, group) in &mut *deleted {

@@ -24,7 +24,7 @@ use varve_wire::v1::ClusterProblem;
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
 use crate::group::{AlertQuota, Shared};
-use crate::kubernetes::{self, Selection};
+use crate::kubernetes::Selection;
 use crate::late::Cause;
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
@@ -101,7 +101,6 @@ pub enum StartError {
 
 /// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
 pub struct Ruler {
-    pub(crate) config: Config,
     pub(crate) shared: Arc<Shared>,
     pub(crate) rulers: RoleMembersFn,
     pub(crate) has_rulers: Box<dyn Fn() -> bool + Send + Sync>,
@@ -159,15 +158,14 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         external_labels: config.labels().map_err(StartError::Config)?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
-        resend_delay: config.resend_delay.as_ms(),
         catch_up_window: config.catch_up_window.as_ms(),
         max_wait: config.max_sender_wait.as_ms(),
         down_after: config.sender_down_after.as_ms(),
-        default_interval: config.evaluation_interval.as_ms(),
-    });
-    Ok(Ruler {
-        selections: kubernetes::selections(&config.kubernetes),
         config,
+    });
+    let selectors = &shared.config.kubernetes.prometheus_rules;
+    Ok(Ruler {
+        selections: selectors.iter().flat_map(Selection::split).collect(),
         supervisor: Supervisor::new(Arc::clone(&shared)),
         shared,
         notifier: deps.notifier,

@@ -17,7 +17,7 @@ use varve_wire::{status, v1};
 
 use crate::Ruler;
 use crate::limits::{check_memory, weight};
-use crate::rules::{Group, GroupConfig, GroupKey, RuleStore};
+use crate::rules::{GroupConfig, GroupKey, RuleStore};
 
 impl Ruler {
     pub(crate) fn other_rulers(&self) -> Vec<Address> {
@@ -114,7 +114,7 @@ impl Ruler {
             return Ok(());
         }
         limits.check_weight(configured + kept + new).map_err(refused)?;
-        check_memory(kept + new, others.into_values(), self.config.max_uploaded_rule_memory)
+        check_memory(kept + new, others.into_values(), self.shared.config.max_uploaded_rule_memory)
             .map_err(refused)
     }
 
@@ -125,10 +125,9 @@ impl Ruler {
         config: &GroupConfig,
         memory: &RequestMemory,
     ) -> Result<(), Error> {
-        let options = self.shared.storage.parse_options();
         let compile = || {
-            config.charge(&options, memory)?;
-            Group::new(key.clone(), config, &self.config, &options).map_err(Error::invalid)
+            config.charge(&self.shared.storage.parse_options(), memory)?;
+            self.shared.compile(key.clone(), config).map_err(Error::invalid)
         };
         run_cpu_intensive(key.tenant.as_str(), compile).await.map(drop)
     }

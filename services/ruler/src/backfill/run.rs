@@ -12,7 +12,7 @@ use super::selection::SelectedRule;
 use super::stages::Stage;
 use crate::Ruler;
 use crate::for_each::LabelKey;
-use crate::rules::ForEachValue;
+use crate::rules::{ForEachValue, GroupKey};
 
 /// The evaluators of a stage, by the index of their rule and their `for_each` value.
 type Evaluators = BTreeMap<(usize, Option<ForEachValue>), Evaluator>;
@@ -82,7 +82,9 @@ impl Run<'_> {
                 let evaluator = match previous.remove(&key) {
                     Some(evaluator) => evaluator,
                     None => {
-                        let group = self.ruler.instantiate(rule, each.clone())?;
+                        let group_key = GroupKey { each: each.clone(), ..rule.group.key.clone() };
+                        let group = self.ruler.shared.compile(group_key, &rule.group.config);
+                        let group = group.map_err(Error::invalid)?;
                         let start = self.range.start.max(day.start + group.offset);
                         let slots = TimeRange::new(start, self.range.end);
                         Evaluator::new(&self.ruler.shared, group, slots, &*self.limits).await?

@@ -8,7 +8,7 @@ use varve_service::BackfillRequest;
 use super::report::Report;
 use crate::Ruler;
 use crate::discovery::GroupDefinition;
-use crate::rules::{ForEachValue, Group, GroupConfig, GroupKey, Rule, RuleFile};
+use crate::rules::{Group, GroupConfig, GroupKey, Rule, RuleFile};
 
 /// The file name of a group that is only in the request. It determines the group's slots.
 const REQUEST_FILE: &str = "backfill";
@@ -83,28 +83,14 @@ impl Ruler {
         let (tenant, file, name) = (tenant.clone(), file.clone(), config.name.clone());
         let key = GroupKey { tenant, file, name, each: None };
         // The error of the whole group has the positions of all invalid rules.
-        self.compile(key.clone(), config)?;
+        self.shared.compile(key.clone(), config).map_err(Error::invalid)?;
         let settings = GroupConfig { rules: Vec::new(), ..config.clone() };
         let rules = config.rules.iter().map(|rule| {
             let config = GroupConfig { rules: vec![rule.clone()], ..settings.clone() };
-            let group = self.compile(key.clone(), &config)?;
+            let group = self.shared.compile(key.clone(), &config).map_err(Error::invalid)?;
             Ok(Arc::new(SelectedRule { group, for_each: for_each.clone() }))
         });
         rules.collect()
-    }
-
-    /// Returns the group of `rule`, restricted to one `for_each` value if `each` is set.
-    pub(super) fn instantiate(
-        &self,
-        rule: &SelectedRule,
-        each: Option<ForEachValue>,
-    ) -> Result<Group, Error> {
-        self.compile(GroupKey { each, ..rule.group.key.clone() }, &rule.group.config)
-    }
-
-    fn compile(&self, key: GroupKey, config: &GroupConfig) -> Result<Group, Error> {
-        let parse_options = self.shared.storage.parse_options();
-        Group::new(key, config, &self.config, &parse_options).map_err(Error::invalid)
     }
 }
 

@@ -30,12 +30,13 @@ use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
 use varve_service::{Progress, TenantRegistry};
 
+use crate::Config;
 use crate::checkpoint::Checkpoints;
 use crate::discovery::Groups;
 use crate::duplicates::DuplicateCheck;
 use crate::limits::RuleLimitsFn;
 use crate::metrics::Metrics;
-use crate::rules::{Group, GroupKey, MetadataFeatures, Rule, RuleGraph};
+use crate::rules::{Group, GroupConfig, GroupKey, MetadataFeatures, Rule, RuleGraph};
 use crate::storage::Storage;
 use adoption::StateCache;
 pub(crate) use alert_quota::AlertQuota;
@@ -49,6 +50,7 @@ use waiting::InputGroups;
 
 /// The dependencies and settings shared by all groups. Durations are in milliseconds.
 pub(crate) struct Shared {
+    pub(crate) config: Config,
     pub(crate) storage: Storage,
     pub(crate) bucket: Bucket,
     pub(crate) store: Arc<StateStore>,
@@ -77,17 +79,19 @@ pub(crate) struct Shared {
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
     pub(crate) metadata_features: MetadataFeatures,
-    pub(crate) resend_delay: i64,
     pub(crate) catch_up_window: i64,
     /// The value of `ruler.max_sender_wait`.
     pub(crate) max_wait: i64,
     /// The value of `ruler.sender_down_after`.
     pub(crate) down_after: i64,
-    /// The value of `ruler.evaluation_interval`.
-    pub(crate) default_interval: i64,
 }
 
 impl Shared {
+    /// Compiles a group with this ruler's settings; see [`Group::new`].
+    pub(crate) fn compile(&self, key: GroupKey, config: &GroupConfig) -> Result<Group, String> {
+        Group::new(key, config, &self.config, &self.storage.parse_options())
+    }
+
     pub(crate) fn groups(&self) -> Arc<Groups> {
         Arc::clone(&self.graph.lock().groups)
     }

@@ -21,7 +21,7 @@ impl GroupRunner {
             })
         };
         let due = alerts.values_mut().filter(|alert| alert.is_active() || !fires_elsewhere(alert));
-        let timing = (state.group.interval, self.shared.resend_delay);
+        let timing = (state.group.interval, self.shared.config.resend_delay.as_ms());
         let (tenant, now) = (state.group.key.tenant.as_str(), self.shared.clock.now_ms());
         self.shared.alerts.send_due(tenant, due, now, timing, &state.group.rules[i].expr);
         state.rules[i].alerts = alerts;
@@ -68,7 +68,7 @@ impl Shared {
         rules: impl Iterator<Item = RuleAlerts>,
         active: &LabelSet,
     ) {
-        let (now, timing) = (self.clock.now_ms(), (0, self.resend_delay));
+        let (now, timing) = (self.clock.now_ms(), (0, self.config.resend_delay.as_ms()));
         for RuleAlerts { signature, mut alerts, .. } in rules {
             alerts.retain(|labels, _| !active.contains(labels));
             alerts::resolve_all(&mut alerts, now);

@@ -127,7 +127,7 @@ impl Shared {
         previous: &Output,
         age_ms: i64,
     ) -> bool {
-        let graph = self.graph();
+        let (graph, default_interval) = (self.graph(), self.config.evaluation_interval.as_ms());
         let mut writers = graph.writers(&key.tenant, series.metric_name()).iter();
         writers.any(|(group, index)| {
             if group.key == *key || !group.may_write(*index, series) {
@@ -139,7 +139,7 @@ impl Shared {
             let has_followed =
                 time_ms > previous.time_ms && position.backlogs.iter().all(|at| at.index != *index);
             !has_followed
-                && (age_ms < 2 * self.default_interval || group.has_timestamp(previous.time_ms))
+                && (age_ms < 2 * default_interval || group.has_timestamp(previous.time_ms))
         })
     }
 

@@ -24,23 +24,17 @@ const LIST_CONCURRENCY: usize = 4;
 /// How long a round of listings may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(1800);
 
-/// Returns the selections of all selectors in `config`.
-pub(crate) fn selections(config: &KubernetesConfig) -> Vec<Selection> {
-    config.prometheus_rules.iter().flat_map(Selection::split).collect()
-}
-
 impl Ruler {
     /// Lists the objects periodically. Returns only if no selector is configured.
     pub(crate) async fn poll_kubernetes(&self) {
         if self.selections.is_empty() {
             return;
         }
-        let interval = self.config.kubernetes.refresh_interval.0;
+        let interval = self.shared.config.kubernetes.refresh_interval.0;
         let watchdog = Watchdog::start("kubernetes_rules", interval, LONGEST_ROUND);
         loop {
-            let client = self.config.kubernetes.client();
-            let refresh =
-                |i: usize| self.selections[i].refresh(&client, &self.config, &self.shared);
+            let client = self.shared.config.kubernetes.client();
+            let refresh = |i: usize| self.selections[i].refresh(&client, &self.shared);
             let indexes = stream::iter(0..self.selections.len());
             indexes.for_each_concurrent(LIST_CONCURRENCY, refresh).await;
             let (listings, objects) = self.kubernetes_errors();

@@ -22,9 +22,8 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::listing::{MAX_LISTING_BYTES, list};
 use super::{PrometheusRuleSelector, spec};
-use crate::Config;
 use crate::group::Shared;
-use crate::rules::{ForEachValue, Group, GroupConfig, GroupKey};
+use crate::rules::{ForEachValue, GroupConfig, GroupKey};
 
 /// Maximum size of the saved objects. They include the last valid versions of invalid objects, so
 /// they can be larger than a listing.
@@ -72,7 +71,7 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// Returns one selection for each namespace of `selector`, or one for all namespaces.
-    pub(super) fn split(selector: &PrometheusRuleSelector) -> Vec<Self> {
+    pub(crate) fn split(selector: &PrometheusRuleSelector) -> Vec<Self> {
         let tenant = selector.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
         let tenant = tenant.unwrap_or_else(TenantId::anonymous);
         let selection = |namespace: Option<&String>| Self {
@@ -140,12 +139,7 @@ impl Selection {
     }
 
     /// Lists the objects and saves them. After a failure, the previous objects stay in effect.
-    pub(super) async fn refresh(
-        &self,
-        client: &Result<Client, String>,
-        config: &Config,
-        shared: &Shared,
-    ) {
+    pub(super) async fn refresh(&self, client: &Result<Client, String>, shared: &Shared) {
         // The purge of a tenant deletes the saved objects, so they must not be written again.
         if shared.tenants.deleted.is_purged(&self.tenant) {
             if std::mem::take(&mut *self.state.lock()).objects.is_some() {
@@ -160,7 +154,7 @@ impl Selection {
         };
         let previous = self.errors();
         let errors = match listed.await {
-            Ok(specs) => Errors { listing: None, objects: self.update(specs, config, shared) },
+            Ok(specs) => Errors { listing: None, objects: self.update(specs, shared) },
             Err(cause) => {
                 let scope = self.namespace.as_ref().map(|name| format!("namespace {name}"));
                 let scope = scope.as_deref().unwrap_or("all namespaces");
@@ -182,19 +176,14 @@ impl Selection {
 
     /// Replaces the objects with `specs`, and returns one message for each invalid object. Such an
     /// object keeps its last valid version.
-    fn update(
-        &self,
-        specs: BTreeMap<String, Value>,
-        config: &Config,
-        shared: &Shared,
-    ) -> Vec<String> {
+    fn update(&self, specs: BTreeMap<String, Value>, shared: &Shared) -> Vec<String> {
         let previous = self.state.lock().objects.clone().unwrap_or_default();
         let (mut objects, mut errors) = (Objects::new(), Vec::new());
         for (name, value) in specs {
             let last_valid = previous.get(&name);
             let groups = spec::parse(value).and_then(|groups| {
                 if last_valid != Some(&groups) {
-                    self.validate(&name, &groups, config, shared)?;
+                    self.validate(&name, &groups, shared)?;
                 }
                 Ok(groups)
             });
@@ -219,12 +208,10 @@ impl Selection {
         &self,
         object: &str,
         groups: &[GroupConfig],
-        config: &Config,
         shared: &Shared,
     ) -> Result<(), String> {
         // The `for_each` value does not affect whether the rules are valid.
         let each = self.for_each.clone().map(|label| ForEachValue { label, value: "any".into() });
-        let parse_options = shared.storage.parse_options();
         let limits = (shared.limits)(&self.tenant);
         for group in groups {
             limits
@@ -233,7 +220,7 @@ impl Selection {
             shared.storage.access.check_group(&self.tenant, group)?;
             let (tenant, file, name) = (self.tenant.clone(), file_name(object), group.name.clone());
             let key = GroupKey { tenant, file, name, each: each.clone() };
-            Group::new(key, group, config, &parse_options)?;
+            shared.compile(key, group)?;
         }
         Ok(())
     }

@@ -179,11 +179,10 @@ impl World {
             external_labels: Labels::empty(),
             external_url: String::new(),
             metadata_features: MetadataFeatures { inference: false, labels: false },
-            resend_delay: config.resend_delay.as_ms(),
             catch_up_window: config.catch_up_window.as_ms(),
             max_wait: config.max_sender_wait.as_ms(),
             down_after: config.sender_down_after.as_ms(),
-            default_interval: config.evaluation_interval.as_ms(),
+            config,
         });
         let supervisor = Arc::new(Supervisor::new(Arc::clone(&shared)));
         let running = Arc::clone(&supervisor);
