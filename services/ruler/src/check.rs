@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use varve_model::TenantId;
 use varve_promql::parse::Options;
 
+use crate::config::tenant_or_default;
 use crate::rules::{CachedFile, ForEachValue, Group, GroupKey, paths};
 use crate::source_access::SourceAccess;
 use crate::{Config, SourceGrantsFn};
@@ -20,8 +20,7 @@ pub fn check(config: &Config, parse_options: &Options, grants: SourceGrantsFn) -
         // valid.
         let each =
             files.for_each.clone().map(|label| ForEachValue { label, value: "any".to_owned() });
-        let tenant = files.tenant.as_deref().and_then(|tenant| TenantId::new(tenant).ok());
-        let tenant = tenant.unwrap_or_else(TenantId::anonymous);
+        let tenant = tenant_or_default(files.tenant.as_deref());
         let matched = paths(Path::new(&files.path));
         if matched.is_empty() {
             errors.push(format!("ruler.rule_files: no file matches {}", files.path));
@@ -31,9 +30,9 @@ pub fn check(config: &Config, parse_options: &Options, grants: SourceGrantsFn) -
             file.refresh(&path);
             let file_name = path.display().to_string();
             let groups = file.groups.iter().filter_map(|group| {
-                let (tenant, file, name) = (tenant.clone(), file_name.clone(), group.name.clone());
-                let key = GroupKey { tenant, file, name, each: each.clone() };
-                Group::new(key, group, config, parse_options).err()
+                let key = GroupKey::new(&tenant, &file_name, &group.name);
+                Group::new(GroupKey { each: each.clone(), ..key }, group, config, parse_options)
+                    .err()
             });
             let denied =
                 file.groups.iter().filter_map(|group| access.check_group(&tenant, group).err());

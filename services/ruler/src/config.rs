@@ -163,6 +163,11 @@ impl Config {
     }
 }
 
+/// Returns the tenant that a validated setting names, which is `anonymous` by default.
+pub(crate) fn tenant_or_default(name: Option<&str>) -> TenantId {
+    name.and_then(|name| TenantId::new(name).ok()).unwrap_or_else(TenantId::anonymous)
+}
+
 /// An entry of `rule_files`: either a path, or a map with a path and options.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

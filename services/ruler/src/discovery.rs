@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Ruler;
+use crate::config::tenant_or_default;
 use crate::for_each::{CLUSTER_LABEL, LabelKey, LabelQuery, LabelValues};
 use crate::kubernetes::Selection;
 use crate::limits::weight;
@@ -47,58 +48,46 @@ pub(crate) struct DiscoveryCache {
     pub(crate) is_complete: bool,
     /// The result of the last discovery.
     groups: Arc<Groups>,
-    /// The sources that the last discovery read.
-    sources: Vec<Source>,
+    /// The groups that the last discovery read from files and Kubernetes objects.
+    configured: Vec<GroupDefinition>,
 }
 
 /// A group as its source defines it, before `for_each` is expanded.
 #[derive(Clone)]
 pub(crate) struct GroupDefinition {
-    /// The name of the group's file, Kubernetes object or namespace.
-    pub(crate) file: String,
+    /// The key without a `for_each` value.
+    pub(crate) key: GroupKey,
     pub(crate) for_each: Option<String>,
     pub(crate) config: GroupConfig,
-}
-
-/// A collector for the groups of one discovery run. It also has the groups of the previous run, as
-/// a fallback.
-struct GroupCollector<'a> {
-    previous: &'a Groups,
-    groups: Groups,
-}
-
-/// The current content of an entry of `ruler.rule_files`, or of a selection of Kubernetes objects.
-struct Source {
-    tenant: TenantId,
-    for_each: Option<String>,
-    /// Whether the groups count toward `max_rules`. Only rule files without `for_each` do not.
+    /// Whether the group counts toward `max_rules`. Only rule files without `for_each` do not.
     is_limited: bool,
-    /// The name and the groups of each file or object.
-    files: Vec<(String, Vec<GroupConfig>)>,
 }
 
-impl Source {
-    /// Returns the groups, each with the name of its file or object.
-    fn configs(&self) -> impl Iterator<Item = (&String, &GroupConfig)> {
-        self.files.iter().flat_map(|(file, groups)| groups.iter().map(move |group| (file, group)))
+impl GroupDefinition {
+    pub(crate) fn new(
+        tenant: &TenantId,
+        file: &str,
+        for_each: Option<&String>,
+        config: GroupConfig,
+    ) -> Self {
+        let key = GroupKey::new(tenant, file, &config.name);
+        Self { key, for_each: for_each.cloned(), config, is_limited: true }
     }
 
-    /// Returns the key of the `for_each` values of one of the groups, if `for_each` is set.
-    fn label_key(&self, group: &GroupConfig) -> Option<LabelKey> {
-        let (tenant, label) = (self.tenant.clone(), self.for_each.clone()?);
-        Some(LabelKey { sources: group.source_tenants.resolve(&tenant), tenant, label })
+    /// Returns the key of the group's `for_each` values, if `for_each` is set.
+    fn label_key(&self) -> Option<LabelKey> {
+        let (tenant, label) = (self.key.tenant.clone(), self.for_each.clone()?);
+        Some(LabelKey { sources: self.config.source_tenants.resolve(&tenant), tenant, label })
     }
 
-    /// Returns whether the API lists one of the groups under the file and name of the uploaded group
-    /// `key`.
+    /// Returns whether the API lists the group under the file and name of the uploaded group `key`.
     fn conflicts_with(&self, key: &GroupKey) -> bool {
-        let is_same_file = |file: &str| match (key.file.strip_prefix(file), &self.for_each) {
-            (Some(""), _) => true,
-            (Some(suffix), Some(label)) => suffix.starts_with(&format!(" ({label}=")),
-            _ => false,
-        };
-        self.tenant == key.tenant
-            && self.configs().any(|(file, group)| group.name == key.name && is_same_file(file))
+        (&self.key.tenant, &self.key.name) == (&key.tenant, &key.name)
+            && match (key.file.strip_prefix(&self.key.file), &self.for_each) {
+                (Some(""), _) => true,
+                (Some(suffix), Some(label)) => suffix.starts_with(&format!(" ({label}=")),
+                _ => false,
+            }
     }
 }
 
@@ -118,15 +107,15 @@ impl DiscoveryCache {
     ///
     /// Only senders create clusters, so no rule output counts for `cluster`. Other labels may come
     /// from recording rules, so only the output of the `for_each` groups is excluded.
-    fn recorded_metrics(&self, sources: &[Source], key: &LabelKey) -> BTreeSet<String> {
+    pub(crate) fn recorded_metrics(&self, key: &LabelKey) -> BTreeSet<String> {
         let (label, is_cluster) = (&key.label, key.label == CLUSTER_LABEL);
         let is_read = |tenant: &TenantId| key.sources.binary_search(tenant).is_ok();
-        let sources = sources.iter().filter(|source| {
-            is_read(&source.tenant) && (is_cluster || source.for_each.as_ref() == Some(label))
+        let configured = self.configured.iter().filter(|group| {
+            is_read(&group.key.tenant) && (is_cluster || group.for_each.as_ref() == Some(label))
         });
-        let in_files = sources.flat_map(Source::configs).map(|(_, group)| group);
         let uploaded = self.uploaded.iter().filter(|((owner, _), _)| is_cluster && is_read(owner));
-        let groups = in_files.chain(uploaded.flat_map(|(_, groups)| groups));
+        let groups =
+            configured.map(|group| &group.config).chain(uploaded.flat_map(|(_, groups)| groups));
         let names = groups.flat_map(|group| &group.rules).map(|rule| rule.record.clone());
         names.filter(|name| !name.is_empty()).collect()
     }
@@ -143,7 +132,7 @@ impl Ruler {
         let mut errors = Vec::new();
         // Problems that are reported like errors, although all sources were read completely.
         let mut ignored = Vec::new();
-        let mut sources = Vec::new();
+        let mut configured = Vec::new();
         for files in &self.shared.config.rule_files {
             let matched = paths(Path::new(&files.path));
             if matched.is_empty() {
@@ -153,18 +142,19 @@ impl Ruler {
                     pattern.display()
                 ));
             }
-            let mut contents = Vec::new();
+            let (tenant, for_each) =
+                (tenant_or_default(files.tenant.as_deref()), files.for_each.as_ref());
             for path in &matched {
                 let cached = cache.files.entry(path.clone()).or_default();
                 cached.refresh(path);
                 let message = |e| format!("failed to load rule file {}: {e}", path.display());
                 errors.extend(cached.error.as_ref().map(message));
-                contents.push((path.display().to_string(), cached.groups.clone()));
+                let file = path.display().to_string();
+                configured.extend(cached.groups.iter().map(|config| GroupDefinition {
+                    is_limited: for_each.is_some(),
+                    ..GroupDefinition::new(&tenant, &file, for_each, config.clone())
+                }));
             }
-            let tenant = files.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
-            let tenant = tenant.unwrap_or_else(TenantId::anonymous);
-            let (for_each, is_limited) = (files.for_each.clone(), files.for_each.is_some());
-            sources.push(Source { tenant, for_each, is_limited, files: contents });
         }
         let file_errors = errors.len();
         for selection in &self.selections {
@@ -174,8 +164,7 @@ impl Ruler {
                 selection.invalidate();
             }
             errors.extend(selection.restore(&self.shared).await.err());
-            let (tenant, for_each) = (selection.tenant.clone(), selection.for_each.clone());
-            sources.push(Source { tenant, for_each, is_limited: true, files: selection.files() });
+            configured.extend(selection.definitions());
         }
         if !self.has_role {
             self.uploaded.refresh().await;
@@ -183,41 +172,34 @@ impl Ruler {
         errors.extend(self.uploaded.error());
         self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
         let uploaded = self.uploaded.groups();
-        cache.uploaded = uploaded.clone().unwrap_or_default();
-        errors.extend(self.refresh_label_values(cache, &sources, values, &mut ignored).await);
+        (cache.configured, cache.uploaded) = (configured, uploaded.clone().unwrap_or_default());
+        errors.extend(self.refresh_label_values(cache, values, &mut ignored).await);
         cache.has_succeeded |=
             values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();
 
         let previous = Arc::clone(&cache.groups);
-        let mut collector = GroupCollector { previous: &previous, groups: BTreeMap::new() };
-        let mut candidates = Vec::new();
+        let (mut unlimited, mut candidates) = (Vec::new(), Vec::new());
         let values = cache.for_each_values();
-        for source @ Source { tenant, .. } in &sources {
-            for (file, config) in source.configs() {
-                let values = source.label_key(config).map_or(&[None][..], |key| &values[&key]);
-                match source.is_limited {
-                    true => candidates.push(Candidate { tenant, file, config, values }),
-                    false => {
-                        let key = plain_key(tenant, file, config);
-                        self.add_group(key, config, &mut collector, &mut errors);
-                    }
-                }
+        for group @ GroupDefinition { key, config, .. } in &cache.configured {
+            let values = group.label_key().map_or(&[None][..], |key| &values[&key]);
+            match group.is_limited {
+                true => candidates.push(Candidate { key: key.clone(), config, values }),
+                false => unlimited.push((key.clone(), config)),
             }
         }
         for ((tenant, file), groups) in &*cache.uploaded {
             self.shared.tenants.add_existing(tenant);
             for config in groups {
-                let key = plain_key(tenant, file, config);
-                match sources.iter().any(|source| source.conflicts_with(&key)) {
+                let key = GroupKey::new(tenant, file, &config.name);
+                match cache.configured.iter().any(|group| group.conflicts_with(&key)) {
                     true => ignored.push(format!("ignoring an upload: {}", conflict(&key))),
-                    false => candidates.push(Candidate { tenant, file, config, values: &[None] }),
+                    false => candidates.push(Candidate { key, config, values: &[None] }),
                 }
             }
         }
         let (selected, over_limit) = rule_quota::select(&candidates, &previous, &self.shared);
-        for (key, config) in selected {
-            self.add_group(key, config, &mut collector, &mut errors);
-        }
+        let groups =
+            self.compile_all(unlimited.into_iter().chain(selected), &previous, &mut errors);
         ignored.extend(over_limit);
         let truncated = cache.label_values.iter().filter(|(_, values)| values.is_truncated);
         ignored.extend(truncated.map(|(LabelKey { tenant, label, .. }, _)| {
@@ -236,8 +218,6 @@ impl Ruler {
         for text in errors.iter().filter(|text| !logged.contains(text)) {
             tracing::error!("{text}");
         }
-        cache.sources = sources;
-        let groups = collector.groups;
         if !groups.values().map(Arc::as_ptr).eq(previous.values().map(Arc::as_ptr)) {
             cache.groups = Arc::new(groups);
         }
@@ -249,24 +229,13 @@ impl Ruler {
     pub(crate) async fn group_definitions(&self, tenant: &TenantId) -> Vec<GroupDefinition> {
         let mut cache = self.discovery.lock().await;
         self.discover(&mut cache, ForEachValues::Current).await;
-        let mut definitions = Vec::new();
-        let mut add = |file: &String, for_each: Option<&String>, config: &GroupConfig| {
-            let (file, for_each, config) = (file.clone(), for_each.cloned(), config.clone());
-            definitions.push(GroupDefinition { file, for_each, config });
-        };
-        for source in cache.sources.iter().filter(|source| source.tenant == *tenant) {
-            source.configs().for_each(|(file, config)| add(file, source.for_each.as_ref(), config));
-        }
+        let mut definitions: Vec<_> =
+            cache.configured.iter().filter(|group| group.key.tenant == *tenant).cloned().collect();
         for ((_, namespace), groups) in cache.uploaded.iter().filter(|(key, _)| key.0 == *tenant) {
-            groups.iter().for_each(|config| add(namespace, None, config));
+            let define = |config| GroupDefinition::new(tenant, namespace, None, config);
+            definitions.extend(groups.iter().cloned().map(define));
         }
         definitions
-    }
-
-    /// Returns the recorded metrics that do not keep a `for_each` value active.
-    pub(crate) async fn recorded_metrics(&self, key: &LabelKey) -> BTreeSet<String> {
-        let cache = self.discovery.lock().await;
-        cache.recorded_metrics(&cache.sources, key)
     }
 
     /// Checks that an upload would not replace a group from a file or from Kubernetes.
@@ -278,7 +247,7 @@ impl Ruler {
         if !*self.shared.is_ready.borrow() {
             self.discover(&mut cache, ForEachValues::Previous).await;
         }
-        match cache.sources.iter().any(|source| source.conflicts_with(key)) {
+        match cache.configured.iter().any(|group| group.conflicts_with(key)) {
             true => Err(Error::new(ErrorKind::Conflict, conflict(key))),
             false => Ok(()),
         }
@@ -289,35 +258,37 @@ impl Ruler {
         let cache = self.discovery.lock().await;
         let is_limited = |key: &GroupKey| {
             key.each.is_some()
-                || cache.sources.iter().any(|s| s.is_limited && s.conflicts_with(key))
+                || cache
+                    .configured
+                    .iter()
+                    .any(|group| group.is_limited && group.conflicts_with(key))
         };
         let groups = cache.groups.values().filter(|group| group.key.tenant == *tenant);
         groups.filter(|group| is_limited(&group.key)).map(|group| weight(&group.config)).sum()
     }
 
-    /// Compiles and adds a group. If the group is invalid, its previous version is kept.
-    fn add_group(
+    /// Compiles the groups that differ from their `previous` version. An invalid group keeps that
+    /// version.
+    fn compile_all<'a>(
         &self,
-        key: GroupKey,
-        config: &GroupConfig,
-        GroupCollector { previous, groups }: &mut GroupCollector<'_>,
+        configs: impl Iterator<Item = (GroupKey, &'a GroupConfig)>,
+        previous: &Groups,
         errors: &mut Vec<String>,
-    ) {
-        if self.shared.tenants.deleted.is_purged(&key.tenant) {
-            return;
-        }
-        let previous = previous.get(&key).map(Arc::clone);
-        if let Some(previous) = previous.as_ref().filter(|previous| previous.config == *config) {
-            groups.insert(key, Arc::clone(previous));
-            return;
-        }
-        match self.shared.compile(key.clone(), config) {
-            Ok(group) => drop(groups.insert(key, Arc::new(group))),
-            Err(error) => {
-                errors.push(format!("failed to load rule file {}: {error}", key.file));
-                groups.extend(previous.map(|previous| (key, previous)));
+    ) -> Groups {
+        let mut groups = Groups::new();
+        for (key, config) in
+            configs.filter(|(key, _)| !self.shared.tenants.deleted.is_purged(&key.tenant))
+        {
+            let mut group = previous.get(&key).map(Arc::clone);
+            if group.as_ref().is_none_or(|group| group.config != *config) {
+                match self.shared.compile(key.clone(), config) {
+                    Ok(compiled) => group = Some(Arc::new(compiled)),
+                    Err(e) => errors.push(format!("failed to load rule file {}: {e}", key.file)),
+                }
             }
+            groups.extend(group.map(|group| (key, group)));
         }
+        groups
     }
 
     /// Updates the values of each `for_each` label, and returns the errors. If a query fails, the
@@ -326,19 +297,16 @@ impl Ruler {
     async fn refresh_label_values(
         &self,
         cache: &mut DiscoveryCache,
-        sources: &[Source],
         values: ForEachValues,
         ignored: &mut Vec<String>,
     ) -> Vec<String> {
         let mut groups = BTreeMap::<LabelKey, Vec<(&str, &str)>>::new();
-        for source in sources {
-            for (file, config) in source.configs() {
-                let Some(key) = source.label_key(config) else { break };
-                groups.entry(key).or_default().push((file, &config.name));
+        for group in &cache.configured {
+            if let Some(key) = group.label_key() {
+                groups.entry(key).or_default().push((&group.key.file, &group.key.name));
             }
         }
-        let recorded: Vec<_> =
-            groups.keys().map(|key| cache.recorded_metrics(sources, key)).collect();
+        let recorded: Vec<_> = groups.keys().map(|key| cache.recorded_metrics(key)).collect();
         let mut previous = std::mem::take(&mut cache.label_values);
         let entry = |key: &LabelKey| (key.clone(), previous.remove(key).unwrap_or_default());
         cache.label_values = groups.keys().map(entry).collect();
@@ -373,16 +341,6 @@ async fn refresh_label(values: &mut LabelValues, query: LabelQuery<'_>) -> Resul
         Err(_) => format!("timed out after {LABEL_VALUES_TIMEOUT:?}"),
     };
     Err(format!("failed to query the values of label {:?}: {cause}", query.key.label))
-}
-
-/// Returns the key of a group without `for_each`.
-fn plain_key(tenant: &TenantId, file: &str, config: &GroupConfig) -> GroupKey {
-    GroupKey {
-        tenant: tenant.clone(),
-        file: file.to_owned(),
-        name: config.name.clone(),
-        each: None,
-    }
 }
 
 fn conflict(GroupKey { tenant, file, name, .. }: &GroupKey) -> String {

@@ -15,8 +15,8 @@ use crate::state;
 
 /// A group definition that counts toward `max_rules` once for each of its `for_each` values.
 pub(crate) struct Candidate<'a> {
-    pub(crate) tenant: &'a TenantId,
-    pub(crate) file: &'a str,
+    /// The key without a `for_each` value.
+    pub(crate) key: GroupKey,
     pub(crate) config: &'a GroupConfig,
     /// The `for_each` values, or a single `None`.
     pub(crate) values: &'a [Option<ForEachValue>],
@@ -24,12 +24,7 @@ pub(crate) struct Candidate<'a> {
 
 impl Candidate<'_> {
     fn keys(&self) -> impl Iterator<Item = GroupKey> {
-        self.values.iter().map(|each| GroupKey {
-            tenant: self.tenant.clone(),
-            file: self.file.to_owned(),
-            name: self.config.name.clone(),
-            each: each.clone(),
-        })
+        self.values.iter().map(|each| GroupKey { each: each.clone(), ..self.key.clone() })
     }
 }
 
@@ -54,21 +49,21 @@ pub(crate) fn select<'a>(
         let (weight, before) = (weight(candidate.config), selected.len());
         selected.extend(candidate.keys().filter(is_running).map(|key| (key, candidate.config)));
         let running = selected.len() - before;
-        *totals.entry(candidate.tenant).or_default() += running * weight;
+        *totals.entry(&candidate.key.tenant).or_default() += running * weight;
         if running < candidate.values.len() {
             incomplete.push((candidate, weight));
         }
     }
     let mut errors = BTreeMap::new();
-    for (candidate @ Candidate { tenant, file, config, .. }, weight) in incomplete {
-        let (limits, total) = ((shared.limits)(tenant), totals.entry(*tenant).or_default());
+    for (candidate, weight) in incomplete {
+        let GroupKey { tenant, file, name, .. } = &candidate.key;
+        let (limits, total) = ((shared.limits)(tenant), totals.entry(tenant).or_default());
         for key in candidate.keys() {
             if selected.contains_key(&key) {
                 continue;
             }
             if let Err(cause) = limits.check_weight(*total + weight) {
-                let name = &config.name;
-                errors.entry(*tenant).or_insert_with(|| {
+                errors.entry(tenant).or_insert_with(|| {
                     format!(
                         "failed to load some groups of tenant {tenant}, such as {name:?} in \
                          {file:?}: {cause}"
@@ -77,7 +72,7 @@ pub(crate) fn select<'a>(
                 break;
             }
             *total += weight;
-            selected.insert(key, *config);
+            selected.insert(key, candidate.config);
         }
     }
     (selected, errors.into_values().collect())

@@ -199,8 +199,7 @@ impl Rules for Ruler {
         let config =
             run_cpu_intensive(tenant.as_str(), || varve_runtime::config::parse(body)).await;
         let config: GroupConfig = config.map_err(|e| Error::invalid(e.to_string()))?;
-        let name = config.name.clone();
-        let key = GroupKey { tenant: tenant.clone(), file: namespace.clone(), name, each: None };
+        let key = GroupKey::new(&tenant, &namespace, &config.name);
         let exclusive = self.upload_lock(&tenant).lock_owned().await;
         self.shared.storage.access.check_group(&tenant, &config).map_err(Error::invalid)?;
         self.check_not_configured(&key).await?;

@@ -20,7 +20,8 @@ impl Run<'_> {
         key: &LabelKey,
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let (label, recorded) = (key.label.as_str(), self.ruler.recorded_metrics(key).await);
+        let label = key.label.as_str();
+        let recorded = self.ruler.discovery.lock().await.recorded_metrics(key);
         let recorded = recorded.iter().map(String::as_str);
         let pattern = literal_pattern(["ALERTS", ALERTS_FOR_STATE].into_iter().chain(recorded));
         let matcher = |op, name, value| {

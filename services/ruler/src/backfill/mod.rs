@@ -103,7 +103,7 @@ impl Ruler {
         let rules = self.select_rules(&tenant, &request, &loaded, &mut report)?;
         let stages = stages::plan(rules, &mut report)?;
         if request.replace {
-            self.check_replaceable(&tenant, &stages.concat(), &loaded)?;
+            self.check_replaceable(&stages.concat(), &loaded)?;
         }
         report.publish(0.0);
 

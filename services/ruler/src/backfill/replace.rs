@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_model::{Error, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{Error, MatchOp, Matcher, TimeRange};
 
 use super::run::Run;
 use super::selection::SelectedRule;
@@ -21,13 +21,12 @@ impl Ruler {
     /// Checks that replacing the results of `rules` deletes no results of another loaded group.
     pub(super) fn check_replaceable(
         &self,
-        tenant: &TenantId,
         rules: &[Arc<SelectedRule>],
         loaded: &[GroupDefinition],
     ) -> Result<(), Error> {
         let selectors: Vec<_> = rules.iter().flat_map(|r| Output::of(r.rule())).collect();
         let selectors: Vec<_> = selectors.iter().map(Output::selector).collect();
-        let others = loaded.iter().flat_map(|group| self.split_group(tenant, group)).flatten();
+        let others = loaded.iter().flat_map(|group| self.split_group(group)).flatten();
         for other in others {
             let (group, name) = (&other.group.key.name, &other.rule().name);
             let is_same =

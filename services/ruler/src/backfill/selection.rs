@@ -8,7 +8,7 @@ use varve_service::BackfillRequest;
 use super::report::Report;
 use crate::Ruler;
 use crate::discovery::GroupDefinition;
-use crate::rules::{Group, GroupConfig, GroupKey, Rule, RuleFile};
+use crate::rules::{Group, GroupConfig, Rule, RuleFile};
 
 /// The file name of a group that is only in the request. It determines the group's slots.
 const REQUEST_FILE: &str = "backfill";
@@ -40,7 +40,7 @@ impl Ruler {
         report: &mut Report<'_>,
     ) -> Result<Vec<Arc<SelectedRule>>, Error> {
         let mut groups = match (&request.rules, &request.for_each) {
-            (Some(yaml), for_each) => request_groups(yaml, for_each.as_ref(), loaded)?,
+            (Some(yaml), for_each) => request_groups(tenant, yaml, for_each.as_ref(), loaded)?,
             (None, None) => loaded.to_vec(),
             (None, Some(_)) => {
                 return Err(Error::invalid("for_each applies only to rules in the request body"));
@@ -58,11 +58,11 @@ impl Ruler {
                 group.config.charge(&self.shared.storage.parse_options(), &request.memory)?;
             }
             let allowed = self.shared.storage.access.check_group(tenant, &group.config);
-            match allowed.map_err(Error::invalid).and_then(|()| self.split_group(tenant, group)) {
+            match allowed.map_err(Error::invalid).and_then(|()| self.split_group(group)) {
                 Ok(split) => rules.extend(split),
                 Err(error) if request.rules.is_some() => return Err(error),
                 Err(error) => {
-                    report.add_failure(format!("{}: {error}", group.file));
+                    report.add_failure(format!("{}: {error}", group.key.file));
                     first_error.get_or_insert(error);
                 }
             }
@@ -77,11 +77,8 @@ impl Ruler {
     /// Compiles each rule of a group separately.
     pub(super) fn split_group(
         &self,
-        tenant: &TenantId,
-        GroupDefinition { file, for_each, config }: &GroupDefinition,
+        GroupDefinition { key, for_each, config, .. }: &GroupDefinition,
     ) -> Result<Vec<Arc<SelectedRule>>, Error> {
-        let (tenant, file, name) = (tenant.clone(), file.clone(), config.name.clone());
-        let key = GroupKey { tenant, file, name, each: None };
         // The error of the whole group has the positions of all invalid rules.
         self.shared.compile(key.clone(), config).map_err(Error::invalid)?;
         let settings = GroupConfig { rules: Vec::new(), ..config.clone() };
@@ -97,6 +94,7 @@ impl Ruler {
 /// Parses a rule file or a single group. A group that has the name of a loaded group gets the slots
 /// of that group, and by default its `for_each` label.
 fn request_groups(
+    tenant: &TenantId,
     yaml: &str,
     for_each: Option<&String>,
     loaded: &[GroupDefinition],
@@ -109,11 +107,9 @@ fn request_groups(
     };
     let definition = |config: GroupConfig| {
         let namesake = loaded.iter().find(|group| group.config.name == config.name);
-        GroupDefinition {
-            file: namesake.map_or(REQUEST_FILE, |group| &group.file).to_owned(),
-            for_each: for_each.or_else(|| namesake?.for_each.as_ref()).cloned(),
-            config,
-        }
+        let file = namesake.map_or(REQUEST_FILE, |group| &group.key.file);
+        let for_each = for_each.or_else(|| namesake?.for_each.as_ref());
+        GroupDefinition::new(tenant, file, for_each, config)
     };
     Ok(configs.into_iter().map(definition).collect())
 }

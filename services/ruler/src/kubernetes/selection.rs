@@ -22,6 +22,8 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::listing::{MAX_LISTING_BYTES, list};
 use super::{PrometheusRuleSelector, spec};
+use crate::config::tenant_or_default;
+use crate::discovery::GroupDefinition;
 use crate::group::Shared;
 use crate::rules::{ForEachValue, GroupConfig, GroupKey};
 
@@ -62,8 +64,8 @@ struct State {
 
 /// A unit of listing. Selections succeed and fail independently of each other.
 pub(crate) struct Selection {
-    pub(crate) tenant: TenantId,
-    pub(crate) for_each: Option<String>,
+    tenant: TenantId,
+    for_each: Option<String>,
     namespace: Option<String>,
     label_selector: String,
     state: Mutex<State>,
@@ -72,10 +74,8 @@ pub(crate) struct Selection {
 impl Selection {
     /// Returns one selection for each namespace of `selector`, or one for all namespaces.
     pub(crate) fn split(selector: &PrometheusRuleSelector) -> Vec<Self> {
-        let tenant = selector.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
-        let tenant = tenant.unwrap_or_else(TenantId::anonymous);
         let selection = |namespace: Option<&String>| Self {
-            tenant: tenant.clone(),
+            tenant: tenant_or_default(selector.tenant.as_deref()),
             for_each: selector.for_each.clone(),
             namespace: namespace.cloned(),
             label_selector: selector.label_selector.clone(),
@@ -87,10 +87,16 @@ impl Selection {
         }
     }
 
-    /// Returns the groups of each object, with the file name under which the API lists them.
-    pub(crate) fn files(&self) -> Vec<(String, Vec<GroupConfig>)> {
+    /// Returns the groups of all objects.
+    pub(crate) fn definitions(&self) -> Vec<GroupDefinition> {
         let objects = self.state.lock().objects.clone().unwrap_or_default();
-        objects.iter().map(|(name, groups)| (file_name(name), groups.clone())).collect()
+        let mut definitions = Vec::new();
+        for (name, groups) in &*objects {
+            let (file, for_each) = (file_name(name), self.for_each.as_ref());
+            let define = |config| GroupDefinition::new(&self.tenant, &file, for_each, config);
+            definitions.extend(groups.iter().cloned().map(define));
+        }
+        definitions
     }
 
     pub(super) fn errors(&self) -> Errors {
@@ -218,9 +224,8 @@ impl Selection {
                 .check_group(group)
                 .map_err(|cause| format!("group {:?}: {cause}", group.name))?;
             shared.storage.access.check_group(&self.tenant, group)?;
-            let (tenant, file, name) = (self.tenant.clone(), file_name(object), group.name.clone());
-            let key = GroupKey { tenant, file, name, each: each.clone() };
-            shared.compile(key, group)?;
+            let key = GroupKey::new(&self.tenant, &file_name(object), &group.name);
+            shared.compile(GroupKey { each: each.clone(), ..key }, group)?;
         }
         Ok(())
     }

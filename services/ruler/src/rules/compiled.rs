@@ -84,6 +84,11 @@ pub(crate) enum Kind {
 }
 
 impl GroupKey {
+    /// Creates the key of a group without a `for_each` value.
+    pub(crate) fn new(tenant: &TenantId, file: &str, name: &str) -> Self {
+        Self { tenant: tenant.clone(), file: file.to_owned(), name: name.to_owned(), each: None }
+    }
+
     /// Returns the key as one string. The format must not change, because the hash of the string
     /// determines which ruler owns the group and where its state is stored.
     pub(crate) fn id(&self) -> String {

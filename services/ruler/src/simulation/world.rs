@@ -40,8 +40,7 @@ pub(super) const MINUTE: i64 = 60_000;
 pub(super) fn groups(yaml: &str) -> Groups {
     let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes(), "rules").unwrap();
     let groups = file.groups.iter().map(|config| {
-        let (file, name) = ("rules".to_owned(), config.name.clone());
-        let key = GroupKey { tenant: TenantId::anonymous(), file, name, each: None };
+        let key = GroupKey::new(&TenantId::anonymous(), "rules", &config.name);
         let group = Group::new(key.clone(), config, &Config::default(), &Options::all());
         (key, Arc::new(group.unwrap()))
     });
