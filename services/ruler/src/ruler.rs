@@ -1,6 +1,6 @@
 //! The ruler's dependencies and its main loop, which applies changes of the rules and of ownership.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,16 +19,14 @@ use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{Caller, Progress, Querier, TenantRegistry, Writer};
-use varve_wire::v1::ClusterProblem;
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
 use crate::group::{AlertQuota, Shared};
 use crate::kubernetes::Selection;
-use crate::late::Cause;
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
-use crate::rules::{GroupKey, Kind, MetadataFeatures, RuleGraph};
+use crate::rules::{Kind, MetadataFeatures, RuleGraph};
 use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
@@ -43,8 +41,6 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 const UPLOADED_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a reload waits for the first synchronization.
 const STARTUP_WAIT: Duration = Duration::from_secs(15);
-/// Delay from which a group is reported as a problem. It equals the threshold of `VarveRulesBehind`.
-const REPORTED_DELAY_MS: i64 = 300_000;
 
 /// The dependencies of a [`Ruler`].
 pub struct Deps {
@@ -185,85 +181,6 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
 }
 
 impl Ruler {
-    /// Returns one problem for each failing Alertmanager, each error in loading the rules, each cause
-    /// of rules that are behind, each tenant that has reached a limit on alerts,
-    /// each failing rule, and each recorded metric that a sender also writes.
-    pub fn problems(&self) -> Vec<ClusterProblem> {
-        let problem = |group: &str, summary, impact: &str, remedy: &str| ClusterProblem {
-            summary,
-            impact: impact.to_owned(),
-            remedy: remedy.to_owned(),
-            group: group.to_owned(),
-            ..Default::default()
-        };
-        let send_errors = self.notifier.failing().into_iter().map(|(address, error)| {
-            problem(
-                "Alertmanagers are failing",
-                format!("failed to send alerts to {address}: {error}"),
-                "this Alertmanager does not receive alerts",
-                "check that the Alertmanager is running and that its entry in ruler.alerting or in the \
-                 tenant's alertmanagers limit is correct",
-            )
-        });
-        let load_errors = self.load_errors.lock().clone().into_iter().map(|summary| {
-            problem(
-                "errors prevent rules from loading",
-                summary,
-                "these rules are not loaded; their last valid version, if any, stays in effect",
-                "fix the error; the rules are reloaded automatically",
-            )
-        });
-        let behind =
-            self.supervisor.runners().into_iter().filter(|at| at.delay_ms() > REPORTED_DELAY_MS);
-        let waits = behind.filter_map(|runner| {
-            let GroupKey { tenant, name, .. } = &runner.group().key;
-            Some(match runner.wait().map(|(wait, _)| wait) {
-                // The sender or the input rule is reported instead.
-                Some(wait) if wait.cause == Cause::Group => return None,
-                Some(wait) => format!("rules of tenant {tenant} are waiting for {}", wait.input),
-                None => format!("rule group {name:?} of tenant {tenant} has overdue evaluations"),
-            })
-        });
-        let waits = waits.collect::<BTreeSet<_>>().into_iter().map(|summary| {
-            problem(
-                "rules are behind",
-                summary,
-                "alerts keep their state, and recorded series end until the rules have caught up",
-                "check the Alerts and Senders pages; see the runbook for VarveRulesBehind",
-            )
-        });
-        let limited = self.limited_tenants().map(|summary| {
-            problem(
-                "tenants have too many alerts",
-                summary,
-                "the rule creates no new alerts; existing alerts fire and resolve as usual",
-                "make the rule select fewer series, or raise the limit; see the runbook for \
-                 VarveAlertLimitReached",
-            )
-        });
-        send_errors
-            .chain(load_errors)
-            .chain(waits)
-            .chain(limited)
-            .chain(self.failing_rule_problems())
-            .chain(self.duplicate_problems())
-            .chain(self.kubernetes_problems())
-            .collect()
-    }
-
-    /// Describes the first rule of each tenant that has reached a limit on alerts.
-    fn limited_tenants(&self) -> impl Iterator<Item = String> {
-        let mut by_tenant = BTreeMap::new();
-        for runner in self.supervisor.runners() {
-            let Some((rule, error)) = runner.limited_rules().into_iter().next() else { continue };
-            let GroupKey { tenant, name, .. } = &runner.group().key;
-            by_tenant.entry(tenant.clone()).or_insert_with(|| {
-                format!("rule {rule:?} in group {name:?} of tenant {tenant} {error}")
-            });
-        }
-        by_tenant.into_values()
-    }
-
     /// Evaluates the groups that this node owns until shutdown. Evaluations in progress then
     /// finish, and the state of each group is saved.
     pub fn run(&self, shutdown: ShutdownToken) -> BoxFuture<'_, ()> {

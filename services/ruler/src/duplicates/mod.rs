@@ -19,8 +19,8 @@ use varve_wire::v1::ClusterProblem;
 
 use self::comparison::{Comparison, Findings};
 use crate::Ruler;
-use crate::failing_rules::printable;
 use crate::group::{GroupRunner, LastOutput};
+use crate::problems::printable;
 use crate::rules::{Group, Kind};
 use crate::storage::SourceReader;
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use varve_runtime::Watchdog;
-use varve_wire::v1::ClusterProblem;
 
 pub use self::config::{KubernetesConfig, PrometheusRuleSelector};
 pub(crate) use self::selection::Selection;
@@ -45,38 +44,8 @@ impl Ruler {
         }
     }
 
-    /// Returns one problem for each failed listing and each invalid object.
-    pub(crate) fn kubernetes_problems(&self) -> Vec<ClusterProblem> {
-        let problem = |summary, group: &str, impact: &str, remedy: &str| ClusterProblem {
-            summary,
-            group: group.to_owned(),
-            impact: impact.to_owned(),
-            remedy: remedy.to_owned(),
-            ..Default::default()
-        };
-        let (listings, objects) = self.kubernetes_errors();
-        let listings = listings.into_iter().map(|summary| {
-            problem(
-                summary,
-                "listings of PrometheusRule objects are failing",
-                "changes to these objects are not applied; the known rules stay in effect",
-                "check that the API server is reachable, and that Varve's service account may list \
-                 prometheusrules",
-            )
-        });
-        let objects = objects.into_iter().map(|summary| {
-            problem(
-                summary,
-                "PrometheusRule objects are invalid",
-                "the object is not loaded; its last valid version, if any, stays in effect",
-                "fix or delete the object; it is reloaded automatically",
-            )
-        });
-        listings.chain(objects).collect()
-    }
-
     /// Returns the distinct errors of the listings and of the objects.
-    fn kubernetes_errors(&self) -> (BTreeSet<String>, BTreeSet<String>) {
+    pub(crate) fn kubernetes_errors(&self) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut listings, mut objects) = (BTreeSet::new(), BTreeSet::new());
         for errors in self.selections.iter().map(Selection::errors) {
             listings.extend(errors.listing);
