@@ -11,13 +11,13 @@ use varve_promql::value::QueryValue;
 use varve_service::{Caller, LabelOrigin, SeriesQuery, internal_query, label_origin};
 
 use crate::group::Shared;
-use crate::rules::{GroupKey, Sources};
+use crate::rules::{ALERTS_FOR_STATE, GroupKey, Sources};
 use crate::storage::{SourceReader, Storage};
 
 /// The label that identifies the cluster of a sender.
 pub(crate) const CLUSTER_LABEL: &str = "cluster";
 /// Time for which a value stays active without samples.
-const LOOKBACK_MS: i64 = 3_600_000;
+pub(crate) const LOOKBACK_MS: i64 = 3_600_000;
 /// Time in which a value that is in use normally has samples.
 const RECENT_MS: i64 = 120_000;
 /// Maximum interval between checks of an active value.
@@ -231,7 +231,7 @@ impl LabelQuery<'_> {
         now: i64,
     ) -> Result<Option<LabelOrigin>, Error> {
         let reader = self.key.reader(&self.shared.storage)?;
-        let is_input = self.input_matcher()?;
+        let is_input = input_matcher(&self.recorded)?;
         let range_ms = forgotten_ms.map_or(LOOKBACK_MS, |at| (now - at).clamp(1, LOOKBACK_MS));
         if !self.has_samples(&reader, (value, &is_input), range_ms, now).await? {
             return Ok(None);
@@ -266,12 +266,12 @@ impl LabelQuery<'_> {
         }
         Ok(false)
     }
+}
 
-    /// Returns a matcher that excludes alert series and the recorded metrics.
-    fn input_matcher(&self) -> Result<Matcher, Error> {
-        let recorded = self.recorded.iter().map(String::as_str);
-        let pattern = literal_pattern(["ALERTS", "ALERTS_FOR_STATE"].into_iter().chain(recorded));
-        Matcher::new(MatchOp::NotRegex, METRIC_NAME, &pattern)
-            .map_err(|e| Error::invalid(e.to_string()))
-    }
+/// Returns a matcher that excludes alert series and the `recorded` metrics.
+pub(crate) fn input_matcher(recorded: &BTreeSet<String>) -> Result<Matcher, Error> {
+    let recorded = recorded.iter().map(String::as_str);
+    let pattern = literal_pattern(["ALERTS", ALERTS_FOR_STATE].into_iter().chain(recorded));
+    Matcher::new(MatchOp::NotRegex, METRIC_NAME, &pattern)
+        .map_err(|e| Error::invalid(e.to_string()))
 }

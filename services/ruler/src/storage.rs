@@ -59,11 +59,6 @@ pub(crate) struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// Returns the scope in which the group's stored results are read.
-    pub(crate) fn for_results(self) -> Self {
-        Self { sources: slice::from_ref(self.tenant), ..self }
-    }
-
     fn is_own_tenant(self) -> bool {
         self.sources == slice::from_ref(self.tenant)
     }

@@ -1,15 +1,16 @@
 //! The alerts of one rule during a backfill.
 
+use std::slice;
+
 use varve_alerting::alerts::{self, Alerts, Conditions, Durations};
 use varve_model::{Error, LabelMap, METRIC_NAME, Matcher};
 use varve_promql::value::{InstantSample, Value};
 use varve_service::OutputSample;
 
 use super::report::Report;
-use crate::group::{Shared, alert_samples};
-use crate::rules::Group;
-use crate::rules::{ALERTS_FOR_STATE, Output};
-use crate::storage::RuleResult;
+use crate::group::{Shared, alert_samples, limit_alerts};
+use crate::rules::{ALERTS_FOR_STATE, Group, Output};
+use crate::storage::{RuleResult, Scope};
 
 /// The pending, firing and recently resolved alerts of a rule.
 #[derive(Default)]
@@ -38,10 +39,8 @@ impl AlertState {
         let each = group.key.each.iter().map(|each| Matcher::equal(&each.label, &each.value));
         let matchers = output.selector().into_iter().chain(each).map(|m| m.to_string());
         let expr = format!("{{{}}}", matchers.collect::<Vec<_>>().join(","));
-        let stored = shared
-            .storage
-            .query(group.scope().for_results(), &expr, first_slot - group.offset - 1)
-            .await;
+        let scope = Scope { sources: slice::from_ref(&group.key.tenant), ..group.scope() };
+        let stored = shared.storage.query(scope, &expr, first_slot - group.offset - 1).await;
         let stored = stored
             .or_else(|e| if e.kind.is_retryable() { Err(e) } else { Ok(RuleResult::default()) })?;
         let active_since = |InstantSample { labels, value, .. }| match value {
@@ -73,15 +72,8 @@ impl AlertState {
             }
         }
         alerts::update(&mut self.alerts, conditions, at, durations);
-        let active = self.alerts.values().filter(|alert| alert.is_active()).count();
-        let limit = group.limit;
-        let result = if limit > 0 && active > limit {
-            alerts::resolve_all(&mut self.alerts, at);
-            Err(Error::execution(format!("exceeded limit of {limit} with {active} alerts")))
-        } else {
-            Ok(alert_samples(&group.rules[0], &self.alerts))
-        };
+        let allowed = limit_alerts(&mut self.alerts, group.limit, at);
         report.add_alerts(&self.alerts, at);
-        result
+        allowed.map(|()| alert_samples(&group.rules[0], &self.alerts))
     }
 }

@@ -13,8 +13,7 @@ use super::alerts::AlertState;
 use super::buffer::Buffer;
 use super::report::Report;
 use crate::group::Shared;
-use crate::rules::Output;
-use crate::rules::{Group, Kind};
+use crate::rules::{Group, Kind, Output};
 use crate::storage::{RangeResult, RuleResult};
 
 /// Number of slots in a rule's first query. The number doubles while the results are small.
@@ -59,7 +58,7 @@ impl Evaluator {
         let expr = parse_expr(&rule.expr, &shared.storage.parse_options());
         let max_steps = if expr.is_ok_and(|expr| expr.is_stepwise()) { MAX_STEPS } else { 1 };
         let limit = |o: Output<'_>| Some((o.metric.to_owned(), limits.series_limit(o.metric)?));
-        let next_slot = group.schedule.after(group.schedule.last(range.start));
+        let next_slot = group.schedule.first_after(range.start);
         Ok(Self {
             next_slot,
             end: range.end,

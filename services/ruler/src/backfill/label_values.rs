@@ -1,16 +1,12 @@
 //! Determines the values that a `for_each` label had in the past.
 
 use futures::TryStreamExt;
-use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
+use varve_model::{Error, MatchOp, Matcher, TimeRange};
 use varve_service::{LabelOrigin, SeriesQuery, label_origin};
 
 use super::run::Run;
-use crate::for_each::{CLUSTER_LABEL, LabelKey};
-use crate::rules::ALERTS_FOR_STATE;
+use crate::for_each::{CLUSTER_LABEL, LOOKBACK_MS, LabelKey, input_matcher};
 use crate::storage::SourceReader;
-
-/// Time for which a value stays active after its last sample.
-const LOOKBACK_MS: i64 = 3_600_000;
 
 impl Run<'_> {
     /// Returns the values of a label that were active at some time in `range`. As in a live
@@ -22,15 +18,9 @@ impl Run<'_> {
     ) -> Result<Vec<String>, Error> {
         let label = key.label.as_str();
         let recorded = self.ruler.discovery.lock().await.recorded_metrics(key);
-        let recorded = recorded.iter().map(String::as_str);
-        let pattern = literal_pattern(["ALERTS", ALERTS_FOR_STATE].into_iter().chain(recorded));
-        let matcher = |op, name, value| {
-            Matcher::new(op, name, value).map_err(|e| Error::invalid(e.to_string()))
-        };
-        let filter = [
-            matcher(MatchOp::NotEqual, label, "")?,
-            matcher(MatchOp::NotRegex, METRIC_NAME, &pattern)?,
-        ];
+        let has_label = Matcher::new(MatchOp::NotEqual, label, "");
+        let has_label = has_label.map_err(|e| Error::invalid(e.to_string()))?;
+        let filter = [has_label, input_matcher(&recorded)?];
 
         let range = TimeRange { start: range.start - LOOKBACK_MS, ..range };
         let selectors = vec![filter.to_vec()];

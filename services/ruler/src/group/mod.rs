@@ -43,7 +43,7 @@ pub(crate) use alert_quota::AlertQuota;
 use alert_quota::GroupShare;
 pub(crate) use last_output::LastOutput;
 use persistence::LastSave;
-pub(crate) use results::alert_samples;
+pub(crate) use results::{alert_samples, limit_alerts};
 pub(crate) use rule_state::RuleState;
 pub(crate) use state::GroupState;
 use waiting::InputGroups;

@@ -15,7 +15,7 @@ use varve_template::{Data, Template};
 use super::Shared;
 use crate::rules::{Rule, RuleMetadata, Templates};
 use crate::storage::{RuleResult, Scope};
-use varve_alerting::alerts::{Alerts, Condition, Conditions};
+use varve_alerting::alerts::{Alerts, Condition, Conditions, resolve_all};
 use varve_service::OutputSample;
 
 /// Maximum memory for parsing a query that a template builds, in bytes.
@@ -183,6 +183,19 @@ impl Shared {
         }
         Ok(output)
     }
+}
+
+/// Enforces a group's `limit` on the active alerts of one rule. 0 means no limit.
+///
+/// # Errors
+/// Fails if the limit is exceeded. All alerts are then resolved at `at`.
+pub(crate) fn limit_alerts(alerts: &mut Alerts, limit: usize, at: i64) -> Result<(), Error> {
+    let active = alerts.values().filter(|alert| alert.is_active()).count();
+    if limit > 0 && active > limit {
+        resolve_all(alerts, at);
+        return Err(Error::execution(format!("exceeded limit of {limit} with {active} alerts")));
+    }
+    Ok(())
 }
 
 /// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of the active alerts.

@@ -10,7 +10,7 @@ use varve_service::OutputSample;
 use super::GroupRunner;
 use super::alert_quota::{Growth, Usage};
 use super::evaluation::Evaluation;
-use super::results::alert_samples;
+use super::results::{alert_samples, limit_alerts};
 use crate::for_each::CLUSTER_LABEL;
 use crate::rules::{Kind, Templates};
 
@@ -81,17 +81,10 @@ impl GroupRunner {
                     .unsent_alerts
                     .inc_by(state.alerts.values().filter(unsent).count() as u64);
             }
-            let (active, limit) =
-                (state.alerts.values().filter(|at| at.is_active()).count(), group.limit);
-            let update = if limit > 0 && active > limit {
-                alerts::resolve_all(&mut state.alerts, slot);
-                Err(Error::execution(format!("exceeded limit of {limit} with {active} alerts")))
-            } else {
-                Ok((alert_samples(rule, &state.alerts), refusal))
-            };
+            let allowed = limit_alerts(&mut state.alerts, group.limit, slot);
             let after = Usage::of_rule(Some(rule), &state.alerts);
             self.alert_share.lock().replace(before, after, is_live);
-            update
+            allowed.map(|()| (alert_samples(rule, &state.alerts), refusal))
         });
         drop(growth);
         if is_live && self.may_notify(slot) {
