@@ -3,7 +3,7 @@
 use varve_wire::v1;
 
 use crate::group::{GroupRunner, GroupState, RuleState};
-use crate::rules::{Group, GroupKey, Kind, Rule};
+use crate::rules::{Group, GroupKey, Kind};
 use varve_alerting::alerts::Alert;
 
 impl GroupKey {
@@ -27,7 +27,8 @@ impl From<&GroupRunner> for v1::RuleGroup {
 impl From<GroupState> for v1::RuleGroup {
     fn from(state: GroupState) -> Self {
         let GroupState { group, rules: states, started_ms, duration, .. } = state;
-        let Group { key, interval, limit, rules, .. } = &*group;
+        let Group { key, interval, limit, .. } = &*group;
+        let rules = states.into_iter().enumerate().map(|(i, state)| rule_to_api(&group, i, state));
         Self {
             name: key.name.clone(),
             file: key.api_file(),
@@ -36,7 +37,7 @@ impl From<GroupState> for v1::RuleGroup {
             is_builtin: false,
             interval: *interval as f64 / 1_000.0,
             limit: *limit as i64,
-            rules: rules.iter().zip(states).map(|(rule, state)| rule_to_api(rule, state)).collect(),
+            rules: rules.collect(),
             last_evaluation_ms: started_ms,
             evaluation_time: duration.as_secs_f64(),
             ..Self::default()
@@ -44,7 +45,8 @@ impl From<GroupState> for v1::RuleGroup {
     }
 }
 
-fn rule_to_api(rule: &Rule, state: RuleState) -> v1::Rule {
+fn rule_to_api(group: &Group, index: usize, state: RuleState) -> v1::Rule {
+    let rule = &group.rules[index];
     let wait = state.wait().map(|wait| (wait.input.clone(), state.next_ms));
     let (waiting_for, waiting_since_ms) = wait.unwrap_or_default();
     let mut api_rule = v1::Rule {
@@ -58,9 +60,9 @@ fn rule_to_api(rule: &Rule, state: RuleState) -> v1::Rule {
         evaluation_time: state.duration.as_secs_f64(),
         ..v1::Rule::default()
     };
-    if let Kind::Alert { durations, raw_annotations, .. } = &rule.kind {
+    if let Kind::Alert { durations, .. } = &rule.kind {
         api_rule.alerting = true;
-        api_rule.annotations = raw_annotations.clone().into_iter().collect();
+        api_rule.annotations = group.config.rules[index].annotations.clone().into_iter().collect();
         api_rule.duration = durations.for_ms as f64 / 1_000.0;
         api_rule.keep_firing_for = durations.keep_firing_for_ms as f64 / 1_000.0;
         let active = state.alerts.into_values().filter(Alert::is_active);

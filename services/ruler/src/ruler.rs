@@ -26,7 +26,7 @@ use crate::group::{AlertQuota, Shared};
 use crate::kubernetes::Selection;
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
-use crate::rules::{Kind, MetadataFeatures, RuleGraph};
+use crate::rules::{MetadataFeatures, RuleGraph};
 use crate::source_access::SourceAccess;
 use crate::storage::Storage;
 use crate::supervisor::Supervisor;
@@ -248,9 +248,8 @@ impl Ruler {
 
     /// Puts `groups` into effect.
     async fn apply(&self, groups: Arc<Groups>) {
-        let alerting = groups
-            .values()
-            .filter(|group| group.rules.iter().any(|rule| matches!(rule.kind, Kind::Alert { .. })));
+        let alerting =
+            groups.values().filter(|group| group.rules.iter().any(|rule| !rule.is_recording()));
         if self.shared.store.has_several_tenants(alerting.map(|group| group.key.tenant.as_str())) {
             self.notifier.label_tenants();
         }

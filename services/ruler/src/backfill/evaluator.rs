@@ -182,7 +182,7 @@ impl Evaluator {
             Kind::Record(metadata) => {
                 shared.recording_samples(rule, metadata, samples, group.limit)?
             }
-            Kind::Alert { durations, labels, annotations, .. } => {
+            Kind::Alert { durations, labels, annotations } => {
                 let templates = (labels, annotations);
                 let conditions =
                     shared.conditions(group.scope(), rule, templates, samples, at, |_, _| true)?;

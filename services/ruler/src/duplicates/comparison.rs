@@ -101,11 +101,11 @@ impl<'a> Comparison<'a> {
         // A sender can have the same slots as this group. Its series then has a sample for the last
         // evaluation without being part of the output.
         if is_output || !times.contains(&time_ms) {
-            times.retain(|time| !writes_at(&self.output.group, *time));
+            times.retain(|time| !self.output.group.has_timestamp(*time));
         }
         for group in &self.other_groups {
             if !times.is_empty() && may_write(group, &series.labels) {
-                times.retain(|time| !writes_at(group, *time));
+                times.retain(|time| !group.has_timestamp(*time));
             }
         }
         times.sort_unstable();
@@ -113,11 +113,6 @@ impl<'a> Comparison<'a> {
         let stopped_after = MIN_STOPPED_AFTER_MS.max(STOPPED_AFTER_INTERVALS * interval);
         times.pop().filter(|newest| time_ms - newest <= stopped_after)
     }
-}
-
-fn writes_at(group: &Group, time_ms: i64) -> bool {
-    let slot = time_ms + group.offset;
-    group.schedule.last(slot) == slot
 }
 
 /// Ignores the fixed labels of rules, because relabeling can change them.

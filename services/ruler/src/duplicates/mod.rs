@@ -21,7 +21,7 @@ use self::comparison::{Comparison, Findings};
 use crate::Ruler;
 use crate::group::{GroupRunner, LastOutput};
 use crate::problems::printable;
-use crate::rules::{Group, Kind};
+use crate::rules::Group;
 use crate::storage::SourceReader;
 
 /// Interval between searches for the groups whose check is due. It is not a whole second, so that
@@ -181,8 +181,7 @@ impl Ruler {
 }
 
 fn recorded_metrics(group: &Group) -> impl Iterator<Item = &str> {
-    let recording = group.rules.iter().filter(|rule| matches!(rule.kind, Kind::Record(_)));
-    recording.map(|rule| rule.name.as_str())
+    group.rules.iter().filter(|rule| rule.is_recording()).map(|rule| rule.name.as_str())
 }
 
 fn problem(tenant: &TenantId, metric: &str, example: &str) -> ClusterProblem {

@@ -31,7 +31,7 @@ impl GroupRunner {
             Kind::Record(metadata) => {
                 (self.shared.recording_samples(rule, metadata, result, group.limit)?, None)
             }
-            Kind::Alert { durations, labels, annotations, .. } => {
+            Kind::Alert { durations, labels, annotations } => {
                 self.update_alerts(evaluation, i, (*durations, (labels, annotations)), result)?
             }
         };

@@ -75,12 +75,7 @@ pub(crate) type Templates = Vec<(String, Template)>;
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
     Record(RuleMetadata),
-    Alert {
-        durations: Durations,
-        labels: Templates,
-        annotations: Templates,
-        raw_annotations: BTreeMap<String, String>,
-    },
+    Alert { durations: Durations, labels: Templates, annotations: Templates },
 }
 
 impl GroupKey {
@@ -92,7 +87,8 @@ impl GroupKey {
     /// Returns the key as one string. The format must not change, because the hash of the string
     /// determines which ruler owns the group and where its state is stored.
     pub(crate) fn id(&self) -> String {
-        format!("{}\n{}\n{}\n{}", self.tenant, self.file, self.name, self.each_text())
+        let each = self.each.as_ref().map(|each| format!("{}={}", each.label, each.value));
+        format!("{}\n{}\n{}\n{}", self.tenant, self.file, self.name, each.unwrap_or_default())
     }
 
     /// Returns whether both groups have the same tenant and `for_each` value. Rules can move only
@@ -115,10 +111,6 @@ impl GroupKey {
             each: each
                 .map(|(label, value)| ForEachValue { label: label.into(), value: value.into() }),
         })
-    }
-
-    fn each_text(&self) -> String {
-        self.each.as_ref().map(|each| format!("{}={}", each.label, each.value)).unwrap_or_default()
     }
 }
 
@@ -250,15 +242,17 @@ impl Rule {
                 let parsed = Template::parse(text);
                 Ok((name.clone(), parsed.map_err(|e| rule_error(format!("{name}: {e}")))?))
             };
-            let raw_annotations = config.annotations.clone();
             Kind::Alert {
                 durations: Durations {
                     for_ms: ms(config.for_duration),
                     keep_firing_for_ms: ms(config.keep_firing_for),
                 },
                 labels: labels.iter().map(template).collect::<Result<_, String>>()?,
-                annotations: raw_annotations.iter().map(template).collect::<Result<_, String>>()?,
-                raw_annotations,
+                annotations: config
+                    .annotations
+                    .iter()
+                    .map(template)
+                    .collect::<Result<_, String>>()?,
             }
         };
         let inputs = Inputs::new(&expr, kind.has_queries());
@@ -269,13 +263,6 @@ impl Rule {
 
     pub(crate) fn is_recording(&self) -> bool {
         matches!(self.kind, Kind::Record(_))
-    }
-
-    /// Returns the rule's kind, name and labels. The format must not change, because the string is
-    /// stored in the bucket.
-    pub(crate) fn identity(&self) -> String {
-        let kind = if matches!(self.kind, Kind::Record(_)) { "record" } else { "alert" };
-        format!("{kind} {} {:?}", self.name, self.labels)
     }
 }
 

@@ -7,7 +7,8 @@ use super::{Kind, Rule};
 /// The parts of a rule's definition by which it is recognized. Stored in the bucket as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Signature {
-    /// The result of [`Rule::identity`]. Several rules of a group can have the same identity.
+    /// The rule's kind, name and labels, in a format that must not change. Several rules of a group
+    /// can have the same identity.
     pub(crate) identity: String,
     pub(crate) expr: String,
     pub(crate) for_ms: i64,
@@ -15,11 +16,12 @@ pub(crate) struct Signature {
 
 impl Rule {
     pub(crate) fn signature(&self) -> Signature {
-        let for_ms = match &self.kind {
-            Kind::Record(_) => 0,
-            Kind::Alert { durations, .. } => durations.for_ms,
+        let (kind, for_ms) = match &self.kind {
+            Kind::Record(_) => ("record", 0),
+            Kind::Alert { durations, .. } => ("alert", durations.for_ms),
         };
-        Signature { identity: self.identity(), expr: self.expr.clone(), for_ms }
+        let identity = format!("{kind} {} {:?}", self.name, self.labels);
+        Signature { identity, expr: self.expr.clone(), for_ms }
     }
 }
 
