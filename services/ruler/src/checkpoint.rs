@@ -211,7 +211,10 @@ impl Checkpoints {
             let old = inner.others.iter().filter(|(_, (version, _))| now - version > RETENTION_MS);
             old.for_each(|(name, _)| store.delete(name));
         }
-        inner.remove_handed_over(now - MAX_LIVE_AGE_MS);
+        let Inner { own, handed_over, has_other_groups, .. } = &mut *inner;
+        for (id, _) in handed_over.extract_if(.., |_, time| *time < now - MAX_LIVE_AGE_MS) {
+            *has_other_groups |= own.groups.remove(&id).is_some();
+        }
         // Other rulers may be waiting for a rule that is behind.
         let is_due = std::mem::take(&mut inner.has_other_backlogs)
             || (now - inner.saved_ms).abs() >= SAVE_INTERVAL_MS;
@@ -223,13 +226,6 @@ impl Checkpoints {
 }
 
 impl Inner {
-    /// Removes the positions of the groups that were handed over before `before`.
-    fn remove_handed_over(&mut self, before: i64) {
-        for (id, _) in self.handed_over.extract_if(.., |_, time| *time < before) {
-            self.has_other_groups |= self.own.groups.remove(&id).is_some();
-        }
-    }
-
     /// Returns the most advanced position in the checkpoints that were saved after `since`, with the
     /// time of its last update.
     fn latest(&self, id: &str, since: i64) -> Option<(&Position, i64)> {

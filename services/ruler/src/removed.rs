@@ -21,6 +21,7 @@ const MIN_REMOVAL_DELAY_MS: i64 = 10_000;
 /// The deleted groups that this node is ending, by ID.
 pub(crate) type DeletedGroups = BTreeMap<String, DeletedGroup>;
 
+#[derive(Default)]
 pub(crate) struct DeletedGroup {
     /// The time at which this node noticed the deletion.
     since_ms: i64,
@@ -45,13 +46,11 @@ impl Ruler {
         let (shared, now) = (&self.shared, self.shared.clock.now_ms());
         let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
         let mut add = |id, sources| {
-            let group = DeletedGroup {
+            deleted.entry(id).or_insert(DeletedGroup {
                 since_ms: now,
-                has_ended_series: false,
-                has_resolved_alerts: false,
                 sources,
-            };
-            deleted.entry(id).or_insert(group);
+                ..Default::default()
+            });
         };
         for (key, group) in previous.iter().filter(|(key, _)| !groups.contains_key(key)) {
             add(key.id(), Some(Sources::clone(&group.sources)));

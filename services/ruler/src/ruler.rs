@@ -84,17 +84,6 @@ pub struct Deps {
     pub registry: Registry,
 }
 
-/// An error from [`start`].
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The metrics are already registered.
-    #[error(transparent)]
-    Metrics(#[from] prometheus::Error),
-    /// A setting is invalid.
-    #[error("{0}")]
-    Config(String),
-}
-
 /// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
 pub struct Ruler {
     pub(crate) shared: Arc<Shared>,
@@ -125,7 +114,7 @@ pub struct Ruler {
 ///
 /// # Errors
 /// Fails if a setting is invalid or the metrics are already registered.
-pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
+pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
     let querier = deps.querier.for_caller(Caller { is_rule: true, ..Caller::default() });
     let access = SourceAccess { grants: deps.source_grants, tenants: Arc::clone(&deps.tenants) };
     let shared = Arc::new(Shared {
@@ -135,7 +124,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         checkpoints: Checkpoints::new(),
         alerts: Arc::clone(&deps.notifier) as _,
         clock: deps.clock,
-        metrics: Metrics::new(&deps.registry)?,
+        metrics: Metrics::new(&deps.registry).map_err(|e| e.to_string())?,
         permits: FairSemaphore::new(config.concurrency, usize::MAX),
         repeat_permits: FairSemaphore::new(config.concurrency.div_ceil(2), usize::MAX),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
@@ -151,7 +140,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, StartError> {
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
         federation_label: deps.federation_label,
-        external_labels: config.labels().map_err(StartError::Config)?,
+        external_labels: config.labels()?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
         catch_up_window: config.catch_up_window.as_ms(),

@@ -9,8 +9,8 @@ use varve_promql::parse::Options;
 use varve_promql::source::Reservation;
 use varve_promql::value::{InstantSample, QueryValue, Value};
 use varve_service::{
-    Caller, InstantQuery, OutputSample, Producer, Querier, QueryResponse, RangeQuery,
-    RefusalSummary, Writer, internal_query, write_samples,
+    Caller, OutputSample, Producer, Querier, QueryResponse, RangeQuery, RefusalSummary, Writer,
+    internal_query, write_samples,
 };
 
 use crate::rules::{ForEachValue, Strategy};
@@ -63,22 +63,15 @@ impl Scope<'_> {
         self.sources == slice::from_ref(self.tenant)
     }
 
-    /// Builds the instant query for an expression, with the limits that `querier` applies to `tenant`.
-    fn query(
-        self,
-        querier: &dyn Querier,
-        tenant: &TenantId,
-        text: &str,
-        at_ms: i64,
-    ) -> Result<InstantQuery, Error> {
-        internal_query(querier, tenant, text, at_ms, self.strategy == Strategy::Warn)
+    fn allows_partial(self) -> bool {
+        self.strategy == Strategy::Warn
     }
 
     /// Fails if a query result is incomplete and the strategy is `abort`.
     fn check_complete(self, response: &QueryResponse<QueryValue>) -> Result<(), Error> {
         let coverage = response.coverage.as_deref().unwrap_or_default();
         let coverage: serde_json::Value = serde_json::from_str(coverage).unwrap_or_default();
-        let is_strict = self.strategy != Strategy::Warn;
+        let is_strict = !self.allows_partial();
         if is_strict && coverage["quarantined_blocks"].as_u64().is_some_and(|blocks| blocks > 0) {
             let message =
                 response.warnings.first().map_or("query result is incomplete", String::as_str);
@@ -160,7 +153,7 @@ impl Storage {
                 self.reader(scope.tenant, scope.sources, caller)?
             }
         };
-        let query = scope.query(&*querier, &tenant, text, at_ms)?;
+        let query = internal_query(&*querier, &tenant, text, at_ms, scope.allows_partial())?;
         scope.result(querier.instant(tenant, query).await?)
     }
 
@@ -179,7 +172,7 @@ impl Storage {
         let uncached = Caller { no_store: true, ..Caller::default() };
         let SourceReader { querier, tenant } =
             self.reader(scope.tenant, scope.sources, uncached)?;
-        let query = scope.query(&*querier, &tenant, text, end)?.query;
+        let query = internal_query(&*querier, &tenant, text, end, scope.allows_partial())?.query;
         let response = querier.range(tenant, RangeQuery { query, start, end, step }).await?;
         scope.check_complete(&response)?;
         let QueryValue::Matrix(mut series) = response.value else {
@@ -201,7 +194,9 @@ impl Storage {
             let queries: Vec<_> = texts.map(|text| self.query(scope, text, at_ms)).collect();
             return stream::iter(queries).buffered(1).boxed();
         }
-        let queries = texts.map(|text| scope.query(&*self.querier, scope.tenant, text, at_ms));
+        let (querier, is_partial) = (&*self.querier, scope.allows_partial());
+        let queries =
+            texts.map(|text| internal_query(querier, scope.tenant, text, at_ms, is_partial));
         match queries.collect::<Result<Vec<_>, Error>>() {
             Ok(queries) => {
                 let responses = self.querier.instant_batch(scope.tenant, queries);

@@ -172,7 +172,11 @@ impl GroupRunner {
 
     /// Calls `work` with the live state of rule `i`, or with the copy for repeated evaluations.
     fn with_rule<T>(&self, i: usize, is_live: bool, work: impl FnOnce(&mut RuleState) -> T) -> T {
-        self.state.lock().rules[i].with_copy(is_live, work)
+        let rule = &mut self.state.lock().rules[i];
+        match &mut rule.repeat {
+            Some(repeat) if !is_live => work(&mut repeat.state),
+            _ => work(rule),
+        }
     }
 
     /// Returns the state under the latest definition.

@@ -83,14 +83,6 @@ impl RuleState {
         self.duration >= SLOW_QUERY
     }
 
-    /// Calls `work` with this state, or with the copy that repeated evaluations use.
-    pub(super) fn with_copy<T>(&mut self, is_live: bool, work: impl FnOnce(&mut Self) -> T) -> T {
-        match &mut self.repeat {
-            Some(repeat) if !is_live => work(&mut repeat.state),
-            _ => work(self),
-        }
-    }
-
     /// Records that `slot` is evaluated next, and the reason why later slots are not. The slots before
     /// `slot` are repeated.
     pub(super) fn record_decision(&mut self, slot: Option<i64>, wait: Option<Wait>) {
