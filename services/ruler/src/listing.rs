@@ -4,7 +4,6 @@
 //! group whose owner is restarting or changing is therefore listed from its saved state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,8 +15,6 @@ use varve_wire::status;
 use varve_wire::v1::{GroupsRequest, GroupsResponse, RuleGroup};
 
 use crate::Ruler;
-use crate::discovery::Groups;
-use crate::rules::Group;
 
 /// Timeout for fetching the groups that one ruler evaluates.
 const LOCAL_GROUPS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +56,7 @@ impl Ruler {
             }
             let known = self.shared.groups();
             let others = self.other_rulers();
-            let requests = others.iter().map(|address| self.remote_groups(address, tenant));
+            let requests = others.iter().map(|address| self.remote_groups(address, tenant, false));
             let remote = join_all(requests).await.into_iter().filter_map(|response| {
                 response.inspect_err(|error| tracing::debug!(%error, "failed to fetch groups")).ok()
             });
@@ -72,7 +69,9 @@ impl Ruler {
             groups.sort_by_key(|group| group.last_evaluation_ms);
             let entry = |group: RuleGroup| ((group.file.clone(), group.name.clone()), group);
             let mut listed: BTreeMap<_, _> = groups.into_iter().map(entry).collect();
-            let missing = missing_groups(&known, tenant, &listed);
+            let mut missing: Vec<_> =
+                known.values().filter(|at| at.key.tenant == *tenant).collect();
+            missing.retain(|at| !listed.contains_key(&(at.key.api_file(), at.key.name.clone())));
             if !missing.is_empty() || builtin.is_none() {
                 self.shared.refresh_state().await;
             }
@@ -91,8 +90,8 @@ impl Ruler {
         if !self.knows_all_groups.load(Ordering::Acquire) {
             let mut failure = None;
             for address in self.other_rulers() {
-                match self.remote_all_groups(&address, tenant).await {
-                    Ok(groups) => return Ok(groups),
+                match self.remote_groups(&address, tenant, true).await {
+                    Ok(response) => return Ok(response.groups),
                     Err(error) => failure = Some(error),
                 }
             }
@@ -122,42 +121,23 @@ impl Ruler {
         Err(Error::new(ErrorKind::Unavailable, message))
     }
 
+    /// Requests the groups that the ruler at `address` evaluates, or with `all` every group.
     async fn remote_groups(
         &self,
         address: &Address,
         tenant: &TenantId,
+        all: bool,
     ) -> Result<GroupsResponse, Error> {
-        let (mut client, tenant) = (self.client(address)?, tenant.to_string());
-        let response = timeout(LOCAL_GROUPS_TIMEOUT, client.groups(GroupsRequest { tenant })).await;
-        let response = response.map_err(|_| timed_out(address))?;
+        let mut client = self.client(address)?;
+        let request = GroupsRequest { tenant: tenant.to_string() };
+        let response = match all {
+            true => timeout(ALL_GROUPS_TIMEOUT, client.all_groups(request)).await,
+            false => timeout(LOCAL_GROUPS_TIMEOUT, client.groups(request)).await,
+        };
+        let Ok(response) = response else {
+            let message = format!("failed to fetch rule groups from ruler {address}: timed out");
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        };
         Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
     }
-
-    async fn remote_all_groups(
-        &self,
-        address: &Address,
-        tenant: &TenantId,
-    ) -> Result<Vec<RuleGroup>, Error> {
-        let (mut client, request) =
-            (self.client(address)?, GroupsRequest { tenant: tenant.to_string() });
-        let response = timeout(ALL_GROUPS_TIMEOUT, client.all_groups(request)).await;
-        let response = response.map_err(|_| timed_out(address))?;
-        Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner().groups)
-    }
-}
-
-fn missing_groups(
-    known: &Groups,
-    tenant: &TenantId,
-    listed: &BTreeMap<(String, String), RuleGroup>,
-) -> Vec<Arc<Group>> {
-    let missing = known.iter().filter(|(key, _)| {
-        key.tenant == *tenant && !listed.contains_key(&(key.api_file(), key.name.clone()))
-    });
-    missing.map(|(_, group)| Arc::clone(group)).collect()
-}
-
-fn timed_out(address: &Address) -> Error {
-    let message = format!("failed to fetch rule groups from ruler {address}: timed out");
-    Error::new(ErrorKind::Unavailable, message)
 }
