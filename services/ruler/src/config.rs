@@ -110,21 +110,15 @@ impl Config {
     /// # Errors
     /// Returns a message that names the invalid setting.
     pub fn validate(&self) -> Result<(), String> {
-        if self.evaluation_interval.as_ms() == 0 {
-            return Err("ruler.evaluation_interval must be greater than 0".to_owned());
-        }
-        if self.sender_down_after.as_ms() == 0 {
-            return Err("ruler.sender_down_after must be greater than 0".to_owned());
-        }
-        if self.concurrency == 0 {
-            return Err("ruler.concurrency must be greater than 0".to_owned());
-        }
-        for (name, size) in [
-            ("max_alert_memory", self.max_alert_memory),
-            ("max_output_memory", self.max_output_memory),
-            ("max_uploaded_rule_memory", self.max_uploaded_rule_memory),
+        for (name, is_zero) in [
+            ("evaluation_interval", self.evaluation_interval.as_ms() == 0),
+            ("sender_down_after", self.sender_down_after.as_ms() == 0),
+            ("concurrency", self.concurrency == 0),
+            ("max_alert_memory", self.max_alert_memory.0 == 0),
+            ("max_output_memory", self.max_output_memory.0 == 0),
+            ("max_uploaded_rule_memory", self.max_uploaded_rule_memory.0 == 0),
         ] {
-            if size.0 == 0 {
+            if is_zero {
                 return Err(format!("ruler.{name} must be greater than 0"));
             }
         }

@@ -1,7 +1,10 @@
 //! Metrics for rule evaluation.
 
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry,
+    register_histogram_with_registry, register_int_counter_vec_with_registry,
+    register_int_counter_with_registry, register_int_gauge_vec_with_registry,
+    register_int_gauge_with_registry,
 };
 
 use crate::late::Cause;
@@ -26,42 +29,25 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let gauge = |name: &str, help: &str| {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok::<_, prometheus::Error>(gauge)
-        };
-        let histogram = |name: &str, help: &str| {
+        let gauge = |name, help| register_int_gauge_with_registry!(name, help, registry);
+        let counter = |name, help| register_int_counter_with_registry!(name, help, registry);
+        let histogram = |name, help| {
             let buckets = vec![0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0];
-            let histogram = Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets))?;
-            registry.register(Box::new(histogram.clone()))?;
-            Ok::<_, prometheus::Error>(histogram)
+            register_histogram_with_registry!(name, help, buckets, registry)
         };
-        let evaluations = Opts::new(
-            "varve_ruler_evaluations_total",
-            "Total number of rule evaluations, by outcome (ok or failed).",
-        );
-        let evaluations = IntCounterVec::new(evaluations, &["outcome"])?;
-        registry.register(Box::new(evaluations.clone()))?;
-        let missed = IntCounter::new(
-            "varve_ruler_missed_evaluations_total",
-            "Total number of group evaluations skipped because earlier ones took too long.",
-        )?;
-        registry.register(Box::new(missed.clone()))?;
-        let unsent_alerts = IntCounter::new(
-            "varve_ruler_unsent_alerts_total",
-            "Total number of alerts that began and ended in missed evaluations, and were never sent.",
-        )?;
-        registry.register(Box::new(unsent_alerts.clone()))?;
-        let waiting = Opts::new(
-            "varve_ruler_waiting_groups",
-            "Number of rule groups with a rule that waits for input, by cause (cluster, outage or group).",
-        );
-        let waiting = IntGaugeVec::new(waiting, &["cause"])?;
-        registry.register(Box::new(waiting.clone()))?;
         Ok(Self {
-            waiting,
-            evaluations,
+            waiting: register_int_gauge_vec_with_registry!(
+                "varve_ruler_waiting_groups",
+                "Number of rule groups with a rule that waits for input, by cause (cluster, outage or group).",
+                &["cause"],
+                registry,
+            )?,
+            evaluations: register_int_counter_vec_with_registry!(
+                "varve_ruler_evaluations_total",
+                "Total number of rule evaluations, by outcome (ok or failed).",
+                &["outcome"],
+                registry,
+            )?,
             group_duration: histogram(
                 "varve_ruler_group_duration_seconds",
                 "Duration of rule group evaluations.",
@@ -70,8 +56,14 @@ impl Metrics {
                 "varve_ruler_evaluation_lag_seconds",
                 "Delay between the scheduled and the actual start of rule group evaluations.",
             )?,
-            missed,
-            unsent_alerts,
+            missed: counter(
+                "varve_ruler_missed_evaluations_total",
+                "Total number of group evaluations skipped because earlier ones took too long.",
+            )?,
+            unsent_alerts: counter(
+                "varve_ruler_unsent_alerts_total",
+                "Total number of alerts that began and ended in missed evaluations, and were never sent.",
+            )?,
             delay: gauge(
                 "varve_ruler_max_delay_seconds",
                 "Time by which the oldest rule evaluation that has yet to run is overdue.",
