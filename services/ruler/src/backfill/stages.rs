@@ -85,21 +85,13 @@ fn reaches(dependencies: &[Vec<usize>], from: usize, to: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use varve_model::TenantId;
-    use varve_promql::parse::Options;
-
     use super::*;
-    use crate::Config;
-    use crate::rules::{Group, GroupKey, RuleFile};
+    use crate::rules::tests::load;
 
     /// Returns the names of the planned rules, with `|` between stages.
     fn planned(rules: &[&str]) -> String {
         let rules = rules.iter().map(|rule| {
-            let text = format!("groups: [{{name: g, rules: [{{{rule}}}]}}]");
-            let config = &RuleFile::parse(text.as_bytes(), "f").unwrap().groups[0];
-            let tenant = TenantId::anonymous();
-            let key = GroupKey { tenant, file: "f".into(), name: "g".into(), each: None };
-            let group = Group::new(key, config, &Config::default(), &Options::all()).unwrap();
+            let group = load(&format!("groups: [{{name: g, rules: [{{{rule}}}]}}]")).unwrap();
             Arc::new(SelectedRule { group, for_each: None })
         });
         let stages = plan(rules.collect(), &mut Report::new(&drop)).unwrap();

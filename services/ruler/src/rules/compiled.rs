@@ -268,8 +268,7 @@ impl Rule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::format::RuleFile;
-    use super::*;
+    use crate::rules::tests::load;
 
     #[test]
     fn rules_depend_on_earlier_rules_whose_output_they_may_read() {
@@ -291,11 +290,7 @@ mod tests {
             .iter()
             .map(|(rule, expr, _)| format!("  - {{{rule}, expr: '{expr}'}}\n"))
             .collect();
-        let file = RuleFile::parse(format!("groups:\n- name: n\n  rules:\n{text}").as_bytes(), "f")
-            .unwrap();
-        let tenant = TenantId::anonymous();
-        let key = GroupKey { tenant, file: "f".into(), name: "n".into(), each: None };
-        let group = Group::new(key, &file.groups[0], &Config::default(), &Options::all()).unwrap();
+        let group = load(&format!("groups:\n- name: n\n  rules:\n{text}")).unwrap();
         for ((rule, expr, depends_on_first), compiled) in rules.iter().zip(&group.rules) {
             assert_eq!(compiled.depends_on_first, *depends_on_first, "{rule}: {expr}");
         }

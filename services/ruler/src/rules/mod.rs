@@ -13,7 +13,7 @@ mod signature;
 mod source_tenants;
 mod stored;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use compiled::{ForEachValue, Group, GroupKey, Kind, Rule, Templates};
 pub(crate) use dependencies::{Dependency, Selector};

@@ -8,10 +8,9 @@ use super::{Group, GroupKey};
 use crate::Config;
 
 /// Compiles the first group of a file for the tenant `own`.
-fn load(yaml: &str) -> Result<Group, String> {
+pub(crate) fn load(yaml: &str) -> Result<Group, String> {
     let config = RuleFile::parse(yaml.as_bytes(), "f")?.groups.remove(0);
-    let tenant = TenantId::new("own").unwrap();
-    let key = GroupKey { tenant, file: "f".into(), name: config.name.clone(), each: None };
+    let key = GroupKey::new(&TenantId::new("own").unwrap(), "f", &config.name);
     Group::new(key, &config, &Config::default(), &Options::all())
 }
 

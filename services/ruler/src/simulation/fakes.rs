@@ -88,127 +88,69 @@ pub(super) struct FakeStorage {
 
 type Response<T> = Result<QueryResponse<T>, Error>;
 
-fn unsupported<T>() -> Result<T, Error> {
-    Err(Error::invalid("rule evaluation does not use this request"))
+/// Implements [`Querier`] for [`FakeStorage`]. The `unsupported` methods return an error.
+macro_rules! querier {
+    (supported { $($item:tt)* } unsupported { $($name:ident($($arg:ty),*) -> $result:ty;)* }) => {
+        #[async_trait]
+        impl Querier for FakeStorage {
+            $($item)*
+            $(async fn $name(&self, $(_: $arg),*) -> $result {
+                Err(Error::invalid("rule evaluation does not use this request"))
+            })*
+        }
+    };
 }
 
-#[async_trait]
-impl Querier for FakeStorage {
-    async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
-        let (text, time_ms) = (query.query.text, query.time);
-        let seconds = if text.contains("slow") { 5 } else { 0 };
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let deadline = Instant::now() + Duration::from_secs(180);
-        while !(self.is_reachable)() {
-            if Instant::now() >= deadline {
-                return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
+querier! {
+    supported {
+        async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
+            let (text, time_ms) = (query.query.text, query.time);
+            let seconds = if text.contains("slow") { 5 } else { 0 };
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            let deadline = Instant::now() + Duration::from_secs(180);
+            while !(self.is_reachable)() {
+                if Instant::now() >= deadline {
+                    return Err(Error::new(ErrorKind::Unavailable, "no ingester has responded"));
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            let mut data = self.data.lock();
+            let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
+            let sample =
+                InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
+            data.queries.push((text, time_ms));
+            let samples = has_sample.then_some(sample).into_iter().collect();
+            let reservation =
+                data.budget.as_ref().map(|b| Arc::new(Reservation::new(b, 1).unwrap()));
+            Ok(QueryResponse { reservation, ..QueryResponse::from(QueryValue::Vector(samples)) })
         }
-        let mut data = self.data.lock();
-        let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
-        let sample = InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
-        data.queries.push((text, time_ms));
-        let samples = has_sample.then_some(sample).into_iter().collect();
-        let reservation = data.budget.as_ref().map(|b| Arc::new(Reservation::new(b, 1).unwrap()));
-        Ok(QueryResponse { reservation, ..QueryResponse::from(QueryValue::Vector(samples)) })
-    }
 
-    fn query_limits(&self, _: &TenantId) -> QueryLimits {
-        QueryLimits::default()
-    }
+        fn query_limits(&self, _: &TenantId) -> QueryLimits {
+            QueryLimits::default()
+        }
 
-    fn read_limits(&self) -> ReadLimits {
-        ReadLimits { max_samples: 0, frame_bytes: 0 }
+        fn read_limits(&self) -> ReadLimits {
+            ReadLimits { max_samples: 0, frame_bytes: 0 }
+        }
     }
-
-    async fn range(&self, _: TenantId, _: RangeQuery) -> Response<QueryValue> {
-        unsupported()
-    }
-
-    async fn explain(&self, _: TenantId, _: RangeQuery) -> Response<PlanNode> {
-        unsupported()
-    }
-
-    async fn cost(&self, _: TenantId, _: RangeQuery) -> Response<ReadEstimate> {
-        unsupported()
-    }
-
-    async fn read(&self, _: TenantId, _: SamplesQuery) -> Result<SeriesStream, Error> {
-        unsupported()
-    }
-
-    async fn exemplars(
-        &self,
-        _: TenantId,
-        _: Vec<Vec<Matcher>>,
-        _: TimeRange,
-        _: ClusterOptions,
-    ) -> Response<Vec<SeriesExemplars>> {
-        unsupported()
-    }
-
-    async fn series(&self, _: TenantId, _: SeriesQuery) -> Response<Batches<Labels>> {
-        unsupported()
-    }
-
-    async fn labels(&self, _: TenantId, _: SeriesQuery) -> Response<Batches<String>> {
-        unsupported()
-    }
-
-    async fn label_values(
-        &self,
-        _: TenantId,
-        _: String,
-        _: SeriesQuery,
-    ) -> Response<Batches<String>> {
-        unsupported()
-    }
-
-    async fn blocks(&self, _: TenantId) -> Response<Vec<BlockSummary>> {
-        unsupported()
-    }
-
-    async fn cardinality(&self, _: TenantId, _: usize) -> Response<Cardinality> {
-        unsupported()
-    }
-
-    async fn label_names_cardinality(
-        &self,
-        _: TenantId,
-        _: CardinalityQuery,
-    ) -> Response<LabelNamesCardinality> {
-        unsupported()
-    }
-
-    async fn label_values_cardinality(
-        &self,
-        _: TenantId,
-        _: Vec<String>,
-        _: CardinalityQuery,
-    ) -> Response<LabelValuesCardinality> {
-        unsupported()
-    }
-
-    async fn active_series(
-        &self,
-        _: TenantId,
-        _: Vec<Matcher>,
-        _: TimeRange,
-    ) -> Response<Batches<Labels>> {
-        unsupported()
-    }
-
-    async fn usage(&self, _: TenantId, _: UsageQuery) -> Response<StorageUsage> {
-        unsupported()
-    }
-
-    async fn metadata(
-        &self,
-        _: TenantId,
-        _: MetadataQuery,
-    ) -> Response<BTreeMap<String, Vec<Metadata>>> {
-        unsupported()
+    unsupported {
+        range(TenantId, RangeQuery) -> Response<QueryValue>;
+        explain(TenantId, RangeQuery) -> Response<PlanNode>;
+        cost(TenantId, RangeQuery) -> Response<ReadEstimate>;
+        read(TenantId, SamplesQuery) -> Result<SeriesStream, Error>;
+        exemplars(TenantId, Vec<Vec<Matcher>>, TimeRange, ClusterOptions)
+            -> Response<Vec<SeriesExemplars>>;
+        series(TenantId, SeriesQuery) -> Response<Batches<Labels>>;
+        labels(TenantId, SeriesQuery) -> Response<Batches<String>>;
+        label_values(TenantId, String, SeriesQuery) -> Response<Batches<String>>;
+        blocks(TenantId) -> Response<Vec<BlockSummary>>;
+        cardinality(TenantId, usize) -> Response<Cardinality>;
+        label_names_cardinality(TenantId, CardinalityQuery) -> Response<LabelNamesCardinality>;
+        label_values_cardinality(TenantId, Vec<String>, CardinalityQuery)
+            -> Response<LabelValuesCardinality>;
+        active_series(TenantId, Vec<Matcher>, TimeRange) -> Response<Batches<Labels>>;
+        usage(TenantId, UsageQuery) -> Response<StorageUsage>;
+        metadata(TenantId, MetadataQuery) -> Response<BTreeMap<String, Vec<Metadata>>>;
     }
 }
 
