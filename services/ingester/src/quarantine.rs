@@ -2,7 +2,8 @@
 //!
 //! Each entry of that directory is named after the time of the move, in milliseconds since the
 //! epoch, and its origin: `1798283140564-replica-65601` or `1798283140564-wal`. Entries are deleted
-//! after a week, or earlier if the disk runs out of space.
+//! after a week. If the disk runs out of space earlier, only the empty entries remain, so that the
+//! damage is still reported.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,15 +63,20 @@ impl Quarantine {
         self.entries.lock().iter().filter(|name| self.age_ms(name) < Some(REPORT_MS)).count()
     }
 
-    /// Deletes the expired entries, or all entries if `needs_space` is set. This call blocks.
+    /// Deletes the expired entries, and the files of all others if `needs_space` is set. This call
+    /// blocks.
     fn expire(&self, needs_space: bool) -> io::Result<()> {
         let mut entries = list_if_exists(&*self.disk, &self.dir)?;
         entries.retain(|name| self.age_ms(name).is_some());
-        for name in
-            entries.extract_if(.., |name| needs_space || self.age_ms(name) > Some(RETENTION_MS))
-        {
+        for name in entries.extract_if(.., |name| self.age_ms(name) > Some(RETENTION_MS)) {
             self.disk.remove_dir_all(&self.dir.join(&name))?;
-            tracing::info!(name, needs_space, "deleted quarantined files");
+            tracing::info!(name, "deleted expired quarantined files");
+        }
+        for entry in entries.iter().filter(|_| needs_space).map(|name| self.dir.join(name)) {
+            for path in list_if_exists(&*self.disk, &entry)?.iter().map(|file| entry.join(file)) {
+                self.disk.remove(&path).or_else(|_| self.disk.remove_dir_all(&path))?;
+                tracing::info!(path = %path.display(), "deleted a quarantined file to free space");
+            }
         }
         *self.entries.lock() = entries;
         Ok(())
@@ -117,5 +123,33 @@ impl Ingester {
                 tracing::debug!(%error, "failed to delete quarantined files");
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use varve_disk::SimDisk;
+    use varve_runtime::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn damage_is_still_reported_after_its_files_were_deleted_to_free_space() {
+        let (disk, replica) = (SimDisk::new(0), Path::new("replica"));
+        disk.create_dir_all(replica).unwrap();
+        disk.create(&replica.join("chunks")).unwrap().set_len(1 << 20).unwrap();
+        let clock = Arc::new(ManualClock::new(0));
+        let quarantine =
+            Quarantine::open(Arc::new(disk.clone()), clock.clone(), "quarantine".into());
+        quarantine.add(replica, "replica-1").unwrap();
+        let files = || list_if_exists(&disk, Path::new("quarantine/0-replica-1")).unwrap().len();
+
+        quarantine.expire(false).unwrap();
+        assert_eq!((files(), quarantine.recent_entries()), (1, 1));
+        quarantine.expire(true).unwrap();
+        assert_eq!((files(), quarantine.recent_entries()), (0, 1));
+        clock.set(RETENTION_MS + 1);
+        quarantine.expire(false).unwrap();
+        assert_eq!(disk.list(&quarantine.dir).unwrap(), [""; 0]);
     }
 }
