@@ -13,14 +13,21 @@ pub(crate) struct Mount {
 impl Mount {
     /// Mounts `source` at `dir`. Reports a skipped test and returns `None` if that is not permitted.
     pub(crate) fn new(kind: &str, options: &str, source: &Path, dir: &Path) -> Option<Self> {
-        let (mount, umount) = (dependency::MOUNT.require()?, dependency::UMOUNT.require()?);
+        dependency::MOUNT.require().and(dependency::UMOUNT.require())?;
+        let mount = Self::optional(kind, options, source, dir);
+        if mount.is_none() {
+            dependency::skip_not_root(&format!("a mount of type {kind}"));
+        }
+        mount
+    }
+
+    /// Like [`Self::new`], for a test that also runs without the mount.
+    pub(crate) fn optional(kind: &str, options: &str, source: &Path, dir: &Path) -> Option<Self> {
+        let (mount, umount) = (dependency::MOUNT.optional()?, dependency::UMOUNT.optional()?);
         std::fs::create_dir_all(dir).expect("create the mount point");
         let output = mount.command().args(["-t", kind, "-o", options]).args([source, dir]).output();
-        if !output.is_ok_and(|output| output.status.success()) {
-            dependency::skip_not_root(&format!("a mount of type {kind}"));
-            return None;
-        }
-        Some(Self { dir: dir.to_owned(), umount })
+        let is_mounted = output.is_ok_and(|output| output.status.success());
+        is_mounted.then(|| Self { dir: dir.to_owned(), umount })
     }
 }
 

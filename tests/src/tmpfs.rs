@@ -1,8 +1,30 @@
-//! Emulates a small disk with a size-limited tmpfs.
+//! Emulates a small or an empty disk with a size-limited tmpfs.
 
 use std::path::Path;
 
+use tempfile::TempDir;
+
 use crate::mount::Mount;
+
+/// A temporary directory for tests that need a disk that is far from full. If mounts are permitted,
+/// the directory has its own file system, so other data on the machine has no effect.
+pub struct EmptyDisk {
+    _mount: Option<Mount>,
+    dir: TempDir,
+}
+
+impl EmptyDisk {
+    /// Creates the directory, which is deleted when the value is dropped.
+    pub fn create() -> Self {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        Self { _mount: Mount::optional("tmpfs", "size=4g", Path::new("tmpfs"), dir.path()), dir }
+    }
+
+    /// Returns the path of the directory.
+    pub fn path(&self) -> &Path {
+        self.dir.path()
+    }
+}
 
 /// A mounted tmpfs, unmounted when dropped.
 pub struct Tmpfs(Mount);

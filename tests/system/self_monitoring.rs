@@ -13,6 +13,7 @@ use varve_tests::client::Client;
 use varve_tests::monitor::{CHART_ALERTS, Monitor};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
+use varve_tests::tmpfs::EmptyDisk;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
@@ -54,7 +55,7 @@ fn every_alert_links_to_its_runbook() {
 #[test]
 fn alerts_fire_only_when_a_node_is_down() {
     let Some(prometheus) = dependency::PROMETHEUS_2.require() else { return };
-    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let dir = EmptyDisk::create();
     let bucket = dir.path().join("bucket").display().to_string();
     let mut nodes = ["a", "b"].map(|name| {
         let varve = Varve::new(BINARY, name, dir.path()).bucket(&bucket);

@@ -6,13 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
 use varve_testkit::Proxy;
 use varve_tests::files::files;
 use varve_tests::http;
 use varve_tests::monitor::Monitor;
 use varve_tests::process::wait_for;
-use varve_tests::tmpfs::Tmpfs;
+use varve_tests::tmpfs::{EmptyDisk, Tmpfs};
 use varve_tests::varve::{Varve, status};
 
 use crate::BINARY;
@@ -33,7 +32,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(dir: &TempDir, cluster: Cluster) -> Self {
+    fn start(dir: &EmptyDisk, cluster: Cluster) -> Self {
         let cluster = cluster.started();
         let monitor = Monitor::optional(dir.path(), &cluster.all);
         write(&cluster.all[0], 0);
@@ -83,10 +82,6 @@ impl Fixture {
     }
 }
 
-fn temp_dir() -> TempDir {
-    tempfile::tempdir().expect("create a temporary directory")
-}
-
 /// Flips one bit of a file in place. Does nothing if the file is too short or has been deleted.
 pub(crate) fn flip_bit(path: &Path, offset: u64) {
     use std::os::unix::fs::FileExt;
@@ -119,7 +114,7 @@ fn wait_for_seals(varve: &Varve) {
 
 #[test]
 fn stalled_disk_stops_no_tenant() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let cluster = Cluster::of_three(dir.path(), CONFIG).with_failpoint_files();
     let fixture = Fixture::start(&dir, cluster);
     let all = &fixture.cluster.all;
@@ -140,7 +135,7 @@ fn stalled_disk_stops_no_tenant() {
 
 #[test]
 fn slow_disks_on_all_nodes_only_delay_writes() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let cluster = Cluster::of_three(dir.path(), CONFIG).with_failpoint_files();
     let fixture = Fixture::start(&dir, cluster);
     let all = &fixture.cluster.all;
@@ -164,7 +159,7 @@ fn slow_disks_on_all_nodes_only_delay_writes() {
 
 #[test]
 fn full_disk_stops_no_tenant() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let config = format!("{CONFIG}ingester: {{wal_segment_size: 1MiB}}");
     let cluster = Cluster::of_three(dir.path(), &config);
     let disks = cluster.all.iter().map(|varve| Tmpfs::mount(&varve.data_dir(), 128));
@@ -186,7 +181,7 @@ fn full_disk_stops_no_tenant() {
 fn damaged_chunks_on_a_leader_are_repaired() {
     // The damage is found by a query in the first case, and by shipping in the second.
     for ships_first in [false, true] {
-        let dir = temp_dir();
+        let dir = EmptyDisk::create();
         let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
         let cluster = Cluster::of_three(dir.path(), &config);
         let mut fixture = Fixture::start(&dir, cluster);
@@ -210,7 +205,7 @@ fn damaged_chunks_on_a_leader_are_repaired() {
 
 #[test]
 fn damaged_chunks_that_nothing_reads_are_repaired() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
     let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
@@ -224,7 +219,7 @@ fn damaged_chunks_that_nothing_reads_are_repaired() {
 
 #[test]
 fn node_that_missed_the_first_write_of_a_group_restores_its_majority() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let mut cluster = Cluster::of_three(dir.path(), CONFIG).started();
     cluster.all[2].kill();
     write(&cluster.all[0], 0);
@@ -238,7 +233,7 @@ fn node_that_missed_the_first_write_of_a_group_restores_its_majority() {
 
 /// Stops a node, applies `damage` to it, and asserts that the node recovers without an operator.
 fn assert_recovers_from(damage: impl Fn(&Varve)) {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
     let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
@@ -263,7 +258,7 @@ fn node_recovers_from_a_deleted_wal() {
 
 #[test]
 fn shipping_and_deletion_fail_while_the_only_replica_cannot_be_opened() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let config = "server: {admin_api: true}\ningester: {ship_check_interval: 1h}\n";
     let mut varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     wait_for("the write is accepted", TIMEOUT, || {
@@ -331,7 +326,7 @@ fn node_recovers_from_a_deleted_ingester_directory() {
 
 #[test]
 fn replica_directories_deleted_while_running_are_replaced() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let config = format!("{CONFIG}ingester: {{seal_interval: 1s, ship_check_interval: 1h}}");
     let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), &config));
     let (damaged, other) = fixture.busiest_and_other();
@@ -347,7 +342,7 @@ fn replica_directories_deleted_while_running_are_replaced() {
 
 #[test]
 fn single_node_keeps_its_samples_when_its_identity_file_is_lost() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let mut varve = Varve::new(BINARY, "varve", dir.path());
     let path = varve.data_dir().join("cluster.json");
     varve.start();
@@ -364,7 +359,7 @@ fn single_node_keeps_its_samples_when_its_identity_file_is_lost() {
 
 #[test]
 fn single_node_refuses_to_start_without_its_unshipped_samples() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let mut varve = Varve::new(BINARY, "varve", dir.path());
     let (path, moved) = (varve.data_dir().join("ingester"), dir.path().join("moved"));
     varve.start();
@@ -391,7 +386,7 @@ fn node_recovers_from_deleted_sealed_files() {
 
 #[test]
 fn node_that_alone_cannot_reach_the_bucket_is_not_ready() {
-    let (dir, remote) = (temp_dir(), ProxiedBucket::start());
+    let (dir, remote) = (EmptyDisk::create(), ProxiedBucket::start());
     let target = remote.proxy.url().replace("http://", "").parse().expect("parse the address");
     let own_proxy = Proxy::start(target).expect("start a proxy");
     let config = format!("{CONFIG}{}", remote.bucket);
@@ -420,7 +415,7 @@ fn node_that_alone_cannot_reach_the_bucket_is_not_ready() {
 
 #[test]
 fn wrong_clock_is_reported() {
-    let dir = temp_dir();
+    let dir = EmptyDisk::create();
     let mut fixture = Fixture::start(&dir, Cluster::of_three(dir.path(), CONFIG));
     let controller = status(&fixture.cluster.all[0]).expect("get the cluster status").controller;
     let is_controller = |varve: &Varve| status(varve).is_some_and(|s| s.node == controller);
