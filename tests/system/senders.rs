@@ -82,6 +82,25 @@ fn label_collision_and_sender_down_alerts_fire() {
 }
 
 #[test]
+fn last_sender_leaves_the_saved_state_when_it_expires() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let path = varve.data_dir().join("ruler/senders.json");
+    let wait_until_saved = |has_sender: bool| {
+        wait_for("the senders are saved", Duration::from_secs(60), || {
+            let saved = std::fs::read_to_string(&path).ok()?;
+            (saved.contains("monitoring/k8s") == has_sender).then_some(())
+        });
+    };
+    write(&varve, "10.244.0.7:8080", 1_700_000_000.0);
+    wait_until_saved(true);
+    varve.terminate();
+    varve.set_clock_offset(8 * 86_400);
+    varve.start();
+    wait_until_saved(false);
+}
+
+#[test]
 fn alternating_process_start_times_raise_the_collision_alert() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path());

@@ -326,7 +326,7 @@ impl SenderMonitor {
         let (store, table) = (&self.deps.store, self.table.lock());
         let (mut saved, summary) = (table.to_saved(), table.summary());
         drop(table);
-        if saved.senders.is_empty() && saved.forgotten.is_empty() {
+        if saved.senders.is_empty() && saved.forgotten.is_empty() && store.version(OBJECT) == 0 {
             return;
         }
         for (tenant, alerts) in self.owner.lock().iter().flat_map(|owner| &owner.alerts) {
