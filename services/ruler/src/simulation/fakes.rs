@@ -76,6 +76,8 @@ pub(super) struct Data {
     pub(super) broken_until_ms: i64,
     /// The expression and time of each successful rule query, in order.
     pub(super) queries: Vec<(String, i64)>,
+    /// The durations of the next queries, in reverse order.
+    pub(super) stall_seconds: Vec<u64>,
     /// The budget from which each result reserves one byte.
     pub(super) budget: Option<Arc<dyn MemoryBudget>>,
 }
@@ -105,7 +107,8 @@ querier! {
     supported {
         async fn instant(&self, _: TenantId, query: InstantQuery) -> Response<QueryValue> {
             let (text, time_ms) = (query.query.text, query.time);
-            let seconds = if text.contains("slow") { 5 } else { 0 };
+            let stall = self.data.lock().stall_seconds.pop();
+            let seconds = stall.unwrap_or(if text.contains("slow") { 5 } else { 0 });
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             let deadline = Instant::now() + Duration::from_secs(180);
             while !(self.is_reachable)() {

@@ -4,4 +4,5 @@ mod fakes;
 mod last_output;
 mod ownership;
 mod query_memory;
+mod slow_passes;
 mod world;
