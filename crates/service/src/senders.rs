@@ -60,6 +60,9 @@ pub struct SenderProgress {
     /// The timestamp from which more than an eighth of the series lack a sample. The sender is
     /// *behind* for evaluations at or after this time.
     pub missing_ms: i64,
+    /// The timestamp from which the sender may still fill a gap, at most `missing_ms`. It is earlier
+    /// if another replica has returned first, because that replica may have discarded its backlog.
+    pub backlog_ms: i64,
     /// The timestamp from which seven eighths of the series lack a sample.
     pub reached_ms: i64,
     /// The longest interval of a series in milliseconds, or 0 if no interval is known.
@@ -68,7 +71,7 @@ pub struct SenderProgress {
     pub is_overdue: bool,
     /// Whether other series with the same two labels arrive on time, from another queue or shard.
     pub is_partial: bool,
-    /// Whether the sender is a short-lived job in a cluster that has other senders.
+    /// Whether the sender is a short-lived job in a cluster that has, or has had, other senders.
     pub is_auxiliary: bool,
     /// The time until which all rules wait for the sender's backlog after an outage of Varve, or 0.
     pub recovery_until_ms: i64,

@@ -21,7 +21,9 @@ pub(super) fn scenario(seed: u64) -> Scenario {
     let clusters: Vec<_> = (0..count).map(|index| cluster(random, index == 0)).collect();
     let rulers = if random.random_bool(0.1) { random.random_range(1..=2) } else { 0 };
     let known_from = clusters.iter().map(Cluster::known_from).max().unwrap();
-    let faults = faults(random, &clusters, rulers, known_from.max(420));
+    // A fast clock can make the other series appear late, and they end after `max_sender_wait`.
+    let warm_up = if clusters[0].filler_skew > 0 { 1080 } else { 420 };
+    let faults = faults(random, &clusters, rulers, known_from.max(warm_up));
     let ends = faults.iter().map(|fault| match fault.span.end {
         NEVER => fault.span.start + 1500,
         end => end + 480,
@@ -44,6 +46,11 @@ pub(super) fn scenario(seed: u64) -> Scenario {
         faults,
     };
     scenario.incidents = incidents(random, &scenario);
+    // The second replica has the only copy, so no other fault may affect it. The rulers do not wait
+    // for a gap that is older than `ruler.catch_up_window`.
+    if let [fault] = &mut scenario.faults[..] {
+        fault.loses_backlog = fault.span.end - fault.span.start < 3000 && random.random_bool(0.4);
+    }
     scenario
 }
 
@@ -110,7 +117,7 @@ fn faults(random: &mut StdRng, clusters: &[Cluster], rulers: usize, from: i64) -
             kind
         };
         let drain_speed = pick(random, &[4, 20, 600]).max((end - start).min(9000) / 200);
-        faults.push(Fault { kind, span: start..end, drain_speed });
+        faults.push(Fault { kind, span: start..end, drain_speed, loses_backlog: false });
     }
     // An operator can remove a sender only while Varve is available.
     let available_from =

@@ -97,6 +97,8 @@ pub(super) struct Fault {
     pub(super) span: Span,
     /// The seconds of backlog that a sender delivers per second after the fault.
     pub(super) drain_speed: i64,
+    /// Whether the first replica of each pair restarts at the end, and so discards its backlog.
+    pub(super) loses_backlog: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

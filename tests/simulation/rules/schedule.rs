@@ -24,6 +24,8 @@ const ALL_ROLES: &str = "distributor, ingester, querier, store-gateway, compacto
 const STORAGE_ROLES: &str = "distributor, ingester, querier, store-gateway, compactor";
 /// Maximum time for a request of an operator, in seconds.
 const REQUEST_TIMEOUT: i64 = 60;
+/// Maximum time between two repeated evaluations of a rule, in seconds.
+const REPEAT_PAUSE: i64 = 60;
 
 /// The observations of one schedule.
 pub(super) struct History {
@@ -74,10 +76,7 @@ pub(super) fn run(scenario: &Scenario) -> History {
         schedule.query_deleted_rules();
     }
     schedule.history.notifications = environment.alertmanager.notifications();
-    match schedule.query(format!("ticks:sum[{}s]", scenario.duration), scenario.duration) {
-        Some(QueryValue::Matrix(recorded)) => schedule.history.recorded = recorded,
-        other => panic!("failed to query the recorded series: {other:?}"),
-    }
+    schedule.read_recorded_series();
     schedule.history
 }
 
@@ -182,6 +181,26 @@ impl Schedule<'_> {
                 let result = self.query(format!("{}{{id=\"{}\"}}", rule.name, rule.id), now);
                 self.history.remaining_series.extend(result.map(|one| (index, now, one.series())));
             }
+        }
+    }
+
+    /// Reads the recorded series once they no longer grow. Each write takes one tick, so many groups
+    /// need several minutes to repeat the evaluations of a long fault.
+    fn read_recorded_series(&mut self) {
+        let end = self.scenario.duration;
+        let count = |all: &[varve_model::Series]| -> usize {
+            all.iter().map(|series| series.floats.times.len()).sum()
+        };
+        loop {
+            let recorded = match self.query(format!("ticks:sum[{end}s]"), end) {
+                Some(QueryValue::Matrix(recorded)) => recorded,
+                other => panic!("failed to query the recorded series: {other:?}"),
+            };
+            if count(&recorded) == count(&self.history.recorded) {
+                return;
+            }
+            self.history.recorded = recorded;
+            (0..REPEAT_PAUSE).for_each(|_| self.tick());
         }
     }
 

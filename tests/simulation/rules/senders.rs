@@ -73,15 +73,21 @@ pub(super) fn queues(scenario: &Scenario, all: &[Series]) -> Vec<Queue> {
     }
     let queue = |(id, mut entries): (QueueId, Vec<Entry>)| {
         entries.sort_unstable();
+        if id.replica == 0 && id.shard.is_some() && scenario.clusters[id.cluster].replicas > 1 {
+            for fault in scenario.faults.iter().filter(|fault| fault.loses_backlog) {
+                let lost = fault.span.start..id.resumes_at(fault).unwrap_or(0);
+                entries.retain(|entry| !lost.contains(&entry.due));
+            }
+        }
         Queue { id, entries, sent: 0, request: None, retry_at: 0, labels: BTreeMap::new() }
     };
     queues.into_iter().map(queue).collect()
 }
 
-impl Queue {
+impl QueueId {
     /// Returns the time at which the queue resumes after `fault`, or `None` if it is not affected.
-    fn resumes_at(&self, fault: &Fault) -> Option<i64> {
-        let QueueId { cluster, shard, replica, queue } = self.id;
+    fn resumes_at(self, fault: &Fault) -> Option<i64> {
+        let QueueId { cluster, shard, replica, queue } = self;
         match fault.kind {
             FaultKind::Cut { cluster: cut, part, .. } if cut == cluster => match part {
                 Part::Cluster => true,
@@ -97,11 +103,13 @@ impl Queue {
             _ => None,
         }
     }
+}
 
+impl Queue {
     /// Returns whether `fault` still delays the queue.
     pub(super) fn is_delayed_by(&self, fault: &Fault, now: i64) -> bool {
         let has_backlog = self.entries.get(self.sent).is_some_and(|next| next.due <= now);
-        self.resumes_at(fault).is_some_and(|at| now < at || has_backlog)
+        self.id.resumes_at(fault).is_some_and(|at| now < at || has_backlog)
     }
 
     /// Sends the next request if one is due.
@@ -112,7 +120,7 @@ impl Queue {
         }
         let mut speed = NEVER;
         for fault in scenario.faults.iter().filter(|fault| fault.span.start <= now) {
-            match self.resumes_at(fault) {
+            match self.id.resumes_at(fault) {
                 Some(at) if now < at => return,
                 Some(_) => speed = fault.drain_speed,
                 None => {}

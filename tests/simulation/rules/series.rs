@@ -30,6 +30,17 @@ pub(super) struct Series {
 }
 
 impl Series {
+    /// Returns the number of samples up to `newest`, as far as all of them had arrived by `time`.
+    pub(super) fn count_without_gaps(&self, newest: i64, time: i64) -> usize {
+        self.samples.iter().take_while(|one| one.time <= newest && one.arrived_at <= time).count()
+    }
+
+    /// Returns the number of samples up to the last one before `newest` that had arrived by `time`.
+    pub(super) fn count_with_gaps(&self, newest: i64, time: i64) -> usize {
+        let due = &self.samples[..self.samples.partition_point(|one| one.time <= newest)];
+        due.iter().rposition(|one| one.arrived_at <= time).map_or(0, |last| last + 1)
+    }
+
     /// Returns whether no replica can deliver the series during a fault.
     pub(super) fn is_cut_by(&self, kind: FaultKind) -> bool {
         match kind {

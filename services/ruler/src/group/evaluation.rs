@@ -166,7 +166,7 @@ impl GroupRunner {
             let refused =
                 self.shared.storage.write(tenant, samples, evaluation.timestamp()).await?;
             // The samples of a repeated slot may already exist.
-            if refused.samples == 0 || !evaluation.is_live {
+            if refused.samples == if evaluation.is_live { 0 } else { refused.duplicates } {
                 return Ok(());
             }
             let failure = (refused.samples > refused.duplicates).then_some(Failure::Refused);

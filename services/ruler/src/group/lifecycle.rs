@@ -15,6 +15,7 @@ use varve_runtime::FairPermit;
 use super::evaluation::{Evaluation, batches};
 use super::rule_state::Delay;
 use super::{GroupRunner, LastOutput};
+use crate::late::{Completeness, LateInput};
 use crate::rules::Group;
 
 /// Time for which the repeated evaluations of a pass may delay its live evaluations.
@@ -152,39 +153,44 @@ impl GroupRunner {
     /// Checks the input of the rules in `range`, which do not read each other, and evaluates them.
     async fn run_batch(&self, pass: &mut Pass<'_>, range: Range<usize>) {
         let (group, newest) = (pass.group, pass.newest);
-        let (input, mut due) = (self.late_input(group), Vec::new());
+        let (input, mut due) = ((!pass.is_new_slot).then(|| self.late_input(group)), Vec::new());
         for (i, rule) in
             self.state.lock().rules.iter().enumerate().take(range.end).skip(range.start)
         {
-            let has_changed = || rule.wait().is_some_and(|at| input.has_changed(i, at));
-            if rule.next_ms <= newest && (pass.is_new_slot || has_changed()) {
+            let has_changed =
+                |input: &LateInput<'_>| rule.wait().is_some_and(|at| input.has_changed(i, at));
+            if rule.next_ms <= newest && input.as_ref().is_none_or(has_changed) {
                 due.push((i, rule.next_ms));
                 // A slow rule lets the other groups go first.
                 pass.permit.take_if(|_| rule.is_slow());
             }
         }
-        if due.is_empty() || input.is_cluster_removed() {
+        if due.is_empty() {
             return;
         }
         self.acquire_permit(pass).await;
         // The rules by slot and completeness. Those that have missed no slot come first.
-        let mut selected = BTreeMap::<(bool, i64, bool), Vec<usize>>::new();
+        let mut selected = BTreeMap::<(bool, i64, Completeness), Vec<usize>>::new();
         let (input, started) = (self.late_input(group), Instant::now());
+        if input.is_cluster_removed() {
+            return;
+        }
         for (i, next_ms) in due {
             let decision = input.decide(i, (next_ms, newest)).await;
+            tracing::trace!(group = group.key.id(), rule = i, next_ms, ?decision, "checked input");
             let rule = &mut self.state.lock().rules[i];
             rule.record_decision(decision.slot, decision.wait);
             if let Some(slot) = decision.slot {
-                selected.entry((slot > next_ms, slot, decision.is_complete)).or_default().push(i);
+                selected.entry((slot > next_ms, slot, decision.input)).or_default().push(i);
             }
         }
         pass.busy += started.elapsed();
         self.report_backlogs();
-        for ((has_missed, slot, is_complete), rules) in selected {
+        for ((has_missed, slot, completeness), rules) in selected {
             if has_missed {
                 self.await_repeats(pass, &rules).await;
             }
-            let late_clusters = &input.late_clusters(slot, is_complete);
+            let late_clusters = &input.late_clusters(slot, completeness);
             let lag_ms = (self.shared.clock.now_ms() - slot).max(0);
             if pass.evaluated.is_empty() {
                 self.shared.metrics.lag.observe(lag_ms as f64 / 1_000.0);

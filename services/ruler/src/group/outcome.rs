@@ -87,6 +87,7 @@ impl GroupRunner {
     pub(super) fn record_outcome(&self, evaluation: Evaluation<'_>, i: usize, outcome: Outcome) {
         let Evaluation { group, slot, is_live, late_clusters } = evaluation;
         let label = if outcome.error.is_none() { "ok" } else { "failed" };
+        tracing::trace!(group = group.key.id(), rule = i, slot, is_live, label, "evaluated rule");
         self.shared.metrics.evaluations.with_label_values(&[label]).inc();
         self.shared.tenants.usage.record_evaluation(&group.key.tenant, outcome.error.is_some());
         if let Some(RuleError { error, .. }) = &outcome.error

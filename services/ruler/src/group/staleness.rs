@@ -118,8 +118,8 @@ impl Shared {
     }
 
     /// Returns whether a rule of another group may write the series, and has not been evaluated since
-    /// `previous`, which is `age_ms` old. As in Prometheus, that rule gets two default intervals, unless
-    /// it is new or the last sample may be its own.
+    /// `previous`, which is `age_ms` old. A rule that is on time gets two default intervals. There is
+    /// no limit if the rule is new, or if the last sample may be its own.
     fn may_continue(
         &self,
         key: &GroupKey,
@@ -136,10 +136,11 @@ impl Shared {
             let position = self.checkpoints.latest(&group.key.id()).unwrap_or_default();
             let output = position.output.filter(|at| at.metrics.contains(series.metric_name()));
             let Some(Output { time_ms, .. }) = output else { return true };
-            let has_followed =
-                time_ms > previous.time_ms && position.backlogs.iter().all(|at| at.index != *index);
-            !has_followed
-                && (age_ms < 2 * default_interval || group.has_timestamp(previous.time_ms))
+            let is_behind = position.backlogs.iter().any(|at| at.index == *index);
+            match group.has_timestamp(previous.time_ms) {
+                true => is_behind || time_ms <= previous.time_ms,
+                false => !is_behind && time_ms <= previous.time_ms && age_ms < 2 * default_interval,
+            }
         })
     }
 

@@ -101,6 +101,9 @@ impl GroupState {
             align(&mut rule.next_ms);
             if let Some(repeat) = &mut rule.repeat {
                 [&mut repeat.slots.start, &mut repeat.slots.end].into_iter().for_each(align);
+                // The change may have interrupted a repetition before it wrote its stale markers.
+                let repeated_ms = self.group.schedule.last(repeat.slots.start - 1);
+                repeat.state.previous_ms.get_or_insert(repeated_ms - self.group.offset);
             }
         }
         let removed = previous.map(|mut output| {

@@ -37,13 +37,24 @@ pub(crate) struct Wait {
 }
 
 /// The outcome of checking the input of one rule.
+#[derive(Debug)]
 pub(crate) struct Decision {
     /// The newest slot that can be evaluated, if any.
     pub(crate) slot: Option<i64>,
     /// The reason why later slots cannot be evaluated.
     pub(crate) wait: Option<Wait>,
-    /// Whether the rule follows late input, and no series is late at `slot`.
-    pub(crate) is_complete: bool,
+    pub(crate) input: Completeness,
+}
+
+/// The state of a rule's input at the slot that is evaluated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Completeness {
+    /// The rule follows late input, and no series is late at the slot.
+    Complete,
+    /// The samples of any overdue sender may be missing.
+    Unknown,
+    /// In addition, some series have a gap that a replica may still fill.
+    HasGaps,
 }
 
 /// A writer with the first evaluation timestamp for which a rule lacks its samples.
@@ -52,7 +63,8 @@ type Late<'w> = (&'w LateWriter, i64);
 impl LateInput<'_> {
     /// Decides which of the slots from `first` to `newest` rule `index` evaluates next.
     pub(crate) async fn decide(&self, index: usize, (first, newest): (i64, i64)) -> Decision {
-        let mut decision = Decision { slot: Some(newest), wait: None, is_complete: false };
+        let mut decision =
+            Decision { slot: Some(newest), wait: None, input: Completeness::Unknown };
         if self.writers.is_empty() {
             return decision;
         }
@@ -74,7 +86,11 @@ impl LateInput<'_> {
                 };
                 late.retain(|_| !is_assumed || found == OtherSeries::NoSeries);
             }
-            decision.is_complete = late.is_empty() && decision.wait.is_some();
+            decision.input = match late.iter().any(|(writer, _)| writer.may_fill_gaps()) {
+                true => Completeness::HasGaps,
+                false if late.is_empty() && decision.wait.is_some() => Completeness::Complete,
+                false => Completeness::Unknown,
+            };
             let is_mixed = others == Some(OtherSeries::SomeOnTime);
             late.retain(|(writer, due)| self.deadline(writer, *due, is_mixed) > self.now);
             let Some((writer, due)) = late.into_iter().min_by_key(|(_, due)| *due) else { break };

@@ -9,5 +9,5 @@ mod decision;
 mod series;
 mod writer;
 
-pub(crate) use decision::{Cause, Wait};
+pub(crate) use decision::{Cause, Completeness, Wait};
 pub(crate) use writer::{LateClusters, LateInput};

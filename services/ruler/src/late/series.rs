@@ -8,7 +8,7 @@ use futures::StreamExt;
 use tokio::time::timeout;
 use varve_model::{Error, Matcher, Series, TenantId, TimeRange, is_stale};
 use varve_promql::value::Value;
-use varve_service::{Caller, SamplesQuery, TENANT_LABEL};
+use varve_service::{Caller, SamplesQuery, SenderProgress, TENANT_LABEL};
 
 use super::writer::{LateInput, LateWriter, WriterKind};
 use crate::rules::{Selector, Strategy};
@@ -42,6 +42,23 @@ fn last_time(samples: &[(i64, bool)]) -> i64 {
     samples.last().map_or(0, |(timestamp, _)| *timestamp)
 }
 
+/// Returns the first missing timestamp from `start_ms` that later samples follow. A replica leaves such a
+/// gap if it restarts during an outage, because Prometheus then discards its backlog.
+///
+/// The interval of the series is its longest earlier distance, because timestamps can be irregular.
+fn first_gap(samples: &[(i64, bool)], start_ms: i64) -> Option<i64> {
+    let mut interval_ms = 0;
+    for &[(last, _), (next, _)] in samples.array_windows().filter(|[(_, is_marker), _]| !is_marker)
+    {
+        let due = (last + interval_ms).max(start_ms);
+        if interval_ms > 0 && due + interval_ms / 2 < next {
+            return Some(due);
+        }
+        interval_ms = interval_ms.max(next - last);
+    }
+    None
+}
+
 impl LateInput<'_> {
     /// Returns the first timestamp that a series of `writer` lacks, if a selector needs that sample.
     /// The selector reads `range_ms` up to `end`.
@@ -52,17 +69,8 @@ impl LateInput<'_> {
         (end, range_ms): (i64, i64),
     ) -> Option<i64> {
         let due = match &writer.kind {
-            // A sender delivers each series in order, so only the end can be missing.
-            WriterKind::Sender(sender) => {
-                let (last, interval) = match samples {
-                    [.., (previous, false), (last, false)] => (last, last - previous),
-                    [.., (last, false)] if sender.interval_ms > 0 => (last, sender.interval_ms),
-                    _ => return None,
-                };
-                // A series that stopped long before the others has ended without a marker.
-                let since_ms = sender.missing_ms - self.shared.down_after;
-                Some(last + interval).filter(|due| *due >= since_ms)?
-            }
+            WriterKind::Sender(sender) => first_gap(samples, writer.missing_ms)
+                .or_else(|| self.missing_end(samples, sender))?,
             WriterKind::Rule(group, backlog) => {
                 let slot = |timestamp: i64| timestamp + group.offset;
                 let own = samples.iter().filter(|(timestamp, _)| group.has_timestamp(*timestamp));
@@ -77,7 +85,18 @@ impl LateInput<'_> {
                 )?
             }
         };
-        Some(due.max(writer.missing_ms)).filter(|due| *due <= end)
+        (due <= end).then_some(due)
+    }
+
+    /// Returns the timestamp from which `sender` has yet to continue a series that has not ended.
+    fn missing_end(&self, samples: &[(i64, bool)], sender: &SenderProgress) -> Option<i64> {
+        let due = match samples {
+            [.., (previous, false), (last, false)] => last + (last - previous),
+            [.., (last, false)] if sender.interval_ms > 0 => last + sender.interval_ms,
+            _ => return None,
+        };
+        // A series that stopped long before the others has ended without a marker.
+        (due >= sender.missing_ms - self.shared.down_after).then_some(due.max(sender.missing_ms))
     }
 
     /// Returns the period in which the samples show whether a series of `writer` is late.
@@ -88,8 +107,8 @@ impl LateInput<'_> {
         };
         // The start of a long backlog is not evaluated. All series count as late there, unless some
         // have returned without it.
-        let is_partial = matches!(&writer.kind, WriterKind::Sender(sender) if sender.is_partial);
-        let is_far_behind = writer.missing_ms < self.oldest_timestamp() && !is_partial;
+        let is_far_behind =
+            writer.missing_ms < self.oldest_timestamp() && !writer.is_partial_sender();
         let end = if is_far_behind { writer.missing_ms } else { i64::MAX };
         TimeRange::new(writer.missing_ms.saturating_sub(before_ms), end)
     }
@@ -155,27 +174,36 @@ impl LateInput<'_> {
                     w.tenant == *tenant && w.missing_ms <= timestamp && self.may_feed(w, selector)
                 })
                 .collect();
+            let window_ms = selector.range_ms.min(self.shared.max_wait).max(self.lookback_ms());
+            let since_ms = timestamp - window_ms;
             let is_on_time = |series: &Series| {
                 let samples = timestamps(series);
                 let is_late = |writer: &&LateWriter| match &writer.kind {
                     WriterKind::Sender(sender) if !sender.is_partial => sender.is_overdue,
                     // The series may also have ended long before the writer fell behind.
-                    WriterKind::Sender(_) if samples.last() < Some(&(writer.missing_ms, false)) => {
+                    WriterKind::Sender(at)
+                        if at.is_overdue && samples.last() < Some(&(at.missing_ms, false)) =>
+                    {
                         true
                     }
                     _ => self
                         .first_missing(writer, &samples, (timestamp, selector.range_ms))
                         .is_some(),
                 };
-                let is_live = samples.last().is_some_and(|(_, is_marker)| !is_marker);
+                let is_live =
+                    samples.last().is_some_and(|(t, is_marker)| *t >= since_ms && !is_marker);
                 found = if is_live { OtherSeries::NoneOnTime } else { found };
                 let mut own = writers
                     .iter()
                     .filter(|w| w.may_write(&series.labels, last_time(&samples), &self.graph));
                 is_live && !own.any(is_late)
             };
-            let window_ms = selector.range_ms.min(self.shared.max_wait).max(self.lookback_ms());
-            let range = TimeRange::new(timestamp - window_ms, i64::MAX);
+            // A gap can begin before the window.
+            let gaps = writers.iter().filter(|writer| {
+                writer.is_partial_sender() && writer.missing_ms >= self.oldest_timestamp()
+            });
+            let start = gaps.map(|writer| self.evidence(writer).start).fold(since_ms, i64::min);
+            let range = TimeRange::new(start, i64::MAX);
             if self.find_series(tenant, (selector, Vec::new()), range, is_on_time).await?
                 || self.has_remote_series(tenant, selector, timestamp).await
             {
@@ -259,5 +287,28 @@ impl LateInput<'_> {
         total
             > count(&Storage { querier, ..all.clone() }, self.stored_matchers(selector).collect())
                 .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_is_relative_to_the_interval_of_its_series() {
+        // A negative timestamp represents a stale marker.
+        let cases: [(&[i64], _); 7] = [
+            (&[40, 70, 100, 400, 430], Some(130)),
+            (&[40, 70, 100, 160], Some(130)),
+            (&[40, 70, -100, 400], None),
+            (&[0, 120, 240, 360], None),
+            (&[0, 45, 60, 105, 120, 165], None),
+            (&[100, 400], None),
+            (&[0, 10, 20, 100, 110], None),
+        ];
+        for (times, expected) in cases {
+            let samples: Vec<_> = times.iter().map(|time| (time.abs(), *time < 0)).collect();
+            assert_eq!(first_gap(&samples, 110), expected, "{times:?}");
+        }
     }
 }

@@ -8,6 +8,7 @@ use varve_model::{Labels, Matcher, TenantId};
 use varve_service::{Progress, SenderProgress, TENANT_LABEL};
 use xxhash_rust::xxh64::xxh64;
 
+use super::Completeness;
 use crate::checkpoint::{Backlog, IncompleteResults, Position};
 use crate::for_each::CLUSTER_LABEL;
 use crate::group::Shared;
@@ -74,6 +75,15 @@ impl LateWriter {
                     .collect()
             }
         }
+    }
+
+    pub(super) fn is_partial_sender(&self) -> bool {
+        matches!(&self.kind, WriterKind::Sender(sender) if sender.is_partial)
+    }
+
+    /// Returns whether the writer is a replica with a backlog that its partner may have discarded.
+    pub(super) fn may_fill_gaps(&self) -> bool {
+        matches!(&self.kind, WriterKind::Sender(sender) if self.missing_ms < sender.missing_ms)
     }
 
     /// Returns whether the newest samples up to `timestamp` are missing, and not only earlier ones.
@@ -189,14 +199,20 @@ impl<'a> LateInput<'a> {
     /// Returns the senders that are behind. The normal delay of remote write exceeds a short query
     /// offset, and delays only the groups of the sender's own cluster.
     fn late_senders(&self) -> Vec<LateWriter> {
+        // The search for gaps reads all samples since `backlog_ms`.
+        let missing_ms = |sender: &SenderProgress| match sender.backlog_ms {
+            backlog_ms if backlog_ms >= self.oldest_timestamp() => backlog_ms,
+            _ => sender.missing_ms,
+        };
         let late = self.senders().filter(|(_, sender)| {
-            sender.missing_ms <= self.now - self.group.offset
-                && (sender.is_overdue || sender.recovery_until_ms > 0 || self.cluster().is_some())
+            let is_delayed = sender.is_overdue || sender.is_partial || sender.recovery_until_ms > 0;
+            missing_ms(sender) <= self.now - self.group.offset
+                && (is_delayed || self.cluster().is_some())
         });
         let writer = |(tenant, sender): (&TenantId, &SenderProgress)| LateWriter {
             id: xxh64(sender.name.as_bytes(), xxh64(tenant.as_str().as_bytes(), 0)),
             tenant: tenant.clone(),
-            missing_ms: sender.missing_ms,
+            missing_ms: missing_ms(sender),
             recovery_until_ms: sender.recovery_until_ms,
             kind: WriterKind::Sender(sender.clone()),
         };
@@ -248,14 +264,17 @@ impl<'a> LateInput<'a> {
             })
     }
 
-    /// Returns the clusters whose samples may be missing in the evaluation of `slot`: directly unless
-    /// `is_complete`, or in the results of an input group.
-    pub(crate) fn late_clusters(&self, slot: i64, is_complete: bool) -> LateClusters {
+    /// Returns the clusters whose samples may be missing in the evaluation of `slot`: in the selected
+    /// series, or in the results of an input group.
+    pub(crate) fn late_clusters(&self, slot: i64, input: Completeness) -> LateClusters {
         let timestamp = slot - self.group.offset;
-        let direct = self.writers.iter().filter(|_| !is_complete).filter_map(|writer| {
+        let direct = self.writers.iter().filter_map(|writer| {
             let WriterKind::Sender(sender) = &writer.kind else { return None };
-            let is_late =
-                sender.is_overdue && !sender.is_auxiliary && sender.missing_ms <= timestamp;
+            let is_late = match input {
+                Completeness::Complete => false,
+                Completeness::HasGaps if writer.may_fill_gaps() => writer.missing_ms <= timestamp,
+                _ => sender.is_overdue && !sender.is_auxiliary && sender.missing_ms <= timestamp,
+            };
             // Groups that read each other pass the deadline back and forth, so it must be finite.
             let deadline = self.deadline(writer, sender.reached_ms, false);
             is_late.then(|| (&sender.cluster, deadline.min(self.now + self.shared.max_wait)))

@@ -4,6 +4,7 @@
 //! different series, so a lost shard stays behind.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +22,12 @@ pub(crate) struct Delivery {
     pub(crate) missing_ms: i64,
     /// The timestamp from which seven eighths of the series lack a sample.
     pub(super) reached_ms: i64,
+    /// The timestamps that were overdue from all senders, and that this sender has yet to deliver.
+    backlog: Range<i64>,
     /// Whether other senders deliver the series in place of this sender.
     pub(crate) is_replaced: bool,
+    /// Whether the sender is a short-lived job in a cluster that has, or has had, other senders.
+    pub(super) is_auxiliary: bool,
     /// The time since which the sender has delayed rules without being down or recovering.
     pub(crate) behind_since_ms: Option<i64>,
     /// The end of the outage of Varve from which the sender is recovering.
@@ -41,8 +46,27 @@ impl Delivery {
         self.recent.iter().map(|(missing_ms, _)| *missing_ms).fold(self.missing_ms, i64::min)
     }
 
-    fn set(&mut self, (missing_ms, reached_ms): (i64, i64), now: i64, timing: Timing) {
+    /// Returns the timestamp from which the sender may still fill a gap that another replica has left.
+    pub(super) fn backlog_ms(&self) -> i64 {
+        self.backlog.clone().next().unwrap_or(i64::MAX).min(self.settled_missing_ms())
+    }
+
+    /// Records a poll. `own_missing_ms` is `missing_ms` without the samples of other senders.
+    fn set(
+        &mut self,
+        [own_missing_ms, missing_ms, reached_ms]: [i64; 3],
+        now: i64,
+        timing: Timing,
+    ) {
         let since_ms = now - timing.normal_delay;
+        // A replica that was far behind its partner before has no backlog to wait for.
+        let was_current = own_missing_ms >= missing_ms - timing.down_after;
+        if missing_ms < since_ms && (was_current || !self.backlog.is_empty()) {
+            self.backlog = self.backlog.clone().next().unwrap_or(missing_ms)..now;
+        }
+        // The other replica delivers current samples meanwhile, and their pages must not wait long.
+        let has_expired = now - self.backlog.end > timing.down_after;
+        self.backlog.start = self.backlog.start.max(if has_expired { now } else { own_missing_ms });
         self.recent.retain(|(_, replaced_ms)| *replaced_ms > since_ms);
         if (1..since_ms - timing.query_offset).contains(&self.missing_ms) {
             self.recent.push_back((self.missing_ms, now));
@@ -77,9 +101,7 @@ pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), t
     }
     let running = || server.iter().map(|(_, sender)| &**sender).filter(|sender| !is_down(sender));
     let (is_any_up, level) = (running().next().is_some(), running().map(|s| s.sample.level).max());
-    // Until an interval is known, assume one minute with the default settings.
     let newest_ms = server.iter().map(|(_, sender)| sender.newest_ms).max().unwrap_or(0);
-    let assumed_ms = newest_ms.saturating_add(2 * timing.normal_delay);
 
     for (_, sender) in server {
         let mut own: Vec<(u64, &Series)> = sender.sample.expected(timing).collect();
@@ -87,7 +109,7 @@ pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), t
         own.sort_by_key(|(id, _)| std::cmp::Reverse(id.trailing_zeros()));
         let shared = own.partition_point(|(id, _)| Some(id.trailing_zeros()) >= level);
         own.truncate(shared.max(LATE_SERIES_RATIO));
-        let own: Vec<_> = own.iter().map(|(id, series)| (merged[id], series.interval_ms)).collect();
+        let own: Vec<_> = own.iter().map(|(id, series)| (merged[id], **series)).collect();
 
         let continued = own.iter().filter(|(at, _)| at.has_sender || at.newest.has_marker).count();
         let is_replaced = is_down(sender) && is_any_up && 2 * continued >= own.len();
@@ -95,15 +117,19 @@ pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), t
             is_replaced || (sender.delivery.is_replaced && is_down(sender));
         if is_replaced {
             // These series would otherwise become late one by one, as the other sender ends them.
-            sender.sample.series.clear();
+            sender.sample.series.retain(|_, series| series.interval_ms == 0);
         }
         let live = own.iter().filter(|(at, _)| !at.newest.has_marker && !is_replaced);
-        let mut due: Vec<i64> =
-            live.map(|(at, interval)| at.newest.newest_ms.saturating_add(*interval)).collect();
+        let (mut own_due, mut due): (Vec<i64>, Vec<i64>) = live
+            .map(|(at, own)| (own.due_ms(), at.newest.newest_ms.saturating_add(own.interval_ms)))
+            .unzip();
+        own_due.sort_unstable();
         due.sort_unstable();
         let quantiles = match (due.len(), due.len() / LATE_SERIES_RATIO) {
-            (0, _) => (assumed_ms, assumed_ms),
-            (count, eighth) => (due[eighth], due[count - 1 - eighth]),
+            // Until an interval is known, assume one minute with the default settings.
+            (0, _) => [sender.newest_ms, newest_ms, newest_ms]
+                .map(|ms| ms.saturating_add(2 * timing.normal_delay)),
+            (count, eighth) => [own_due[eighth], due[eighth], due[count - 1 - eighth]],
         };
         sender.delivery.set(quantiles, now, timing);
     }

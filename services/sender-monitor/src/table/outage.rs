@@ -67,7 +67,7 @@ pub(super) fn start_recoveries(tenant: &mut [Entry<'_>], poll: PollTimes, timing
 
 /// Ends the recovery of a sender that is on time or has reached the limit.
 pub(super) fn end_recovery(sender: &mut Sender, now: i64, timing: Timing) {
-    let is_on_time = sender.delivery.settled_missing_ms() >= now - timing.max_lag();
+    let is_on_time = sender.delivery.backlog_ms() >= now - timing.max_lag();
     if (is_on_time && sender.delivery.outage_ms < Some(now))
         || now >= sender.recovery_until_ms(timing)
     {

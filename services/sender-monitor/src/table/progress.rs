@@ -3,7 +3,7 @@
 use varve_service::{SenderProgress, TenantProgress};
 
 use super::outage::{self, PollTimes};
-use super::{Entry, Sender, SenderId, Timing, delivery};
+use super::{Entry, Sender, Timing, delivery};
 
 /// Updates the senders of one tenant after a poll, and returns their progress. Silence is known up to
 /// `observed_ms`.
@@ -39,24 +39,25 @@ fn add_cluster(
     timing: Timing,
 ) {
     let (name, on_time_ms) = (&cluster[0].0.cluster, poll.now - timing.normal_delay);
-    let is_regular =
-        |id, sender: &Sender| sender.expects_samples() && !sender.is_short_lived_job(id);
-    let has_regular = cluster.iter().any(|(id, sender)| is_regular(id, sender));
-    let is_auxiliary =
-        |id: &SenderId, sender: &Sender| has_regular && sender.is_short_lived_job(id);
+    let has_regular = cluster
+        .iter()
+        .any(|(id, sender)| sender.expects_samples() && !sender.is_short_lived_job(id));
+    for (id, sender) in &mut *cluster {
+        sender.delivery.is_auxiliary =
+            sender.is_short_lived_job(id) && (has_regular || sender.delivery.is_auxiliary);
+    }
 
-    let is_main =
-        |id: &SenderId, sender: &Sender| sender.expects_samples() && !is_auxiliary(id, sender);
+    let is_main = |sender: &Sender| sender.expects_samples() && !sender.delivery.is_auxiliary;
     let is_delivering = |sender: &Sender| {
         sender.advanced_ms >= on_time_ms - sender.sample.intervals().min().unwrap_or(0)
     };
-    let main = || cluster.iter().filter(|(id, sender)| is_main(id, sender)).map(|(_, at)| &**at);
+    let main = || cluster.iter().map(|(_, at)| &**at).filter(|sender| is_main(sender));
     let (reached_ms, is_silent) =
         (main().map(|sender| sender.delivery.reached_ms).max(), !main().any(is_delivering));
     if let Some(reached_ms) = reached_ms.filter(|ms| *ms < on_time_ms) {
         // A sender that was lost earlier, or that stays silent while others deliver, has a limit.
-        for (id, sender) in &mut *cluster {
-            if is_main(id, sender)
+        for (_, sender) in &mut *cluster {
+            if is_main(sender)
                 && sender.delivery.reached_ms >= reached_ms - timing.down_after
                 && (is_silent || is_delivering(sender))
             {
@@ -70,21 +71,23 @@ fn add_cluster(
         let advanced_ms = current.map(|(_, sender)| sender.advanced_ms).max();
         for (id, sender) in server.iter().filter(|(_, sender)| sender.expects_samples()) {
             let delivery = &sender.delivery;
-            let missing_ms = match id.is_identified() || delivery.outage_ms.is_some() {
-                true => delivery.settled_missing_ms(),
-                false => i64::MAX,
+            let (backlog_ms, missing_ms) = match id.is_identified() || delivery.outage_ms.is_some()
+            {
+                true => (delivery.backlog_ms(), delivery.settled_missing_ms()),
+                false => (i64::MAX, i64::MAX),
             };
-            let is_partial = advanced_ms > Some(missing_ms.saturating_add(timing.normal_delay));
+            let is_partial = backlog_ms < on_time_ms && advanced_ms > Some(backlog_ms);
             progress.senders.push(SenderProgress {
                 cluster: id.cluster.clone(),
                 prometheus: id.prometheus.clone(),
                 name: if is_partial { id.describe() } else { id.describe_server() },
                 missing_ms,
+                backlog_ms,
                 reached_ms: delivery.reached_ms,
                 interval_ms: sender.sample.intervals().max().unwrap_or(0),
                 is_overdue: missing_ms < on_time_ms,
                 is_partial,
-                is_auxiliary: is_auxiliary(id, sender),
+                is_auxiliary: delivery.is_auxiliary,
                 recovery_until_ms: sender.recovery_until_ms(timing),
                 is_stalled: delivery.stalled_ms == poll.now,
                 stalled_ms: delivery.stalled_ms,

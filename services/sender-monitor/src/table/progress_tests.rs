@@ -338,6 +338,21 @@ fn wait_after_an_outage_gives_the_last_queues_of_active_senders_a_moment() {
 }
 
 #[test]
+fn backlog_of_the_slower_replica_is_awaited_unless_it_lagged_before_the_outage() {
+    for (lag, is_awaited) in [(0, true), (20 * MINUTE, false)] {
+        let mut fleet =
+            Fleet::prepare(&["eu/k8s/0", "eu/k8s/1"], |at| at.set(1, 64, Delivery::After(lag)));
+        fleet.outage(10 * MINUTE);
+        fleet.set(0, 64, Delivery::After(0));
+        fleet.set(1, 64, Delivery::After(lag + 9 * MINUTE));
+        fleet.run(4 * MINUTE);
+        assert_eq!((fleet.lag("eu"), fleet.awaited().is_some()), (0, is_awaited));
+        fleet.run(90 * SECOND);
+        assert_eq!(fleet.awaited(), None);
+    }
+}
+
+#[test]
 fn first_start_is_not_an_outage() {
     let mut fleet = Fleet::new(&["eu"]);
     fleet.table = SenderTable::new(SavedState::default(), TIMING);

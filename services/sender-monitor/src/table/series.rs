@@ -35,7 +35,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Series {
-    fn due_ms(&self) -> i64 {
+    pub(super) fn due_ms(&self) -> i64 {
         self.newest_ms.saturating_add(self.interval_ms)
     }
 

@@ -80,11 +80,7 @@ impl<'a> Evaluator<'a> {
         let (mut incomplete_from, mut is_late, mut sum) = (NEVER, false, 0.0);
         let evaluated_by = self.delays.evaluated_by(slot);
         for (series, guarantees) in &self.inputs {
-            let count = |newest: i64, arrived_by: i64| {
-                series
-                    .samples
-                    .partition_point(|one| one.time <= newest && one.arrived_at <= arrived_by)
-            };
+            let count = |newest: i64, time: i64| series.count_without_gaps(newest, time);
             let (all, on_time_by) = (count(slot, NEVER), slot + QUERY_OFFSET - 2);
             let (mut fewest, mut waits_until) = (count(slot, on_time_by), on_time_by);
             is_late |= fewest < all;
@@ -101,7 +97,7 @@ impl<'a> Evaluator<'a> {
             if fewest < all {
                 incomplete_from = incomplete_from.min(waits_until);
             }
-            let most = count(slot, evaluated_by.min(NEVER - 1)).max(fewest);
+            let most = series.count_with_gaps(slot, evaluated_by.min(NEVER - 1)).max(fewest);
             complete.push(self.input(series, slot, all..=all));
             available.push(self.input(series, slot, fewest..=most));
             sum += self.value(series, slot, all).unwrap_or(0.0);

@@ -41,13 +41,17 @@ pub(super) fn of(output: &Output<'_>, series: &Series) -> Vec<Guarantee> {
             return None;
         }
         let (until, margin) = match fault.kind {
-            FaultKind::Outage { cause, .. } => {
+            FaultKind::Outage { cause, max_backoff } => {
                 let is_unclear = cause == Cause::Network && !is_silence_noticed(output, fault);
                 if is_unclear || is_near_other_fault(output, fault, series) {
                     return None;
                 }
                 let onset = if cause == Cause::Network { 2 * QUERY_OFFSET } else { 0 };
-                (fault.span.end + MAX_SENDER_WAIT - DETECTION_DELAY, margin + onset)
+                // A running Varve cannot distinguish a long silence from the loss of all senders.
+                let limit = MAX_SENDER_WAIT - DETECTION_DELAY;
+                let Span { start, end } = fault.span;
+                let is_too_long = cause == Cause::Network && end + max_backoff > start + limit;
+                (if is_too_long { start } else { end } + limit, margin + onset)
             }
             _ => {
                 let is_only = output.selected.iter().all(|one| one.is_cut_by(fault.kind));
@@ -60,16 +64,31 @@ pub(super) fn of(output: &Output<'_>, series: &Series) -> Vec<Guarantee> {
                 (behind_period(output, fault, limit)?.end, margin)
             }
         };
-        Some(Guarantee { slots, until, margin })
+        Some(Guarantee { slots, until: until.min(gap_limit(servers, fault)), margin })
     };
     output.faults().filter_map(guarantee).collect()
+}
+
+/// Returns the time until which rules wait for a backlog that only the second replica has.
+fn gap_limit(servers: &Cluster, fault: &Fault) -> i64 {
+    match fault.loses_backlog && servers.replicas > 1 {
+        true => fault.span.end + SENDER_DOWN_AFTER - DETECTION_DELAY,
+        false => NEVER,
+    }
 }
 
 /// Returns the promise to follow a steady lag. It ends before the first fault.
 fn steady_lag(output: &Output<'_>, series: &Series, margin: i64) -> Option<Guarantee> {
     let servers = output.servers_of(series);
     let first_fault = output.faults().map(|(fault, _)| fault.span.start).min().unwrap_or(NEVER);
-    let slots = servers.known_from()..first_fault - servers.lag - QUERY_OFFSET;
+    // If a fast clock puts more than an eighth of the series on time, the server still delivers its
+    // other series, and the late ones count as ended.
+    let all = output.history.series.iter();
+    let count =
+        all.filter(|one| (one.cluster, one.shard) == (series.cluster, series.shard)).count();
+    let is_partial = servers.filler_skew > 0 && count < 8;
+    let end = first_fault.min(if is_partial { MAX_SENDER_WAIT } else { NEVER });
+    let slots = servers.known_from()..end - servers.lag - QUERY_OFFSET;
     let is_only = output.selected.iter().all(|other| other.cluster == series.cluster);
     let applies = is_only && !has_heartbeat_gap(output, series, &slots);
     applies.then_some(Guarantee { slots, until: NEVER, margin })
@@ -79,9 +98,10 @@ fn steady_lag(output: &Output<'_>, series: &Series, margin: i64) -> Option<Guara
 pub(super) fn holds(output: &Output<'_>) -> Vec<Span> {
     let hold = |(fault, caught_up_at): (&Fault, i64)| {
         let FaultKind::Cut { cluster, .. } = fault.kind else { return None };
-        let is_own = output.cluster == Some(cluster) && !output.scenario.clusters[cluster].lags();
+        let servers = &output.scenario.clusters[cluster];
+        let is_own = output.cluster == Some(cluster) && !servers.lags();
         let period = behind_period(output, fault, MAX_SENDER_WAIT).filter(|_| is_own)?;
-        Some(period.start..period.end.min(caught_up_at))
+        Some(period.start..period.end.min(caught_up_at).min(gap_limit(servers, fault)))
     };
     output.faults().filter_map(hold).collect()
 }

@@ -87,6 +87,13 @@ fn down(scenario: &Scenario, history: &History, own: usize) -> Expectation {
                 let silence = SENDER_DOWN_AFTER.max(servers.interval + QUERY_OFFSET);
                 let delay = silence + (-servers.lag).max(0) + DETECTION_DELAY + STEP;
                 expected.must.push(after(&interruptions, start, delay)..end.min(removed_at));
+                // A server that has not reconnected since an outage has been silent for longer.
+                let silent_since = scenario.faults.iter().filter_map(|other| match other.kind {
+                    FaultKind::Outage { max_backoff, .. } => Some(other.span.end)
+                        .filter(|end| (other.span.start..=end + max_backoff).contains(&start)),
+                    _ => None,
+                });
+                let earliest = silent_since.fold(earliest, i64::min);
                 let recovered_at = (caught_up_at + servers.interval).min(removed_at);
                 expected.may.push(earliest..after(&interruptions, recovered_at, RESOLVE_DELAY));
             }
