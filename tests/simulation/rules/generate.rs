@@ -60,7 +60,7 @@ fn cluster(random: &mut StdRng, dense: bool) -> Cluster {
     let interval =
         pick(random, if is_sparse { &[120, 300, 600] } else { &[15, 30, 30, 60, 60, 60] });
     let is_unusual = random.random_bool(0.2);
-    Cluster {
+    let mut cluster = Cluster {
         interval,
         shards: pick(random, &[1, 1, 1, 1, 2, 2, 3]),
         replicas: pick(random, &[1, 1, 2]),
@@ -73,7 +73,13 @@ fn cluster(random: &mut StdRng, dense: bool) -> Cluster {
         fillers: if random.random_bool(0.04) { 200 } else { pick(random, &[2, 6, 12]) },
         is_staggered: random.random_bool(0.2),
         filler_skew: if random.random_bool(0.15) { 240 } else { 0 },
+    };
+    // A server with more than an eighth of its series on time does not lag as a whole, and the
+    // oracle has no model for that.
+    if cluster.lags() && cluster.filler_skew > 0 {
+        cluster.fillers = cluster.fillers.max(6);
     }
+    cluster
 }
 
 fn job(random: &mut StdRng, clusters: usize, duration: i64) -> Job {

@@ -96,7 +96,7 @@ impl LateInput<'_> {
             let Some((writer, due)) = late.into_iter().min_by_key(|(_, due)| *due) else { break };
             // Evaluating a slot in the middle of a backlog would only send outdated notifications.
             let is_backlog = due < self.oldest_timestamp()
-                || matches!(&writer.kind, WriterKind::Rule(_, at) if !at.is_waiting);
+                || matches!(&writer.kind, WriterKind::Rule(_, at) if is_assumed || !at.is_waiting);
             let before = self.group.schedule.last(due + offset - 1);
             decision.slot = Some(before).filter(|slot| *slot >= first && !is_backlog);
             let next = decision.slot.map_or(first, |slot| self.group.schedule.after(slot));
@@ -141,8 +141,9 @@ impl LateInput<'_> {
 
     /// Returns the writers whose series are late at `timestamp`.
     ///
-    /// If there are none, but all senders that the selectors can match are behind, the backlog may have
-    /// new series. These senders are then returned with `true`: they hold a rule without any series.
+    /// If there are none, a backlog may still have new series: if all senders that the selectors can
+    /// match are behind, or if a rule recovers from an outage. These writers are then returned with
+    /// `true`, and hold only a rule without any series.
     async fn find_late<'w>(
         &self,
         selectors: &[Selector],
@@ -165,11 +166,21 @@ impl LateInput<'_> {
                 all().collect()
             }
         };
-        if !late.is_empty() || !self.are_all_senders_behind(selectors) {
+        if !late.is_empty() {
             return (late, false);
         }
-        let is_regular = |(writer, _): &Late<'_>| matches!(&writer.kind, WriterKind::Sender(at) if at.interval_ms > 0 && !at.is_auxiliary);
-        (all().filter(is_regular).collect(), true)
+        let are_all_behind = self.are_all_senders_behind(selectors);
+        let may_add_series = |(writer, _): &Late<'_>| match &writer.kind {
+            WriterKind::Sender(at) => {
+                // A lost shard must not hold a rule that follows the lag of the other shards.
+                let is_lost = !at.is_stalled && self.stall(&at.cluster).0;
+                are_all_behind && at.interval_ms > 0 && !at.is_auxiliary && !is_lost
+            }
+            WriterKind::Rule(..) => {
+                writer.recovery_until_ms > self.now && writer.lacks_newest(timestamp)
+            }
+        };
+        (all().filter(may_add_series).collect(), true)
     }
 
     /// Returns whether the rule has series that are on time. If they cannot be read, the rule is
@@ -192,11 +203,10 @@ impl LateInput<'_> {
         matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)
     }
 
-    /// Returns whether no sender of the group's cluster is on time, and the last time at which that was
-    /// the case.
-    fn stall(&self) -> (bool, i64) {
-        let senders = self.senders().map(|(_, sender)| (sender.is_stalled, sender.stalled_ms));
-        senders.max().unwrap_or_default()
+    /// Returns whether no sender of `cluster` is on time, and the last time at which that was the case.
+    fn stall(&self, cluster: &str) -> (bool, i64) {
+        let senders = self.senders().filter(|(_, sender)| sender.cluster == cluster);
+        senders.map(|(_, sender)| (sender.is_stalled, sender.stalled_ms)).max().unwrap_or_default()
     }
 
     /// Returns the time until which a rule waits for the samples of `writer` from the timestamp `due`.
@@ -204,10 +214,10 @@ impl LateInput<'_> {
     pub(super) fn deadline(&self, writer: &LateWriter, due: i64, is_mixed: bool) -> i64 {
         let (held_ms, max_wait) = (due.saturating_add(self.group.offset), self.shared.max_wait);
         let limit = if is_mixed { max_wait.min(self.shared.down_after) } else { max_wait };
-        let stall = self.cluster().map(|_| match &writer.kind {
+        let stall = self.cluster().map(|cluster| match &writer.kind {
             WriterKind::Sender(sender) => (sender.is_stalled, sender.stalled_ms),
             WriterKind::Rule(_, backlog) if backlog.is_failing => (false, 0),
-            WriterKind::Rule(..) => self.stall(),
+            WriterKind::Rule(..) => self.stall(cluster),
         });
         let deadline = match stall {
             None if is_mixed => 0,

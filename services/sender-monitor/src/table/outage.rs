@@ -65,12 +65,12 @@ pub(super) fn start_recoveries(tenant: &mut [Entry<'_>], poll: PollTimes, timing
     }
 }
 
-/// Ends the recovery of a sender that is on time or has reached the limit.
+/// Ends the recovery of a sender that has returned and is on time, or that has reached the limit.
 pub(super) fn end_recovery(sender: &mut Sender, now: i64, timing: Timing) {
     let is_on_time = sender.delivery.backlog_ms() >= now - timing.max_lag();
-    if (is_on_time && sender.delivery.outage_ms < Some(now))
-        || now >= sender.recovery_until_ms(timing)
-    {
+    let has_returned =
+        sender.delivery.outage_ms.is_some_and(|ms| ms < now && ms <= sender.advanced_ms);
+    if (is_on_time && has_returned) || now >= sender.recovery_until_ms(timing) {
         sender.delivery.outage_ms = None;
     }
 }

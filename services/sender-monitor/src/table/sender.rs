@@ -154,19 +154,24 @@ impl Sender {
     }
 
     fn remaining_silence_ms(&self, time_ms: i64, timing: Timing) -> i64 {
-        let interval_ms = self.sample.intervals().min().unwrap_or(0);
-        let limit = timing.down_after.max(interval_ms.saturating_add(2 * timing.normal_delay));
+        let limit = timing.down_after.max(self.max_pause_ms(timing));
         limit - (time_ms - self.seen_ms - self.unmonitored_ms)
     }
 
+    /// Returns the longest time between two requests of a healthy sender.
+    fn max_pause_ms(&self, timing: Timing) -> i64 {
+        self.sample.intervals().min().unwrap_or(0).saturating_add(2 * timing.normal_delay)
+    }
+
     /// Excludes a period without polls from the sender's silence. A sender that was not down before
-    /// also gets time for its retry backoff.
+    /// also gets time for its retry backoff. It gets at least one interval, because a crash can lose
+    /// the record of its last request.
     pub(super) fn discount_outage(&mut self, period: Range<i64>, timing: Timing) {
         let start_ms = period.start.max(self.seen_ms);
         if period.end > start_ms {
             let remaining_ms = self.remaining_silence_ms(start_ms, timing);
-            let backoff_ms =
-                if remaining_ms < 0 { 0 } else { timing.down_after / 2 - remaining_ms };
+            let allowance_ms = self.max_pause_ms(timing).max(timing.down_after / 2);
+            let backoff_ms = if remaining_ms < 0 { 0 } else { allowance_ms - remaining_ms };
             self.unmonitored_ms += period.end - start_ms + backoff_ms.max(0);
         }
     }

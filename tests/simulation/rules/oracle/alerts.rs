@@ -142,7 +142,10 @@ impl Alert<'_> {
         let min_duration = model.pending - 2 * model.chain * rule.interval - 2 * STEP;
         let (mut first, mut last) = (0, None);
         for (time, evaluation) in (0..).step_by(STEP as usize).zip(self.during(&slots)) {
-            if evaluation.as_of(now) != Truth::False {
+            // An alert that was kept firing continues without a new `for` period.
+            let was_kept = evaluation.complete == Truth::True
+                && self.delays.was_held(slots.start.max(0) + time, now);
+            if was_kept || evaluation.as_of(now) != Truth::False {
                 if last.is_none_or(|last| time - last > max_gap + STEP) {
                     first = time;
                 }

@@ -149,6 +149,11 @@ impl Delays {
         self.before_waits(time) - self.lag - self.interval
     }
 
+    /// Returns whether the cluster of the result was behind at `time`, and has caught up by `now`.
+    pub(super) fn was_held(&self, time: i64, now: i64) -> bool {
+        self.behind.iter().any(|span| span.contains(&time) && span.end <= now)
+    }
+
     /// Returns the time by which the rule has been evaluated for the data time `slot`.
     pub(super) fn evaluated_by(&self, slot: i64) -> i64 {
         let mut time = slot + self.lag;

@@ -81,14 +81,7 @@ fn gap_limit(servers: &Cluster, fault: &Fault) -> i64 {
 fn steady_lag(output: &Output<'_>, series: &Series, margin: i64) -> Option<Guarantee> {
     let servers = output.servers_of(series);
     let first_fault = output.faults().map(|(fault, _)| fault.span.start).min().unwrap_or(NEVER);
-    // If a fast clock puts more than an eighth of the series on time, the server still delivers its
-    // other series, and the late ones count as ended.
-    let all = output.history.series.iter();
-    let count =
-        all.filter(|one| (one.cluster, one.shard) == (series.cluster, series.shard)).count();
-    let is_partial = servers.filler_skew > 0 && count < 8;
-    let end = first_fault.min(if is_partial { MAX_SENDER_WAIT } else { NEVER });
-    let slots = servers.known_from()..end - servers.lag - QUERY_OFFSET;
+    let slots = servers.known_from()..first_fault - servers.lag - QUERY_OFFSET;
     let is_only = output.selected.iter().all(|other| other.cluster == series.cluster);
     let applies = is_only && !has_heartbeat_gap(output, series, &slots);
     applies.then_some(Guarantee { slots, until: NEVER, margin })
