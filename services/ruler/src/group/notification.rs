@@ -28,11 +28,12 @@ impl GroupRunner {
     }
 
     /// Returns whether the result for the slot `at` may be sent. An evaluation can outlast a network
-    /// partition, during which another ruler may have resolved its alerts in a later slot.
-    pub(super) fn may_notify(&self, at: i64) -> bool {
+    /// partition, during which another ruler may have resolved its alerts. A ruler that may have been
+    /// replaced therefore sends only recent results that rely on no outdated state.
+    pub(super) fn may_notify(&self, at: i64, may_be_outdated: bool) -> bool {
         let (store, group) = (&self.shared.store, self.group());
         let owns = || store.rulers().is_some_and(|rulers| rulers.members.owns(&group.key.id()));
-        self.shared.clock.now_ms() < at + group.interval
+        (!may_be_outdated && self.shared.clock.now_ms() < at + group.interval)
             || (store.is_sole_owner(self.term) && owns())
     }
 

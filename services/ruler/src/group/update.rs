@@ -64,6 +64,7 @@ impl GroupRunner {
             shared.conditions(group.scope(), rule, templates, result, slot, |labels, new| {
                 self.with_rule(i, is_live, |state| growth.accept(&state.alerts, labels, new))
             })?;
+        let mut may_be_outdated = false;
         let update = self.with_rule(i, is_live, |state| {
             let may_fire = state.resume(slot, durations.for_ms);
             let for_ms = if may_fire { durations.for_ms } else { i64::MAX };
@@ -71,6 +72,9 @@ impl GroupRunner {
             let refusal = growth.finish(&state.alerts, &mut conditions, keeps_firing).err();
             let before = Usage::of_rule(Some(rule), &state.alerts);
             let held = self.take_held_alerts(evaluation, &mut state.alerts, &conditions);
+            let previous_ms = evaluation.timestamp() - group.interval;
+            may_be_outdated =
+                !held.is_empty() || state.written_ms.is_some_and(|ms| ms < previous_ms);
             alerts::update(&mut state.alerts, &conditions, slot, Durations { for_ms, ..durations });
             state.alerts.extend(held);
             let unsent =
@@ -87,7 +91,7 @@ impl GroupRunner {
             allowed.map(|()| (alert_samples(rule, &state.alerts), refusal))
         });
         drop(growth);
-        if is_live && self.may_notify(slot) {
+        if is_live && self.may_notify(slot, may_be_outdated) {
             self.send_alerts(&mut self.state.lock(), i);
         }
         update

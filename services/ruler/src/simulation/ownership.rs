@@ -8,8 +8,12 @@ const GROUPS: usize = 9;
 
 /// Starts rulers with one alert per group, and runs them until the alerts fire.
 async fn firing(rulers: u64) -> World {
+    firing_with(rulers, "for: 5m").await
+}
+
+async fn firing_with(rulers: u64, durations: &str) -> World {
     let group =
-        |i| format!("{{name: g{i}, rules: [{{alert: A{i}, expr: broken + {i}, for: 5m}}]}}");
+        |i| format!("{{name: g{i}, rules: [{{alert: A{i}, expr: broken + {i}, {durations}}}]}}");
     let world = World::new(rulers, groups(&(0..GROUPS).map(group).collect::<Vec<_>>().join(",")));
     world.run(7).await;
     assert_histories(&world, (1, true));
@@ -128,6 +132,20 @@ async fn evaluation_that_outlasts_an_isolation_revives_no_alert() {
     world.reconnect();
     world.run(3).await;
     assert_histories(&world, (1, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn outdated_state_revives_no_alert_when_an_isolation_ends() {
+    for seconds in (360..540).step_by(20) {
+        let world = firing_with(3, "keep_firing_for: 1m").await;
+        world.isolate(3);
+        world.data.lock().broken_until_ms = world.now();
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_histories(&world, (1, false));
+        world.reconnect();
+        world.run(3).await;
+        assert_histories(&world, (1, false));
+    }
 }
 
 #[tokio::test(start_paused = true)]
