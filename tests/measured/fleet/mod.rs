@@ -65,6 +65,10 @@ fn fleet_agrees_with_prometheus_through_faults() {
     let upgrades = options.previous_binary.is_some();
     let mut schedule = Schedule::generate(options.scale, options.minutes, upgrades, &mut random);
     let incidents = incidents::generate(&schedule, options.slos, &mut random);
+    if upgrades {
+        // After a rollback, release 0.2.0 raises `SenderDown` for a job that has ended.
+        schedule.faults.retain(|(fault, _)| !matches!(fault, Fault::ShortLivedJob(_)));
+    }
     if options.is_control_run {
         schedule.faults.retain(|(fault, _)| matches!(fault, Fault::Rollout(..)));
     }

@@ -184,8 +184,8 @@ impl Schedule<'_> {
         }
     }
 
-    /// Reads the recorded series once they no longer grow. Each write takes one tick, so many groups
-    /// need several minutes to repeat the evaluations of a long fault.
+    /// Reads the recorded series once they no longer grow. Each write takes one tick, so a large set of
+    /// groups needs minutes to repeat the evaluations of a long fault.
     fn read_recorded_series(&mut self) {
         let end = self.scenario.duration;
         let count = |all: &[varve_model::Series]| -> usize {
