@@ -60,8 +60,8 @@ pub(crate) struct Backlog {
     pub(crate) next_ms: Option<i64>,
     /// The missed slots before `next_ms`, which the rule is repeating.
     pub(crate) repeats: Option<Range<i64>>,
-    /// Whether the rule waits for its input.
-    pub(crate) is_waiting: bool,
+    /// Whether the rule waits for its input, and has results up to `next_ms` that readers can follow.
+    pub(crate) is_following: bool,
     /// Whether the last query has failed.
     pub(crate) is_failing: bool,
     /// The IDs of the rules through which the rule waits.

@@ -109,7 +109,7 @@ impl RuleState {
             name: rule.name.clone(),
             next_ms: self.delay.is_some().then_some(self.next_ms),
             repeats: self.repeat.as_ref().map(|repeat| repeat.slots.clone()),
-            is_waiting: self.wait().is_some(),
+            is_following: self.wait().is_some() && self.written_ms.is_some(),
             is_failing: matches!(self.delay, Some(Delay::Unavailable)),
             chain: self.wait().map(|wait| wait.chain.clone()).unwrap_or_default(),
             recovery_until_ms: self.recovery_until_ms,

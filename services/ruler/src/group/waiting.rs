@@ -5,15 +5,14 @@ use std::sync::{Arc, Weak};
 use varve_model::TenantId;
 
 use super::{GroupRunner, Shared};
-use crate::late::{Cause, LateInput, Wait};
+use crate::late::{Cause, InputGroups, LateInput, Wait};
 use crate::rules::{Group, RuleGraph};
 
-/// The groups whose output a group reads, each with its ID.
+/// The input groups of one group, and the version of the graph from which they were selected.
 #[derive(Default)]
-pub(super) struct InputGroups {
-    /// The version of the graph from which the groups were selected.
+pub(super) struct CachedInputs {
     graph: Weak<RuleGraph>,
-    groups: Arc<[(Arc<Group>, String)]>,
+    groups: InputGroups,
 }
 
 impl Shared {
@@ -33,7 +32,7 @@ impl GroupRunner {
             let inputs = graph.groups.get(&group.key).map(|own| graph.input_groups(own));
             let with_id = |input: Arc<Group>| (Arc::clone(&input), input.key.id());
             let groups = inputs.into_iter().flatten().map(with_id).collect();
-            *cached = InputGroups { graph: Arc::downgrade(&graph), groups };
+            *cached = CachedInputs { graph: Arc::downgrade(&graph), groups };
         }
         LateInput::new(&self.shared, group, (graph, &cached.groups))
     }

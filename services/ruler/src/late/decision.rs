@@ -1,5 +1,7 @@
 //! Selects the newest slot for which a rule can be evaluated, and limits its wait for later slots.
 
+use std::cell::LazyCell;
+
 use varve_model::TenantId;
 use varve_service::SenderProgress;
 
@@ -78,7 +80,11 @@ impl LateInput<'_> {
                     && self.may_hold(writer, own_id)
                     && selectors.iter().any(|selector| self.may_feed(writer, selector))
             });
-            let (mut late, is_assumed) = self.find_late(&selectors, &writers, timestamp).await;
+            let mut late = self.find_late(&selectors, &writers, timestamp).await;
+            let is_assumed = late.is_empty();
+            if is_assumed {
+                late = self.possible_writers(&selectors, &writers, timestamp);
+            }
             if late.iter().any(|(writer, _)| is_assumed || writer.recovery_until_ms <= self.now) {
                 let found = match others {
                     Some(found) => found,
@@ -96,7 +102,7 @@ impl LateInput<'_> {
             let Some((writer, due)) = late.into_iter().min_by_key(|(_, due)| *due) else { break };
             // Evaluating a slot in the middle of a backlog would only send outdated notifications.
             let is_backlog = due < self.oldest_timestamp()
-                || matches!(&writer.kind, WriterKind::Rule(_, at) if is_assumed || !at.is_waiting);
+                || matches!(&writer.kind, WriterKind::Rule(_, at) if !at.is_following);
             let before = self.group.schedule.last(due + offset - 1);
             decision.slot = Some(before).filter(|slot| *slot >= first && !is_backlog);
             let next = decision.slot.map_or(first, |slot| self.group.schedule.after(slot));
@@ -140,47 +146,48 @@ impl LateInput<'_> {
     }
 
     /// Returns the writers whose series are late at `timestamp`.
-    ///
-    /// If there are none, a backlog may still have new series: if all senders that the selectors can
-    /// match are behind, or if a rule recovers from an outage. These writers are then returned with
-    /// `true`, and hold only a rule without any series.
     async fn find_late<'w>(
         &self,
         selectors: &[Selector],
         writers: &[&'w LateWriter],
         timestamp: i64,
-    ) -> (Vec<Late<'w>>, bool) {
-        let all = || writers.iter().map(|writer| (*writer, writer.missing_ms));
+    ) -> Vec<Late<'w>> {
         // Do not read the last samples of a dead cluster from the bucket in every slot.
         let is_long_stall = |writer: &&LateWriter| {
             writer.missing_ms < self.oldest_timestamp()
                 && self.deadline(writer, writer.missing_ms, false) == i64::MAX
         };
-        if writers.iter().all(is_long_stall) {
-            return (all().collect(), false);
-        }
-        let late: Vec<Late<'w>> = match self.late_series(selectors, writers, timestamp).await {
-            Ok(late) => late.into_iter().map(|(at, due)| (writers[at], due)).collect(),
-            Err(error) => {
-                tracing::debug!(%error, "failed to read late series, assuming that all are late");
-                all().collect()
+        if !writers.iter().all(is_long_stall) {
+            match self.late_series(selectors, writers, timestamp).await {
+                Ok(late) => return late.into_iter().map(|(at, due)| (writers[at], due)).collect(),
+                Err(error) => tracing::debug!(%error, "failed to read late series, assuming all"),
             }
-        };
-        if !late.is_empty() {
-            return (late, false);
         }
-        let are_all_behind = self.are_all_senders_behind(selectors);
-        let may_add_series = |(writer, _): &Late<'_>| match &writer.kind {
+        writers.iter().map(|writer| (*writer, writer.missing_ms)).collect()
+    }
+
+    /// Returns the writers that hold a rule without any series, because their backlog may have new
+    /// series: all of its senders, all of its input rules, or a rule that recovers from an outage.
+    fn possible_writers<'w>(
+        &self,
+        selectors: &[Selector],
+        writers: &[&'w LateWriter],
+        timestamp: i64,
+    ) -> Vec<Late<'w>> {
+        let all_senders = LazyCell::new(|| self.are_all_senders_behind(selectors));
+        let all_rules = LazyCell::new(|| self.are_all_rules_behind(selectors, writers));
+        let may_add_series = |writer: &&&LateWriter| match &writer.kind {
             WriterKind::Sender(at) => {
                 // A lost shard must not hold a rule that follows the lag of the other shards.
-                let is_lost = !at.is_stalled && self.stall(&at.cluster).0;
-                are_all_behind && at.interval_ms > 0 && !at.is_auxiliary && !is_lost
+                let is_lost = || !at.is_stalled && self.stall(&at.cluster).0;
+                at.interval_ms > 0 && !at.is_auxiliary && *all_senders && !is_lost()
             }
             WriterKind::Rule(..) => {
-                writer.recovery_until_ms > self.now && writer.lacks_newest(timestamp)
+                writer.lacks_newest(timestamp)
+                    && (writer.recovery_until_ms > self.now || *all_rules)
             }
         };
-        (all().filter(may_add_series).collect(), true)
+        writers.iter().filter(may_add_series).map(|writer| (*writer, writer.missing_ms)).collect()
     }
 
     /// Returns whether the rule has series that are on time. If they cannot be read, the rule is
@@ -201,6 +208,14 @@ impl LateInput<'_> {
         };
         let mut matched = self.senders().filter(may_match).map(|(_, sender)| sender).peekable();
         matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)
+    }
+
+    fn are_all_rules_behind(&self, selectors: &[Selector], writers: &[&LateWriter]) -> bool {
+        self.input_groups.iter().all(|(group, _)| {
+            let is_input = |index: &usize| selectors.iter().any(|at| group.may_feed(*index, at));
+            let mut ids = (0..group.rules.len()).filter(is_input).map(|at| rule_id(group, at));
+            ids.all(|id| writers.iter().any(|writer| writer.id == id))
+        })
     }
 
     /// Returns whether no sender of `cluster` is on time, and the last time at which that was the case.

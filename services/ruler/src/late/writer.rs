@@ -22,6 +22,9 @@ const REMOVAL_MS: i64 = 120_000;
 /// The clusters whose firing alerts must not resolve, each with the time at which that ends.
 pub(crate) type LateClusters = BTreeMap<String, i64>;
 
+/// The groups whose output a group reads, each with its ID.
+pub(crate) type InputGroups = Arc<[(Arc<Group>, String)]>;
+
 /// Returns a number that identifies a rule on all rulers.
 pub(super) fn rule_id(group: &Group, index: usize) -> u64 {
     xxh64(group.key.id().as_bytes(), index as u64)
@@ -119,6 +122,7 @@ pub(crate) struct LateInput<'a> {
     pub(super) shared: &'a Shared,
     pub(super) group: &'a Group,
     pub(super) graph: Arc<RuleGraph>,
+    pub(super) input_groups: InputGroups,
     pub(super) progress: Arc<Progress>,
     pub(super) now: i64,
     pub(super) writers: Vec<LateWriter>,
@@ -134,12 +138,13 @@ impl<'a> LateInput<'a> {
     pub(crate) fn new(
         shared: &'a Shared,
         group: &'a Group,
-        (graph, inputs): (Arc<RuleGraph>, &[(Arc<Group>, String)]),
+        (graph, inputs): (Arc<RuleGraph>, &InputGroups),
     ) -> Self {
         let mut input = Self {
             shared,
             group,
             graph,
+            input_groups: Arc::clone(inputs),
             progress: shared.progress(),
             now: shared.clock.now_ms(),
             writers: Vec::new(),
@@ -148,7 +153,7 @@ impl<'a> LateInput<'a> {
         };
         if shared.storage.access.allows(group) {
             input.writers = input.late_senders();
-            for (writer, id) in inputs {
+            for (writer, id) in inputs.iter() {
                 shared.checkpoints.live(id, input.now, |position, has_owner| {
                     input.add_group(writer, position, has_owner);
                 });
