@@ -34,8 +34,8 @@ use crate::require_determinism;
 /// The number of schedules from which every kind of check must have been applied.
 const MIN_CASES_FOR_ALL_CHECKS: u64 = 300;
 /// Seeds that have found faults in rare combinations. Every run from seed 0 includes them.
-const REGRESSION_SEEDS: [u64; 11] =
-    [650, 1354, 1538, 1729, 2239, 2760, 3159, 3385, 3875, 5490, 7061];
+const REGRESSION_SEEDS: &[u64] =
+    &[650, 1354, 1538, 1729, 2239, 2760, 3159, 3385, 3875, 5490, 7061, 7319, 7757, 7977];
 /// The pseudo-check for a schedule that panics or ends without a report.
 const COMPLETES: &str = "completes";
 /// Maximum number of seeds that are listed for one violated check.
@@ -136,7 +136,7 @@ fn rules_page_on_time_and_never_falsely() {
         return;
     }
     let (first, cases) = (seed::from_env().unwrap_or(0), varve_testkit::cases(30, 10_000));
-    let regressions = REGRESSION_SEEDS.into_iter().filter(|seed| first == 0 && *seed >= cases);
+    let regressions = REGRESSION_SEEDS.iter().copied().filter(|seed| first == 0 && *seed >= cases);
     let seeds = Mutex::new((first..first + cases).chain(regressions));
     let summary = Mutex::new(Summary::default());
     let next_seed = || seeds.lock().unwrap().next();

@@ -81,7 +81,7 @@ impl LateInput<'_> {
                     && selectors.iter().any(|selector| self.may_feed(writer, selector))
             });
             let mut late = self.find_late(&selectors, &writers, timestamp).await;
-            let is_assumed = late.is_empty();
+            let is_assumed = late.is_empty() && decision.wait.is_none();
             if is_assumed {
                 late = self.possible_writers(&selectors, &writers, timestamp);
             }

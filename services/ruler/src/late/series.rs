@@ -42,7 +42,7 @@ fn last_time(samples: &[(i64, bool)]) -> i64 {
     samples.last().map_or(0, |(timestamp, _)| *timestamp)
 }
 
-/// Returns the first missing timestamp from `start_ms` that later samples follow. A replica leaves such a
+/// Returns the start of the first gap from `start_ms` that later samples follow. A replica leaves such a
 /// gap if it restarts during an outage, because Prometheus then discards its backlog.
 ///
 /// The interval of the series is its longest earlier distance, because timestamps can be irregular.
@@ -50,9 +50,8 @@ fn first_gap(samples: &[(i64, bool)], start_ms: i64) -> Option<i64> {
     let mut interval_ms = 0;
     for &[(last, _), (next, _)] in samples.array_windows().filter(|[(_, is_marker), _]| !is_marker)
     {
-        let due = (last + interval_ms).max(start_ms);
-        if interval_ms > 0 && due + interval_ms / 2 < next {
-            return Some(due);
+        if interval_ms > 0 && (last + interval_ms).max(start_ms) + interval_ms / 2 < next {
+            return Some(start_ms.max(last + 1));
         }
         interval_ms = interval_ms.max(next - last);
     }
@@ -298,8 +297,8 @@ mod tests {
     fn gap_is_relative_to_the_interval_of_its_series() {
         // A negative timestamp represents a stale marker.
         let cases: [(&[i64], _); 7] = [
-            (&[40, 70, 100, 400, 430], Some(130)),
-            (&[40, 70, 100, 160], Some(130)),
+            (&[40, 70, 100, 400, 430], Some(110)),
+            (&[70, 100, 130, 190], Some(131)),
             (&[40, 70, -100, 400], None),
             (&[0, 120, 240, 360], None),
             (&[0, 45, 60, 105, 120, 165], None),
