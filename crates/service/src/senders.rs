@@ -60,8 +60,8 @@ pub struct SenderProgress {
     /// The timestamp from which more than an eighth of the series lack a sample. The sender is
     /// *behind* for evaluations at or after this time.
     pub missing_ms: i64,
-    /// The timestamp from which the sender may still fill a gap, at most `missing_ms`. It is earlier
-    /// if another replica has returned first, because that replica may have discarded its backlog.
+    /// The timestamp from which gaps count as late, at most `missing_ms`. It is earlier if this sender
+    /// or another replica has just returned, because either may have discarded its backlog.
     pub backlog_ms: i64,
     /// The timestamp from which seven eighths of the series lack a sample.
     pub reached_ms: i64,

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use super::rule_files::Condition;
 use super::rule_shapes;
 use super::scenario::{
-    Cause, Cluster, Fault, FaultKind, Incident, Job, Metric, NEVER, Part, STEP, Scenario,
+    Cause, Cluster, Fault, FaultKind, Incident, Job, Loss, Metric, NEVER, Part, STEP, Scenario,
 };
 use crate::clock::START_MS;
 
@@ -46,10 +46,13 @@ pub(super) fn scenario(seed: u64) -> Scenario {
         faults,
     };
     scenario.incidents = incidents(random, &scenario);
-    // The second replica has the only copy, so no other fault may affect it. The rulers do not wait
-    // for a gap that is older than `ruler.catch_up_window`.
-    if let [fault] = &mut scenario.faults[..] {
-        fault.loses_backlog = fault.span.end - fault.span.start < 3000 && random.random_bool(0.4);
+    // The second replica has the only copy, so no other fault may affect it. After a longer
+    // fault, the rulers cannot repeat all evaluations.
+    if let [fault] = &mut scenario.faults[..]
+        && fault.span.end - fault.span.start < 3000
+        && random.random_bool(0.4)
+    {
+        fault.loss = Loss::FirstReplica;
     }
     scenario
 }
@@ -123,7 +126,7 @@ fn faults(random: &mut StdRng, clusters: &[Cluster], rulers: usize, from: i64) -
             kind
         };
         let drain_speed = pick(random, &[4, 20, 600]).max((end - start).min(9000) / 200);
-        faults.push(Fault { kind, span: start..end, drain_speed, loses_backlog: false });
+        faults.push(Fault { kind, span: start..end, drain_speed, loss: Loss::None });
     }
     // An operator can remove a sender only while Varve is available.
     let available_from =

@@ -14,6 +14,7 @@ mod faulty_querier;
 mod generate;
 mod machine;
 mod oracle;
+mod returns;
 mod rule_files;
 mod rule_shapes;
 mod scenario;
@@ -29,13 +30,16 @@ use std::thread;
 use varve_runtime::{LogFormat, SimScheduler, init_tracing};
 use varve_tests::seed;
 
+use self::oracle::Report;
+use self::scenario::Scenario;
+use self::schedule::History;
 use crate::require_determinism;
 
 /// The number of schedules from which every kind of check must have been applied.
 const MIN_CASES_FOR_ALL_CHECKS: u64 = 300;
 /// Seeds that have found faults in rare combinations. Every run from seed 0 includes them.
 const REGRESSION_SEEDS: &[u64] =
-    &[650, 1354, 1538, 1729, 2239, 2760, 3159, 3385, 3875, 5490, 7061, 7319, 7757, 7977];
+    &[650, 1354, 1538, 1729, 2239, 2760, 3159, 3385, 3875, 5490, 7061, 7319, 7757, 7977, 8181];
 /// The pseudo-check for a schedule that panics or ends without a report.
 const COMPLETES: &str = "completes";
 /// Maximum number of seeds that are listed for one violated check.
@@ -45,11 +49,21 @@ const MAX_LISTED_SEEDS: usize = 12;
 mod subprocess {
     use super::*;
 
-    /// Runs the schedule of `VARVE_SEED`, and prints its scenario, its log and the oracle's report.
-    /// A schedule needs its own process because of Tokio's seeds and the working directory.
     #[test]
     #[ignore = "started by other tests"]
     fn rule_schedule() {
+        run(generate::scenario, oracle::check);
+    }
+
+    #[test]
+    #[ignore = "started by other tests"]
+    fn return_schedule() {
+        run(returns::scenario, returns::check);
+    }
+
+    /// Runs the schedule of `VARVE_SEED`, and prints its scenario, its log and its report.
+    /// A schedule needs its own process because of Tokio's seeds and the working directory.
+    fn run(generate: fn(u64) -> Scenario, check: fn(&Scenario, &History) -> Report) {
         #[expect(
             clippy::disallowed_methods,
             reason = "the log filter is read from the environment"
@@ -61,11 +75,11 @@ mod subprocess {
             (tempfile::tempdir().unwrap(), std::env::current_dir().unwrap());
         std::env::set_current_dir(&directory).unwrap();
         SimScheduler::new(seed).enter();
-        let scenario = generate::scenario(seed);
+        let scenario = generate(seed);
         eprint!("{scenario}");
         let history = schedule::run(&scenario);
         std::env::set_current_dir(previous).unwrap();
-        let report = oracle::check(&scenario, &history);
+        let report = check(&scenario, &history);
         let times = history.notifications.iter().map(|one| scenario.to_time(one.received_ms));
         eprintln!("notifications: {}, checksum {}", times.len(), times.sum::<i64>());
         let kinds: Vec<_> = report.checks.iter().map(|(kind, _)| *kind).collect();
@@ -78,10 +92,10 @@ mod subprocess {
     }
 }
 
-/// Runs the schedule for `seed` in a child process and returns its log.
-fn run_schedule(seed: u64) -> String {
+/// Runs an entry point of [`subprocess`] for `seed` in a child process, and returns its log.
+fn run_schedule(entry: &str, seed: u64) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--ignored", "--nocapture", "--exact", "rules::subprocess::rule_schedule"]);
+    command.args(["--ignored", "--nocapture", "--exact", &format!("rules::subprocess::{entry}")]);
     let output = command.env("VARVE_SEED", seed.to_string()).output().unwrap();
     let mut log = String::from_utf8_lossy(&output.stderr).into_owned();
     if !output.status.success() || log.contains("panicked") {
@@ -119,9 +133,9 @@ impl Summary {
         }
     }
 
-    fn print(&self) {
+    fn print(&self, checks: &[&str]) {
         eprintln!("{:<28} {:>8} {:>7}  seeds", "check", "applied", "failed");
-        for kind in oracle::CHECKS.into_iter().chain([COMPLETES]) {
+        for &kind in checks.iter().chain(&[COMPLETES]) {
             let applied = self.checks.get(kind).unwrap_or(&0);
             let seeds: Vec<_> = self.violations.get(kind).into_iter().flatten().collect();
             let listed = &seeds[..seeds.len().min(MAX_LISTED_SEEDS)];
@@ -130,13 +144,13 @@ impl Summary {
     }
 }
 
-#[test]
-fn rules_page_on_time_and_never_falsely() {
+/// Runs `cases` schedules and the `regressions`, and asserts that none violates one of `checks`.
+fn run_schedules(entry: &str, cases: u64, regressions: &[u64], checks: &[&str]) {
     if !require_determinism() {
         return;
     }
-    let (first, cases) = (seed::from_env().unwrap_or(0), varve_testkit::cases(30, 10_000));
-    let regressions = REGRESSION_SEEDS.iter().copied().filter(|seed| first == 0 && *seed >= cases);
+    let first = seed::from_env().unwrap_or(0);
+    let regressions = regressions.iter().copied().filter(|seed| first == 0 && *seed >= cases);
     let seeds = Mutex::new((first..first + cases).chain(regressions));
     let summary = Mutex::new(Summary::default());
     let next_seed = || seeds.lock().unwrap().next();
@@ -144,25 +158,36 @@ fn rules_page_on_time_and_never_falsely() {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
-                    let log = run_schedule(seed);
+                    let log = run_schedule(entry, seed);
                     summary.lock().unwrap().add(seed, &log);
                 }
             });
         }
     });
     let summary = summary.into_inner().unwrap();
-    summary.print();
+    summary.print(checks);
     if let Some((seed, log)) = &summary.first_failure {
         let failed = summary.violations.values().flatten().collect::<BTreeSet<_>>().len();
         panic!("{log}\n{failed} schedules failed, first VARVE_SEED={seed}");
     }
-    let unused = oracle::CHECKS.into_iter().find(|kind| !summary.checks.contains_key(*kind));
+    let unused = checks.iter().find(|kind| !summary.checks.contains_key(**kind));
     assert!(cases < MIN_CASES_FOR_ALL_CHECKS || unused.is_none(), "{unused:?} was never applied");
+}
+
+#[test]
+fn rules_page_on_time_and_never_falsely() {
+    let cases = varve_testkit::cases(30, 10_000);
+    run_schedules("rule_schedule", cases, REGRESSION_SEEDS, &oracle::CHECKS);
+}
+
+#[test]
+fn alerts_keep_their_state_when_a_cluster_returns() {
+    run_schedules("return_schedule", varve_testkit::cases(12, 500), &[], &returns::CHECKS);
 }
 
 #[test]
 fn rule_simulation_is_deterministic_for_a_seed() {
     if require_determinism() {
-        assert_eq!(run_schedule(3), run_schedule(3));
+        assert_eq!(run_schedule("rule_schedule", 3), run_schedule("rule_schedule", 3));
     }
 }

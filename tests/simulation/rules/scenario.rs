@@ -97,8 +97,16 @@ pub(super) struct Fault {
     pub(super) span: Span,
     /// The seconds of backlog that a sender delivers per second after the fault.
     pub(super) drain_speed: i64,
-    /// Whether the first replica of each pair restarts at the end, and so discards its backlog.
-    pub(super) loses_backlog: bool,
+    pub(super) loss: Loss,
+}
+
+/// The servers that restart at the end of a fault, and so discard their backlogs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    None,
+    /// The first replica of each pair.
+    FirstReplica,
+    AllReplicas,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use varve_service::WriteResult;
 use varve_wire::remote_write::{Protocol, RawRequest};
 
 use super::machine::Machine;
-use super::scenario::{Fault, FaultKind, NEVER, Part, Scenario};
+use super::scenario::{Fault, FaultKind, Loss, NEVER, Part, Scenario};
 use super::series::Series;
 
 /// The value of the `prometheus` label. All shards and replicas share it.
@@ -73,10 +73,18 @@ pub(super) fn queues(scenario: &Scenario, all: &[Series]) -> Vec<Queue> {
     }
     let queue = |(id, mut entries): (QueueId, Vec<Entry>)| {
         entries.sort_unstable();
-        if id.replica == 0 && id.shard.is_some() && scenario.clusters[id.cluster].replicas > 1 {
-            for fault in scenario.faults.iter().filter(|fault| fault.loses_backlog) {
-                let lost = fault.span.start..id.resumes_at(fault).unwrap_or(0);
-                entries.retain(|entry| !lost.contains(&entry.due));
+        for fault in &scenario.faults {
+            let discards = match fault.loss {
+                Loss::None => false,
+                Loss::FirstReplica => {
+                    id.replica == 0
+                        && id.shard.is_some()
+                        && scenario.clusters[id.cluster].replicas > 1
+                }
+                Loss::AllReplicas => true,
+            };
+            if let Some(end) = id.resumes_at(fault).filter(|_| discards) {
+                entries.retain(|entry| !(fault.span.start..end).contains(&entry.due));
             }
         }
         Queue { id, entries, sent: 0, request: None, retry_at: 0, labels: BTreeMap::new() }

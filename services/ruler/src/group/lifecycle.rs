@@ -178,8 +178,13 @@ impl GroupRunner {
         for (i, next_ms) in due {
             let decision = input.decide(i, (next_ms, newest)).await;
             tracing::trace!(group = group.key.id(), rule = i, next_ms, ?decision, "checked input");
-            let rule = &mut self.state.lock().rules[i];
-            rule.record_decision(decision.slot, decision.wait);
+            let mut state = self.state.lock();
+            state.rules[i].record_decision(decision.slot, decision.wait);
+            // If no replica fills the gap, the repeated results will have it too.
+            if decision.input == Completeness::HasGaps {
+                let clusters = input.late_clusters(newest, decision.input);
+                state.mark_incomplete(i, newest, &clusters, self.shared.max_wait);
+            }
             if let Some(slot) = decision.slot {
                 selected.entry((slot > next_ms, slot, decision.input)).or_default().push(i);
             }

@@ -7,8 +7,9 @@ use varve_model::{Error, LabelSet};
 use super::evaluation::Evaluation;
 use super::repeat::Gap;
 use super::rule_state::{Delay, Failure};
-use super::{GroupRunner, RuleState};
+use super::{GroupRunner, GroupState, RuleState};
 use crate::checkpoint::IncompleteResults;
+use crate::late::LateClusters;
 
 /// Time after which a rule with retryable errors is reported. Shorter failures, such as during a
 /// restart, are caught up without an operator.
@@ -82,6 +83,27 @@ impl RuleState {
     }
 }
 
+impl GroupState {
+    /// Records that the results of rule `i` up to `slot` may lack the samples of `clusters`.
+    pub(super) fn mark_incomplete(
+        &mut self,
+        i: usize,
+        slot: i64,
+        clusters: &LateClusters,
+        max_wait: i64,
+    ) {
+        if self.group.rules[i].is_recording() {
+            // A reader sees this result until the next one, and may need two samples for a rate.
+            let until_timestamp = slot - self.group.offset + 2 * self.group.interval;
+            self.incomplete.retain(|_, at| at.until_timestamp + max_wait > slot);
+            for (cluster, &deadline_ms) in clusters {
+                let results = IncompleteResults { until_timestamp, deadline_ms };
+                self.incomplete.insert(cluster.clone(), results);
+            }
+        }
+    }
+}
+
 impl GroupRunner {
     /// Records the outcome of rule `i` in the metrics, the log and the rule's state.
     pub(super) fn record_outcome(&self, evaluation: Evaluation<'_>, i: usize, outcome: Outcome) {
@@ -101,16 +123,7 @@ impl GroupRunner {
         if !is_live {
             return;
         }
-        if group.rules[i].is_recording() {
-            // A reader sees this result until the next one, and may need two samples for a rate.
-            let until_timestamp = evaluation.timestamp() + 2 * group.interval;
-            state.incomplete.retain(|_, at| at.until_timestamp + self.shared.max_wait > slot);
-            for (cluster, &deadline_ms) in late_clusters {
-                state
-                    .incomplete
-                    .insert(cluster.clone(), IncompleteResults { until_timestamp, deadline_ms });
-            }
-        }
+        state.mark_incomplete(i, slot, late_clusters, self.shared.max_wait);
         let (rule, error) = (&mut state.rules[i], outcome.error);
         let since_ms = rule.failing_since_ms.unwrap_or(rule.started_ms);
         rule.failing_since_ms = error.is_some().then_some(since_ms);

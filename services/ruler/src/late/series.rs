@@ -69,6 +69,8 @@ impl LateInput<'_> {
     ) -> Option<i64> {
         let due = match &writer.kind {
             WriterKind::Sender(sender) => first_gap(samples, writer.missing_ms)
+                // A lost shard has not left the later gaps in the series of other shards.
+                .filter(|start_ms| *start_ms <= sender.reached_ms)
                 .or_else(|| self.missing_end(samples, sender))?,
             WriterKind::Rule(group, backlog) => {
                 let slot = |timestamp: i64| timestamp + group.offset;

@@ -30,6 +30,12 @@ pub(super) fn rule_id(group: &Group, index: usize) -> u64 {
     xxh64(group.key.id().as_bytes(), index as u64)
 }
 
+/// Returns the cluster of a `for_each: cluster` group.
+fn cluster_of(group: &Group) -> Option<&str> {
+    let each = group.key.each.as_ref().filter(|each| each.label == CLUSTER_LABEL);
+    each.map(|each| each.value.as_str())
+}
+
 /// A sender or a rule that is behind.
 pub(super) struct LateWriter {
     pub(super) id: u64,
@@ -162,10 +168,8 @@ impl<'a> LateInput<'a> {
         input
     }
 
-    /// Returns the cluster of a `for_each: cluster` group.
     pub(super) fn cluster(&self) -> Option<&'a str> {
-        let each = self.group.key.each.as_ref().filter(|each| each.label == CLUSTER_LABEL);
-        each.map(|each| each.value.as_str())
+        cluster_of(self.group)
     }
 
     /// Returns the senders from which the group can read, each with its tenant.
@@ -204,22 +208,24 @@ impl<'a> LateInput<'a> {
     /// Returns the senders that are behind. The normal delay of remote write exceeds a short query
     /// offset, and delays only the groups of the sender's own cluster.
     fn late_senders(&self) -> Vec<LateWriter> {
-        // The search for gaps reads all samples since `backlog_ms`.
-        let missing_ms = |sender: &SenderProgress| match sender.backlog_ms {
-            backlog_ms if backlog_ms >= self.oldest_timestamp() => backlog_ms,
-            _ => sender.missing_ms,
-        };
         let late = self.senders().filter(|(_, sender)| {
             let is_delayed = sender.is_overdue || sender.is_partial || sender.recovery_until_ms > 0;
-            missing_ms(sender) <= self.now - self.group.offset
+            sender.backlog_ms <= self.now - self.group.offset
                 && (is_delayed || self.cluster().is_some())
         });
-        let writer = |(tenant, sender): (&TenantId, &SenderProgress)| LateWriter {
-            id: xxh64(sender.name.as_bytes(), xxh64(tenant.as_str().as_bytes(), 0)),
-            tenant: tenant.clone(),
-            missing_ms: missing_ms(sender),
-            recovery_until_ms: sender.recovery_until_ms,
-            kind: WriterKind::Sender(sender.clone()),
+        let writer = |(tenant, sender): (&TenantId, &SenderProgress)| {
+            let mut sender = sender.clone();
+            // The search for gaps would read the whole backlog, so assume that a long one has gaps.
+            if (sender.backlog_ms..sender.missing_ms).contains(&self.oldest_timestamp()) {
+                (sender.missing_ms, sender.is_partial) = (sender.backlog_ms, false);
+            }
+            LateWriter {
+                id: xxh64(sender.name.as_bytes(), xxh64(tenant.as_str().as_bytes(), 0)),
+                tenant: tenant.clone(),
+                missing_ms: sender.backlog_ms,
+                recovery_until_ms: sender.recovery_until_ms,
+                kind: WriterKind::Sender(sender),
+            }
         };
         late.map(writer).collect()
     }
@@ -273,23 +279,38 @@ impl<'a> LateInput<'a> {
     /// series, or in the results of an input group.
     pub(crate) fn late_clusters(&self, slot: i64, input: Completeness) -> LateClusters {
         let timestamp = slot - self.group.offset;
-        let direct = self.writers.iter().filter_map(|writer| {
-            let WriterKind::Sender(sender) = &writer.kind else { return None };
-            let is_late = match input {
-                Completeness::Complete => false,
-                Completeness::HasGaps if writer.may_fill_gaps() => writer.missing_ms <= timestamp,
-                _ => sender.is_overdue && !sender.is_auxiliary && sender.missing_ms <= timestamp,
+        let direct = self.writers.iter().filter(|_| input != Completeness::Complete);
+        let direct = direct.filter_map(|writer| {
+            let (cluster, due) = match &writer.kind {
+                WriterKind::Sender(sender) => {
+                    let is_late = match input {
+                        Completeness::HasGaps if writer.may_fill_gaps() => {
+                            writer.missing_ms <= timestamp
+                        }
+                        _ => {
+                            sender.is_overdue
+                                && !sender.is_auxiliary
+                                && writer.lacks_newest(timestamp)
+                        }
+                    };
+                    is_late.then_some((sender.cluster.as_str(), sender.reached_ms))?
+                }
+                // The rule may not have noticed yet that its cluster has caught up.
+                WriterKind::Rule(group, _) => (
+                    cluster_of(group).filter(|_| writer.lacks_newest(timestamp))?,
+                    writer.missing_ms,
+                ),
             };
             // Groups that read each other pass the deadline back and forth, so it must be finite.
-            let deadline = self.deadline(writer, sender.reached_ms, false);
-            is_late.then(|| (&sender.cluster, deadline.min(self.now + self.shared.max_wait)))
+            Some((cluster, self.deadline(writer, due, false).min(self.now + self.shared.max_wait)))
         });
         let inherited = self.incomplete.iter().filter(|(_, at)| timestamp < at.until_timestamp);
         let mut clusters = LateClusters::new();
-        for (cluster, deadline) in direct.chain(inherited.map(|(name, at)| (name, at.deadline_ms)))
+        for (cluster, deadline) in
+            direct.chain(inherited.map(|(name, at)| (name.as_str(), at.deadline_ms)))
         {
             if deadline > self.now && !cluster.is_empty() {
-                let latest = clusters.entry(cluster.clone()).or_insert(deadline);
+                let latest = clusters.entry(cluster.to_owned()).or_insert(deadline);
                 *latest = deadline.max(*latest);
             }
         }

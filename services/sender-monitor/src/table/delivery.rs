@@ -34,21 +34,22 @@ pub(crate) struct Delivery {
     pub(super) outage_ms: Option<i64>,
     /// The last poll at which the sender was behind together with its whole cluster.
     pub(super) stalled_ms: i64,
-    /// The earlier values of `missing_ms` in the last `normal_delay`, each with the time of its replacement.
+    /// The recent overdue values of `missing_ms`, each with the time of its replacement.
     #[serde(skip)]
     recent: VecDeque<(i64, i64)>,
 }
 
 impl Delivery {
-    /// Returns `missing_ms` as it was `normal_delay` ago, if the sender had a backlog then. The last
-    /// queues of a backlog arrive after the others, and may have less than an eighth of the series.
-    pub(super) fn settled_missing_ms(&self) -> i64 {
-        self.recent.iter().map(|(missing_ms, _)| *missing_ms).fold(self.missing_ms, i64::min)
+    /// Returns `missing_ms` as it was at `since_ms`, if the sender had a backlog then.
+    pub(super) fn missing_since(&self, since_ms: i64) -> i64 {
+        let recent = self.recent.iter().filter(|(_, replaced_ms)| *replaced_ms > since_ms);
+        recent.map(|(missing_ms, _)| *missing_ms).fold(self.missing_ms, i64::min)
     }
 
-    /// Returns the timestamp from which the sender may still fill a gap that another replica has left.
+    /// Returns the timestamp from which rules look for gaps. This sender may still fill a gap that
+    /// another replica has left, or may have returned without its backlog.
     pub(super) fn backlog_ms(&self) -> i64 {
-        self.backlog.clone().next().unwrap_or(i64::MAX).min(self.settled_missing_ms())
+        self.backlog.clone().next().unwrap_or(i64::MAX).min(self.missing_since(i64::MIN))
     }
 
     /// Records a poll. `own_missing_ms` is `missing_ms` without the samples of other senders.
@@ -61,13 +62,15 @@ impl Delivery {
         let since_ms = now - timing.normal_delay;
         // A replica that was far behind its partner before has no backlog to wait for.
         let was_current = own_missing_ms >= missing_ms - timing.down_after;
-        if missing_ms < since_ms && (was_current || !self.backlog.is_empty()) {
+        if missing_ms < since_ms && was_current {
             self.backlog = self.backlog.clone().next().unwrap_or(missing_ms)..now;
         }
         // The other replica delivers current samples meanwhile, and their pages must not wait long.
         let has_expired = now - self.backlog.end > timing.down_after;
         self.backlog.start = self.backlog.start.max(if has_expired { now } else { own_missing_ms });
-        self.recent.retain(|(_, replaced_ms)| *replaced_ms > since_ms);
+        // After this time, a group with the default interval evaluates a time after the gap.
+        let gap_ms = now - timing.query_offset - 2 * timing.normal_delay;
+        self.recent.retain(|(_, replaced_ms)| *replaced_ms > gap_ms);
         if (1..since_ms - timing.query_offset).contains(&self.missing_ms) {
             self.recent.push_back((self.missing_ms, now));
         }
@@ -102,6 +105,9 @@ pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), t
     let running = || server.iter().map(|(_, sender)| &**sender).filter(|sender| !is_down(sender));
     let (is_any_up, level) = (running().next().is_some(), running().map(|s| s.sample.level).max());
     let newest_ms = server.iter().map(|(_, sender)| sender.newest_ms).max().unwrap_or(0);
+    // Until a sender's interval is known, use that of its peers, and at least one minute by default.
+    let known = server.iter().flat_map(|(_, sender)| sender.sample.intervals()).min();
+    let assumed_interval_ms = known.unwrap_or(0).max(2 * timing.normal_delay);
 
     for (_, sender) in server {
         let mut own: Vec<(u64, &Series)> = sender.sample.expected(timing).collect();
@@ -126,9 +132,8 @@ pub(super) fn update(server: &mut [Entry<'_>], (now, observed_ms): (i64, i64), t
         own_due.sort_unstable();
         due.sort_unstable();
         let quantiles = match (due.len(), due.len() / LATE_SERIES_RATIO) {
-            // Until an interval is known, assume one minute with the default settings.
             (0, _) => [sender.newest_ms, newest_ms, newest_ms]
-                .map(|ms| ms.saturating_add(2 * timing.normal_delay)),
+                .map(|ms| ms.saturating_add(assumed_interval_ms)),
             (count, eighth) => [own_due[eighth], due[eighth], due[count - 1 - eighth]],
         };
         sender.delivery.set(quantiles, now, timing);

@@ -3,7 +3,7 @@
 
 use super::{DETECTION_DELAY, MAX_SENDER_WAIT, Output, QUERY_OFFSET, SENDER_DOWN_AFTER, delays};
 use crate::rules::scenario::{
-    Cause, Cluster, Fault, FaultKind, Metric, NEVER, Part, Span, overlap,
+    Cause, Cluster, Fault, FaultKind, Loss, Metric, NEVER, Part, Span, overlap,
 };
 use crate::rules::series::Series;
 
@@ -71,7 +71,7 @@ pub(super) fn of(output: &Output<'_>, series: &Series) -> Vec<Guarantee> {
 
 /// Returns the time until which rules wait for a backlog that only the second replica has.
 fn gap_limit(servers: &Cluster, fault: &Fault) -> i64 {
-    match fault.loses_backlog && servers.replicas > 1 {
+    match fault.loss == Loss::FirstReplica && servers.replicas > 1 {
         true => fault.span.end + SENDER_DOWN_AFTER - DETECTION_DELAY,
         false => NEVER,
     }

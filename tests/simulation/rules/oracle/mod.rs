@@ -63,7 +63,13 @@ pub(super) struct Report {
 }
 
 impl Report {
-    fn check(&mut self, kind: &'static str, subject: &str, holds: bool, why: impl Fn() -> String) {
+    pub(super) fn check(
+        &mut self,
+        kind: &'static str,
+        subject: &str,
+        holds: bool,
+        why: impl Fn() -> String,
+    ) {
         let key = (kind, subject.to_owned());
         if !holds {
             self.violations.entry(key.clone()).or_insert_with(why);
