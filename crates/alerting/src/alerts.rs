@@ -183,7 +183,7 @@ fn without_tenant_label() -> Option<bool> {
     Some(false)
 }
 
-fn serialize_labels<S: Serializer>(labels: &Labels, to: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize_labels<S: Serializer>(labels: &Labels, to: S) -> Result<S::Ok, S::Error> {
     to.collect_map(labels)
 }
 

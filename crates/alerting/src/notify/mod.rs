@@ -1,12 +1,15 @@
 //! Sends alerts to Alertmanagers.
+//!
+//! A client is built from one configuration entry and sends only to the addresses of that entry, so
+//! credentials never reach other addresses. Tenants share a client and its queues only if their
+//! entries are equal.
 
 mod client;
 mod discovery;
 mod queue;
-mod routing;
 mod targets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,12 +22,11 @@ use varve_relabel::{Rule as Relabel, relabel};
 use varve_runtime::Files;
 use varve_runtime::memory::MemoryPool;
 
-use crate::alerts::TENANT_LABEL;
+use crate::alerts::{TENANT_LABEL, serialize_labels};
 use crate::metrics::Metrics;
 use crate::{AlertSink, AlertingConfig, AlertmanagerConfig, OutgoingAlert};
-use client::{Client, Transport};
-use routing::Routing;
-use targets::{MAX_BATCH_SIZE, Targets};
+use client::{Client, MAX_BATCH_SIZE, http_client};
+use targets::Targets;
 
 /// Maximum length of an expression in a generator URL, in bytes. Each alert repeats the URL.
 const MAX_LINKED_EXPR_BYTES: usize = 8 << 10;
@@ -44,7 +46,8 @@ struct PostableAlert {
     /// The link to the rule's expression, which the alerts of one evaluation share.
     #[serde(rename = "generatorURL", serialize_with = "serialize_text")]
     generator_url: Arc<str>,
-    labels: BTreeMap<String, String>,
+    #[serde(serialize_with = "serialize_labels")]
+    labels: Labels,
 }
 
 fn serialize_text<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
@@ -52,27 +55,14 @@ fn serialize_text<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::
 }
 
 impl PostableAlert {
-    fn new(tenant: &str, labels: &Labels, alert: &OutgoingAlert, generator_url: Arc<str>) -> Self {
-        Self {
-            tenant: tenant.to_owned(),
-            annotations: alert.annotations.clone(),
-            ends_at: rfc3339(alert.ends_ms),
-            starts_at: rfc3339(alert.starts_ms),
-            generator_url,
-            labels: labels
-                .iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
-        }
-    }
-
     /// Returns the approximate memory in bytes, without a URL that is shared with the `adjacent` alert
     /// in the queue.
     fn memory(&self, adjacent: Option<&Self>) -> u64 {
         let url = &self.generator_url;
         let is_shared = adjacent.is_some_and(|other| Arc::ptr_eq(&other.generator_url, url));
         let url_bytes = if is_shared { 0 } else { url.len() };
-        let pairs = self.labels.iter().chain(&self.annotations);
+        let annotations = self.annotations.iter().map(|(name, text)| (&**name, &**text));
+        let pairs = self.labels.iter().chain(annotations);
         let text: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
         (POSTABLE_OVERHEAD + url_bytes + text) as u64
     }
@@ -81,8 +71,19 @@ impl PostableAlert {
 /// Reads the certificates and secrets that `sets` refer to, and returns the errors. Each error starts
 /// with `setting`.
 pub fn check_files(setting: &str, sets: &[AlertmanagerConfig]) -> Vec<String> {
-    let errors = sets.iter().filter_map(|set| Transport::read(&mut Files::default(), set).err());
+    let errors = sets.iter().filter_map(|set| http_client(&mut Files::default(), set).err());
     errors.map(|error| format!("{setting}: {error}")).collect()
+}
+
+/// The Alertmanagers that the limits configure. Tenants share a client and its queues only if their
+/// entries are equal, so credentials never reach the addresses of another entry.
+#[derive(Default)]
+struct Routing {
+    /// The Alertmanagers of the tenants that have no limits of their own.
+    default: Vec<Arc<Targets>>,
+    tenants: HashMap<String, Vec<Arc<Targets>>>,
+    /// All Alertmanagers, by the debug representation of their entry.
+    entries: HashMap<String, Arc<Targets>>,
 }
 
 /// Sends the alerts of each tenant to its configured and discovered Alertmanagers.
@@ -92,7 +93,7 @@ pub struct Notifier {
     relabel: Vec<Relabel>,
     /// The Alertmanagers of `ruler.alerting`, for the tenants whose limits list none.
     shared: Vec<Arc<Targets>>,
-    routing: RwLock<Arc<Routing>>,
+    routing: RwLock<Routing>,
     labels_tenants: AtomicBool,
     queue_memory: MemoryPool,
     metrics: Metrics,
@@ -144,14 +145,29 @@ impl Notifier {
     /// Replaces the Alertmanagers that the limits configure. `default` applies to the tenants that
     /// are not in `tenants`. An empty list selects the Alertmanagers of `ruler.alerting`.
     ///
-    /// Alerts that are already queued for a removed Alertmanager are still sent to it.
+    /// Unchanged entries keep their queues and addresses. Alerts that are already queued for a removed
+    /// Alertmanager are still sent to it.
     pub fn set_tenant_alertmanagers<'a>(
         &self,
         default: &[AlertmanagerConfig],
         tenants: impl Iterator<Item = (&'a str, &'a [AlertmanagerConfig])>,
     ) {
-        let updated = self.routing().updated(default, tenants, &self.queue_memory, &self.metrics);
-        *self.routing.write() = Arc::new(updated);
+        let mut entries: HashMap<String, Arc<Targets>> = HashMap::new();
+        let mut targets = |config: &AlertmanagerConfig| {
+            let entry = entries.entry(format!("{config:?}")).or_insert_with_key(|key| {
+                let unchanged = self.routing.read().entries.get(key).cloned();
+                unchanged.unwrap_or_else(|| {
+                    let client = Client::for_tenant(config, self.metrics.clone());
+                    Targets::start(config.clone(), client, self.queue_memory.clone())
+                })
+            });
+            Arc::clone(entry)
+        };
+        let default = default.iter().map(&mut targets).collect();
+        let tenants = tenants
+            .map(|(tenant, all)| (tenant.to_owned(), all.iter().map(&mut targets).collect()))
+            .collect();
+        *self.routing.write() = Routing { default, tenants, entries };
     }
 
     /// Adds the label `varve_tenant` to the alerts that begin to fire from now on, so that equal alerts
@@ -160,12 +176,10 @@ impl Notifier {
         self.labels_tenants.store(true, Ordering::Relaxed);
     }
 
-    fn routing(&self) -> Arc<Routing> {
-        Arc::clone(&self.routing.read())
-    }
-
     fn targets_of(&self, tenant: &str) -> Vec<Arc<Targets>> {
-        self.routing().of(tenant).unwrap_or(&self.shared).to_vec()
+        let routing = self.routing.read();
+        let own = routing.tenants.get(tenant).unwrap_or(&routing.default);
+        if own.is_empty() { self.shared.clone() } else { own.clone() }
     }
 
     /// Returns the URL under which users reach Varve, as used in links to alert expressions.
@@ -180,9 +194,9 @@ impl Notifier {
 
     /// Returns the URL and error of each Alertmanager whose last request failed recently.
     pub fn failing(&self) -> Vec<(String, String)> {
-        let routing = self.routing();
-        let all = self.shared.iter().chain(routing.all());
-        let mut failing: Vec<_> = all.flat_map(|targets| targets.failing()).collect();
+        let routing = self.routing.read();
+        let all = self.shared.iter().chain(routing.entries.values());
+        let mut failing: Vec<_> = all.flat_map(|targets| targets.client.failing()).collect();
         failing.sort_unstable();
         failing
     }
@@ -206,27 +220,27 @@ impl AlertSink for Notifier {
             observer.send(tenant, alerts.clone());
         }
         let relabeled = |alert: OutgoingAlert| {
-            let mut labels = alert.labels.builder();
-            for (name, value) in &self.external_labels {
-                if alert.labels.get(name).is_empty() {
-                    labels.set(name, value);
-                }
-            }
+            let mut labels = self.external_labels.overlaid(&alert.labels).builder();
             if alert.has_tenant_label {
                 let is_anonymous = tenant == TenantId::anonymous().as_str();
                 labels.set(TENANT_LABEL, if is_anonymous { "" } else { tenant });
             }
-            Some((relabel(&labels.build(), &self.relabel)?, alert))
+            Some(OutgoingAlert { labels: relabel(&labels.build(), &self.relabel)?, ..alert })
         };
-        let alerts: Vec<(Labels, OutgoingAlert)> =
-            alerts.into_iter().filter_map(relabeled).collect();
-        for of_rule in alerts.chunk_by(|(_, a), (_, b)| a.expr == b.expr) {
-            let url = self.generator_url(&of_rule[0].1.expr);
+        let alerts: Vec<OutgoingAlert> = alerts.into_iter().filter_map(relabeled).collect();
+        for of_rule in alerts.chunk_by(|a, b| a.expr == b.expr) {
+            let url = self.generator_url(&of_rule[0].expr);
             for targets in self.targets_of(tenant) {
                 for batch in of_rule.chunks(MAX_BATCH_SIZE) {
-                    let postable = batch.iter().filter_map(|(labels, alert)| {
-                        let labels = relabel(labels, targets.alert_relabeling())?;
-                        Some(PostableAlert::new(tenant, &labels, alert, Arc::clone(&url)))
+                    let postable = batch.iter().filter_map(|alert| {
+                        Some(PostableAlert {
+                            labels: relabel(&alert.labels, &targets.config.alert_relabel_configs)?,
+                            tenant: tenant.to_owned(),
+                            annotations: alert.annotations.clone(),
+                            ends_at: rfc3339(alert.ends_ms),
+                            starts_at: rfc3339(alert.starts_ms),
+                            generator_url: Arc::clone(&url),
+                        })
                     });
                     targets.send(&postable.collect::<Vec<_>>());
                 }

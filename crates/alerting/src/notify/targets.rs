@@ -1,13 +1,13 @@
 //! The discovered Alertmanagers. Each has its own queue, so an unavailable one does not delay the
 //! others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use varve_model::Labels;
-use varve_relabel::{Rule as Relabel, relabel};
+use varve_relabel::relabel;
 use varve_runtime::memory::MemoryPool;
 
 use super::PostableAlert;
@@ -15,13 +15,10 @@ use super::client::Client;
 use super::{discovery, queue};
 use crate::AlertmanagerConfig;
 
-/// Maximum number of alerts in one request.
-pub(super) const MAX_BATCH_SIZE: usize = 256;
-
 /// The Alertmanagers of one entry of `ruler.alerting.alertmanagers` or of the limit `alertmanagers`.
 pub(super) struct Targets {
-    config: AlertmanagerConfig,
-    client: Client,
+    pub(super) config: AlertmanagerConfig,
+    pub(super) client: Client,
     queues: Mutex<BTreeMap<String, queue::Sender>>,
     queue_memory: MemoryPool,
 }
@@ -37,26 +34,14 @@ impl Targets {
         let targets = Arc::new(Self { config, client, queues: Mutex::default(), queue_memory });
         targets.set_addresses(targets.static_addresses());
         if let Some(interval) = interval {
-            varve_runtime::spawn(refresh_dns(
-                Arc::downgrade(&targets),
-                interval.max(Duration::from_secs(1)),
-            ));
+            let interval = interval.max(Duration::from_secs(1));
+            varve_runtime::spawn(refresh_dns(Arc::downgrade(&targets), interval));
         }
         targets
     }
 
-    /// Returns the relabeling rules for the alerts that are sent to these Alertmanagers.
-    pub(super) fn alert_relabeling(&self) -> &[Relabel] {
-        &self.config.alert_relabel_configs
-    }
-
     pub(super) fn addresses(&self) -> Vec<String> {
         self.queues.lock().keys().cloned().collect()
-    }
-
-    /// Returns the URL and error of each Alertmanager whose last request failed recently.
-    pub(super) fn failing(&self) -> Vec<(String, String)> {
-        self.client.failing()
     }
 
     pub(super) fn send(&self, alerts: &[PostableAlert]) {
@@ -68,7 +53,7 @@ impl Targets {
         }
     }
 
-    fn static_addresses(&self) -> Vec<String> {
+    fn static_addresses(&self) -> BTreeSet<String> {
         let all = self.config.static_configs.iter();
         let address = |target: &String, labels| self.address(target, labels);
         all.flat_map(|set| set.targets.iter().filter_map(move |t| address(t, &set.labels)))
@@ -84,21 +69,18 @@ impl Targets {
         let relabeled = relabel(&builder.build(), &self.config.relabel_configs)?;
         let path = relabeled.get("__alerts_path__");
         let slash = if path.starts_with('/') { "" } else { "/" };
-        Some(format!(
-            "{}://{}{slash}{path}",
-            relabeled.get("__scheme__"),
-            relabeled.get("__address__")
-        ))
+        let (scheme, address) = (relabeled.get("__scheme__"), relabeled.get("__address__"));
+        Some(format!("{scheme}://{address}{slash}{path}"))
     }
 
     /// Replaces the set of Alertmanagers, keeping the queue of each Alertmanager that remains.
-    fn set_addresses(&self, addresses: Vec<String>) {
+    fn set_addresses(&self, addresses: BTreeSet<String>) {
         let mut queues = self.queues.lock();
         queues.retain(|address, _| addresses.contains(address));
         for address in addresses {
             queues.entry(address).or_insert_with_key(|address| {
                 let (sender, receiver) = queue::channel(&self.queue_memory);
-                varve_runtime::spawn(deliver(self.client.clone(), address.clone(), receiver));
+                varve_runtime::spawn(self.client.clone().deliver(address.clone(), receiver));
                 sender
             });
         }
@@ -112,32 +94,18 @@ async fn refresh_dns(targets: Weak<Targets>, interval: Duration) {
         let mut failed = false;
         for dns in &targets.config.dns_sd_configs {
             for name in &dns.names {
-                match discovery::look_up(dns, name).await {
-                    Ok(all) => {
-                        addresses.extend(
-                            all.iter().filter_map(|(host, labels)| targets.address(host, labels)),
-                        );
-                    }
-                    Err(error) => {
-                        tracing::warn!(name, %error, "failed to resolve Alertmanager name");
-                        failed = true;
-                    }
-                }
+                let resolved = discovery::look_up(dns, name).await.inspect_err(|error| {
+                    tracing::warn!(name, %error, "failed to resolve Alertmanager name");
+                });
+                failed |= resolved.is_err();
+                let all = resolved.iter().flatten();
+                addresses.extend(all.filter_map(|(host, labels)| targets.address(host, labels)));
             }
         }
-        addresses.sort();
-        addresses.dedup();
         if !failed {
             targets.set_addresses(addresses);
         }
         drop(targets);
         tokio::time::sleep(interval).await;
-    }
-}
-
-/// Sends the queued alerts in batches until the queue is closed.
-async fn deliver(client: Client, address: String, mut queue: queue::Receiver) {
-    while let Some(batch) = queue.next_batch(MAX_BATCH_SIZE).await {
-        client.post(&address, &batch).await;
     }
 }
