@@ -75,12 +75,8 @@ pub(crate) fn alert(
     summary: String,
     value: String,
 ) -> Option<(Labels, Condition)> {
-    let pairs = [
-        ("alertname", name),
-        ("severity", severity),
-        ("cluster", cluster),
-        ("prometheus", prometheus),
-    ];
+    let kind = [("alertname", name), ("severity", severity)];
+    let pairs = kind.into_iter().chain([("cluster", cluster), ("prometheus", prometheus)]);
     let annotations = BTreeMap::from([("summary".to_owned(), summary)]);
     Some((Labels::from_pairs(pairs).ok()?, Condition { annotations, value }))
 }
@@ -114,12 +110,10 @@ pub(crate) fn rule_group(alerts: &Alerts, options: &Options) -> v1::RuleGroup {
         });
         rule.alerts.push(alert.clone().into());
     }
-    let rules = rules.into_values().collect();
-    let (name, file) = ("senders".to_owned(), "varve".to_owned());
     v1::RuleGroup {
-        name,
-        file,
-        rules,
+        name: "senders".to_owned(),
+        file: "varve".to_owned(),
+        rules: rules.into_values().collect(),
         interval: 30.0,
         is_builtin: true,
         ..v1::RuleGroup::default()

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{GaugeVec, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{GaugeVec, IntCounterVec, IntGauge, Opts};
 
+use crate::collision;
 use crate::owner::Owner;
 use crate::table::SenderTable;
 
@@ -21,11 +22,6 @@ const LABELS: [&str; 4] = ["tenant", "sender_cluster", "sender_prometheus", "sen
 pub(crate) struct SenderMetrics {
     table: Arc<Mutex<SenderTable>>,
     owner: Arc<Mutex<Option<Owner>>>,
-    /// Describes the metrics. Each scrape fills new ones.
-    template: Metrics,
-}
-
-struct Metrics {
     lag: GaugeVec,
     samples: IntCounterVec,
     refused: IntCounterVec,
@@ -33,12 +29,17 @@ struct Metrics {
     growth: GaugeVec,
 }
 
-impl Metrics {
-    fn new() -> Result<Self, prometheus::Error> {
+impl SenderMetrics {
+    pub(crate) fn new(
+        table: Arc<Mutex<SenderTable>>,
+        owner: Arc<Mutex<Option<Owner>>>,
+    ) -> Result<Self, prometheus::Error> {
         let counter =
             |name, help, labels: &[&str]| IntCounterVec::new(Opts::new(name, help), labels);
         let gauge = |name, help, labels: &[&str]| GaugeVec::new(Opts::new(name, help), labels);
         Ok(Self {
+            table,
+            owner,
             lag: gauge(
                 "varve_sender_lag_seconds",
                 "Age of the newest sample received from the sender.",
@@ -71,7 +72,9 @@ impl Metrics {
         [&self.lag, &self.samples, &self.refused, &self.collisions, &self.growth]
     }
 
-    fn fill(&self, table: &SenderTable, owner: &Owner) {
+    fn fill(&self) {
+        let table = self.table.lock();
+        let Some(owner) = &*self.owner.lock() else { return };
         for sender in table.status().senders {
             let labels = [&sender.tenant, &sender.cluster, &sender.prometheus, &sender.replica];
             let lag_ms = table.polled_ms.saturating_sub(sender.newest_ms);
@@ -81,36 +84,30 @@ impl Metrics {
                 self.refused.with_label_values(&[&labels[..], &[reason]].concat()).inc_by(*count);
             }
         }
-        self.collisions.set(owner.collisions.values().flatten().count() as i64);
-        for (tenant, spikes) in &owner.spikes {
-            for (labels, spike) in spikes {
-                let labels = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
-                self.growth.with_label_values(&labels).set(spike.value.parse().unwrap_or(0.0));
+        for ((tenant, alert), conditions) in &owner.checks {
+            for (labels, condition) in conditions {
+                if *alert == collision::ALERT {
+                    self.collisions.inc();
+                } else {
+                    let labels = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
+                    let growth = condition.value.parse().unwrap_or(0.0);
+                    self.growth.with_label_values(&labels).set(growth);
+                }
             }
         }
     }
 }
 
-impl SenderMetrics {
-    pub(crate) fn register(
-        table: &Arc<Mutex<SenderTable>>,
-        owner: &Arc<Mutex<Option<Owner>>>,
-        registry: &Registry,
-    ) -> Result<(), prometheus::Error> {
-        let (table, owner) = (Arc::clone(table), Arc::clone(owner));
-        registry.register(Box::new(Self { table, owner, template: Metrics::new()? }))
-    }
-}
-
 impl Collector for SenderMetrics {
     fn desc(&self) -> Vec<&Desc> {
-        self.template.collectors().into_iter().flat_map(Collector::desc).collect()
+        self.collectors().into_iter().flat_map(Collector::desc).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let Ok(metrics) = Metrics::new() else { return Vec::new() };
-        let table = self.table.lock();
-        self.owner.lock().iter().for_each(|owner| metrics.fill(&table, owner));
+        // Each scrape fills new metrics, so that the series of forgotten senders end.
+        let (table, owner) = (Arc::clone(&self.table), Arc::clone(&self.owner));
+        let Ok(metrics) = Self::new(table, owner) else { return Vec::new() };
+        metrics.fill();
         metrics.collectors().into_iter().flat_map(Collector::collect).collect()
     }
 }

@@ -25,7 +25,7 @@ use crate::failed_polls::FailedPolls;
 use crate::metrics::SenderMetrics;
 use crate::owner::Owner;
 use crate::saved::{FORMER_OBJECT, OBJECT, OwnerFields, SavedState};
-use crate::table::{SenderId, SenderTable, Timing, limit};
+use crate::table::{SenderId, SenderTable, Timing};
 use crate::{builtin, rpc};
 
 /// How long a round of a background task may take before it is reported as stalled.
@@ -97,8 +97,8 @@ pub struct SenderMonitor {
     /// The result of [`SenderTable::summary`] at the last save.
     saved_summary: Mutex<Vec<(Option<u32>, bool)>>,
     failed_polls: Mutex<FailedPolls>,
-    /// The tenants that had untracked senders in the last poll, each with its limit.
-    full_tenants: Mutex<Vec<(String, usize)>>,
+    /// The problems that the last poll has found.
+    poll_problems: Mutex<Vec<v1::ClusterProblem>>,
     progress: watch::Sender<Option<Arc<Progress>>>,
 }
 
@@ -110,7 +110,8 @@ impl SenderMonitor {
     pub fn new(options: Options, deps: Deps) -> Result<Self, prometheus::Error> {
         let table = SenderTable::new(SavedState::default(), Timing::from(&options));
         let (table, owner) = (Arc::new(Mutex::new(table)), Arc::default());
-        SenderMetrics::register(&table, &owner, &deps.registry)?;
+        let metrics = SenderMetrics::new(Arc::clone(&table), Arc::clone(&owner))?;
+        deps.registry.register(Box::new(metrics))?;
         Ok(Self {
             options,
             deps,
@@ -119,7 +120,7 @@ impl SenderMonitor {
             read_version: tokio::sync::Mutex::default(),
             saved_summary: Mutex::default(),
             failed_polls: Mutex::default(),
-            full_tenants: Mutex::default(),
+            poll_problems: Mutex::default(),
             progress: watch::Sender::new(None),
         })
     }
@@ -185,16 +186,9 @@ impl SenderMonitor {
     /// Returns one problem for each active built-in alert, each distributor that cannot be polled, and
     /// each tenant with too many senders. Empty unless this node is the owner.
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
-        let mut problems = self.failed_polls.lock().problems();
-        match &*self.owner.lock() {
-            None => return Vec::new(),
-            Some(Owner { alerts, .. }) => problems
-                .extend(alerts.iter().flat_map(|(tenant, all)| builtin::problems(tenant, all))),
-        }
-        for (tenant, reached) in &*self.full_tenants.lock() {
-            problems.push(limit::problem(tenant, *reached, self.max_senders(tenant)));
-        }
-        problems
+        let Some(Owner { alerts, .. }) = &*self.owner.lock() else { return Vec::new() };
+        let alerts = alerts.iter().flat_map(|(tenant, all)| builtin::problems(tenant, all));
+        self.poll_problems.lock().iter().cloned().chain(alerts).collect()
     }
 
     /// Returns the senders of all tenants from this node's table. Handles the `Watched` RPC.
@@ -241,10 +235,6 @@ impl SenderMonitor {
         (self.options.down_after.as_ms() / 10).clamp(1_000, 30_000)
     }
 
-    fn max_senders(&self, tenant: &str) -> usize {
-        TenantId::new(tenant).map_or(0, |tenant| (self.deps.max_senders)(&tenant).into())
-    }
-
     fn remote_owner(&self) -> Option<Address> {
         self.deps.store.rulers()?.members.remote_owner(OWNERSHIP_KEY).cloned()
     }
@@ -273,9 +263,10 @@ impl SenderMonitor {
         for tenant in table.tenants().iter().filter(|id| self.deps.tenants.deleted.is_purged(id)) {
             table.forget(|id| id.tenant == tenant.as_str(), now);
         }
-        self.failed_polls.lock().record(&poll.failures, now);
-        *self.full_tenants.lock() =
-            table.apply_limit(&mut poll, now, SenderCapacity::default(), |id| self.max_senders(id));
+        let mut problems = self.failed_polls.lock().record(&poll.failures, now);
+        let limit = |t: &str| TenantId::new(t).map_or(0, |t| (self.deps.max_senders)(&t).into());
+        problems.extend(table.apply_limit(&mut poll, now, SenderCapacity::default(), limit));
+        *self.poll_problems.lock() = problems;
         self.progress.send_replace(Some(Arc::new(table.record_poll(poll, now))));
     }
 
@@ -345,22 +336,16 @@ impl SenderMonitor {
     async fn check_origins(&self, now: i64) {
         let querier = &*self.local_querier();
         let check = |(id, newest_ms): (SenderId, i64)| async move {
-            let tenant = TenantId::new(&id.tenant).map_err(|e| Error::invalid(e.to_string()))?;
+            let Ok(tenant) = TenantId::new(&id.tenant) else { return };
             let filter = [Matcher::equal("prometheus", &id.prometheus)];
-            let start = newest_ms.saturating_sub(ORIGIN_LOOKBACK_MS);
-            let range = TimeRange { start, end: newest_ms };
-            let origin =
-                label_origin(querier, &tenant, ("cluster", &id.cluster), &filter, range).await?;
-            Ok::<_, Error>((id, origin))
-        };
-        let due = self.table.lock().due_origin_checks(now);
-        let mut results = stream::iter(due).map(check).buffer_unordered(CHECK_CONCURRENCY);
-        while let Some(result) = results.next().await {
-            match result {
-                Ok((id, origin)) => self.table.lock().set_origin(&id, origin, now),
+            let range = TimeRange::new(newest_ms.saturating_sub(ORIGIN_LOOKBACK_MS), newest_ms);
+            match label_origin(querier, &tenant, ("cluster", &id.cluster), &filter, range).await {
+                Ok(origin) => self.table.lock().set_origin(&id, origin, now),
                 Err(error) => tracing::debug!(%error, "failed to check a cluster label"),
             }
-        }
+        };
+        let due = self.table.lock().due_origin_checks(now);
+        stream::iter(due).for_each_concurrent(CHECK_CONCURRENCY, check).await;
     }
 }
 

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, stream};
 use varve_alerting::AlertSink;
 use varve_alerting::alerts::{self, Alerts, Conditions, Durations};
-use varve_model::{Labels, TenantId};
+use varve_model::{Error, Labels, TenantId};
 use varve_ruler_state::StateStore;
 
-use crate::builtin::{self, BuiltinAlert, ConditionsByTenant};
+use crate::builtin::{self, BuiltinAlert};
 use crate::monitor::CHECK_CONCURRENCY;
 use crate::saved::OwnerFields;
 use crate::{SenderMonitor, collision, growth, liveness};
@@ -21,10 +21,8 @@ pub(crate) struct Owner {
     /// The term of the majority view in which the state was loaded.
     pub(crate) term: Option<u64>,
     pub(crate) alerts: BTreeMap<String, Alerts>,
-    /// The result of each tenant's last label collision check.
-    pub(crate) collisions: ConditionsByTenant,
-    /// The result of each tenant's last series growth check.
-    pub(crate) spikes: ConditionsByTenant,
+    /// The result of the last check that needs queries, by tenant and alert name.
+    pub(crate) checks: BTreeMap<(String, &'static str), Conditions>,
     growth_checked_ms: i64,
 }
 
@@ -32,12 +30,13 @@ impl Owner {
     /// Continues with the alerts that the previous owner has saved.
     pub(crate) fn load(store: &StateStore, term: Option<u64>) -> Self {
         let alerts = OwnerFields::load(store).into_alerts();
-        let active = |name: &str| -> ConditionsByTenant {
-            let conditions = |of_tenant| alerts::active_conditions(of_tenant, name);
-            alerts.iter().map(|(tenant, list)| (tenant.clone(), conditions(list))).collect()
-        };
-        let (collisions, spikes) = (active(collision::ALERT), active(growth::ALERT));
-        Self { term, alerts, collisions, spikes, growth_checked_ms: i64::MIN }
+        let mut checks = BTreeMap::new();
+        for (tenant, all) in &alerts {
+            for name in [collision::ALERT, growth::ALERT] {
+                checks.insert((tenant.clone(), name), alerts::active_conditions(all, name));
+            }
+        }
+        Self { term, alerts, checks, growth_checked_ms: i64::MIN }
     }
 
     /// Returns the tenant and labels of each active alert.
@@ -59,43 +58,37 @@ impl SenderMonitor {
             owner.growth_checked_ms = if is_due { now } else { owner.growth_checked_ms };
             is_due
         });
-        let querier = &self.local_querier();
-        let check = |tenant| async move {
-            let collisions = collision::find(&**querier, &tenant, now).await;
-            let spikes = match check_growth {
-                true => Some(growth::find(&**querier, &tenant, now, threshold).await),
-                false => None,
-            };
-            (collisions, spikes, tenant)
+        let querier = &*self.local_querier();
+        let check = |tenant: TenantId| async move {
+            let collisions = collision::find(querier, &tenant, now).await;
+            self.set_result(&tenant, collision::ALERT, collisions);
+            if check_growth {
+                let spikes = growth::find(querier, &tenant, now, threshold).await;
+                self.set_result(&tenant, growth::ALERT, spikes);
+            }
         };
         let tenants = self.table.lock().tenants();
-        let mut results = stream::iter(tenants).map(check).buffer_unordered(CHECK_CONCURRENCY);
-        while let Some((collisions, spikes, tenant)) = results.next().await {
-            let [collisions, spikes] = [Some(collisions), spikes].map(|result| match result? {
-                Ok(conditions) => Some(self.of_tracked_senders(&tenant, conditions)),
-                Err(error) => {
-                    tracing::debug!(%tenant, %error, "failed to check the series of senders");
-                    None
-                }
-            });
-            let Some(owner) = &mut *self.owner.lock() else { return };
-            owner.spikes.extend(spikes.map(|spikes| (tenant.to_string(), spikes)));
-            let Some(collisions) = collisions else { continue };
-            let known = owner.collisions.entry(tenant.to_string()).or_default();
-            for (_, new) in collisions.iter().filter(|(labels, _)| !known.contains_key(*labels)) {
-                tracing::warn!(%tenant, "{}", new.annotations.values().next().map_or("", |text| text));
-            }
-            *known = collisions;
-        }
+        stream::iter(tenants).for_each_concurrent(CHECK_CONCURRENCY, check).await;
     }
 
-    /// Removes the conditions of senders that are not tracked, so that `max_senders` bounds them.
-    fn of_tracked_senders(&self, tenant: &TenantId, mut conditions: Conditions) -> Conditions {
+    /// Records the result of a check. Only tracked senders count, so `max_senders` bounds the alerts.
+    fn set_result(&self, tenant: &TenantId, name: &'static str, found: Result<Conditions, Error>) {
+        let found = found.inspect_err(|error| {
+            tracing::debug!(%tenant, %error, "failed to check the series of senders");
+        });
+        let Ok(mut found) = found else { return };
         let table = self.table.lock();
         let servers: BTreeSet<_> =
             table.senders_of(tenant.as_str()).map(|(id, _)| id.server()).collect();
-        conditions.retain(|at, _| servers.contains(&(at.get("cluster"), at.get("prometheus"))));
-        conditions
+        found.retain(|at, _| servers.contains(&(at.get("cluster"), at.get("prometheus"))));
+        let Some(owner) = &mut *self.owner.lock() else { return };
+        let known = owner.checks.entry((tenant.to_string(), name)).or_default();
+        for (labels, condition) in found.iter().filter(|_| name == collision::ALERT) {
+            if !known.contains_key(labels) {
+                condition.annotations.values().for_each(|text| tracing::warn!(%tenant, "{text}"));
+            }
+        }
+        *known = found;
     }
 
     /// Evaluates and sends the alerts. Returns whether the set of active alerts has changed.
@@ -104,11 +97,9 @@ impl SenderMonitor {
         let Some(owner) = &mut *self.owner.lock() else { return false };
         let before = owner.active_alerts();
         let mut by_tenant = liveness::find(&table, now, self.options.down_after.as_ms());
-        for checks in [&mut owner.collisions, &mut owner.spikes] {
-            checks.retain(|tenant, _| table.senders_of(tenant).next().is_some());
-            for (tenant, conditions) in checks {
-                by_tenant.entry(tenant.clone()).or_default().extend(conditions.clone());
-            }
+        owner.checks.retain(|(tenant, _), _| table.senders_of(tenant).next().is_some());
+        for ((tenant, _), conditions) in &owner.checks {
+            by_tenant.entry(tenant.clone()).or_default().extend(conditions.clone());
         }
         drop(table);
         // Include tenants without conditions, so that their alerts resolve.
@@ -130,13 +121,8 @@ impl SenderMonitor {
             for BuiltinAlert { name, .. } in builtin::ALERTS {
                 let named =
                     alerts.values_mut().filter(|alert| alert.labels.get("alertname") == name);
-                sink.send_due(
-                    tenant,
-                    named,
-                    now,
-                    timing,
-                    &builtin::display_expr(name, &self.options),
-                );
+                let expr = builtin::display_expr(name, &self.options);
+                sink.send_due(tenant, named, now, timing, &expr);
             }
         }
         owner.active_alerts() != before

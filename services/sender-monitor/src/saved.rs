@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_ruler_state::StateStore;
@@ -16,7 +17,7 @@ pub(crate) const FORMER_OBJECT: &str = "progress.json";
 /// The contents of [`OBJECT`]. Times are in milliseconds since the epoch.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SavedState {
+pub(crate) struct SavedState<S = Vec<(SenderId, Sender)>> {
     /// The version, which the state store sets.
     #[serde(skip_serializing)]
     pub(crate) saved_ms: i64,
@@ -24,18 +25,13 @@ pub(crate) struct SavedState {
     pub(crate) observed_ms: Option<i64>,
     /// The last poll. Release 0.2.0 does not save it.
     pub(crate) polled_ms: Option<i64>,
-    pub(crate) senders: Vec<(SenderId, Sender)>,
+    pub(crate) senders: S,
     pub(crate) alerts: BTreeMap<String, Vec<Alert>>,
     pub(crate) forgotten: Vec<(SenderId, i64)>,
 }
 
-/// The fields of [`SavedState`] that only the owner changes.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct OwnerFields {
-    alerts: BTreeMap<String, Vec<Alert>>,
-    pub(crate) forgotten: Vec<(SenderId, i64)>,
-}
+/// The fields of [`SavedState`] that only the owner changes. The senders are not parsed.
+pub(crate) type OwnerFields = SavedState<IgnoredAny>;
 
 impl OwnerFields {
     pub(crate) fn load(store: &StateStore) -> Self {

@@ -12,7 +12,7 @@ use super::{Sender, SenderId, SenderTable};
 use crate::rpc::Poll;
 
 /// Returns the problem of a tenant that has more than `limit` senders.
-pub(crate) fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::ClusterProblem {
+fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::ClusterProblem {
     let cause = if limit < max_senders { "its share of the memory limit" } else { "max_senders" };
     v1::ClusterProblem {
         summary: format!(
@@ -30,14 +30,14 @@ pub(crate) fn problem(tenant: &str, limit: usize, max_senders: usize) -> v1::Clu
 
 impl SenderTable {
     /// Makes space for the new senders of a poll, and removes those that do not fit from the poll.
-    /// Returns the tenants that have active senders that do not fit, each with its limit.
+    /// Returns a problem for each tenant that has active senders that do not fit.
     pub(crate) fn apply_limit(
         &mut self,
         poll: &mut Poll,
         now: i64,
         capacity: SenderCapacity,
         limit_of: impl Fn(&str) -> usize,
-    ) -> Vec<(String, usize)> {
+    ) -> Vec<v1::ClusterProblem> {
         // The new senders by tenant, each with whether it is still writing.
         let mut new = BTreeMap::<String, BTreeMap<SenderId, bool>>::new();
         for sender in poll.reports.iter().flat_map(|(_, report)| &report.senders) {
@@ -55,7 +55,7 @@ impl SenderTable {
             let (left_over, replaced) = self.admit(&tenant, &new, limit);
             admitted += new.len() - left_over.len();
             if left_over.iter().any(|id| new[*id]) {
-                full.push((tenant, limit));
+                full.push(problem(&tenant, limit, limit_of(&tenant)));
             }
             refused.extend(left_over.into_iter().cloned().chain(replaced));
         }

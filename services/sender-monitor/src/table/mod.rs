@@ -1,7 +1,7 @@
 //! The statistics and the progress of every sender. All times are in milliseconds.
 
 mod delivery;
-pub(crate) mod limit;
+mod limit;
 mod outage;
 mod progress;
 #[cfg(test)]

@@ -4,8 +4,9 @@ use varve_model::TenantId;
 use varve_service::{LabelOrigin, Progress, SenderProgress};
 use varve_wire::v1;
 
-use super::SenderTable;
+use self::Delivery::{After, Ending, Silent};
 use super::tests::TIMING;
+use super::{SenderId, SenderTable};
 use crate::liveness;
 use crate::rpc::Poll;
 use crate::saved::SavedState;
@@ -51,16 +52,9 @@ impl Fleet {
         let sender = |name: &&str| {
             let mut parts = name.split('/').map(str::to_owned);
             let [cluster, prometheus, replica] = [(); 3].map(|()| parts.next().unwrap_or_default());
-            let (tenant, writes_alone) = ("anonymous".to_owned(), true);
-            let report = v1::Sender {
-                tenant,
-                cluster,
-                prometheus,
-                replica,
-                writes_alone,
-                ..Default::default()
-            };
-            let series = |id| (v1::SeriesProgress { id, ..Default::default() }, Delivery::After(0));
+            let id = SenderId { tenant: "anonymous".to_owned(), cluster, prometheus, replica };
+            let report = v1::Sender { writes_alone: true, ..id.to_proto() };
+            let series = |id| (v1::SeriesProgress { id, ..Default::default() }, After(0));
             Sender {
                 report,
                 series: (0..64).map(series).collect(),
@@ -100,13 +94,21 @@ impl Fleet {
         }
     }
 
+    /// Changes the delivery of all series of the first senders, and runs for `duration`.
+    fn deliver(&mut self, deliveries: &[Delivery], duration: i64) {
+        for (sender, delivery) in deliveries.iter().enumerate() {
+            self.set(sender, 64, *delivery);
+        }
+        self.run(duration);
+    }
+
     /// Restarts Varve with its saved state after `duration`. The senders have not resumed yet.
     fn outage(&mut self, duration: i64) {
         let saved = serde_json::to_value(self.table.to_saved()).unwrap();
         self.table = SenderTable::new(serde_json::from_value(saved).unwrap(), TIMING);
         self.now += duration;
         self.started_ms = self.now;
-        (0..self.senders.len()).for_each(|sender| self.set(sender, 64, Delivery::Silent));
+        (0..self.senders.len()).for_each(|sender| self.set(sender, 64, Silent));
         self.poll(vec![Vec::new()]);
     }
 
@@ -135,11 +137,8 @@ impl Fleet {
 
     /// Gives a sender the series from `first` on, so that it is a shard of its own.
     fn shard(&mut self, sender: usize, first: u64) {
-        self.senders[sender]
-            .series
-            .iter_mut()
-            .zip(first..)
-            .for_each(|((series, _), id)| series.id = id);
+        let all = self.senders[sender].series.iter_mut();
+        all.zip(first..).for_each(|((series, _), id)| series.id = id);
     }
 }
 
@@ -147,27 +146,23 @@ impl Sender {
     fn write(&mut self, now: i64) -> v1::Sender {
         for (series, delivery) in &mut self.series {
             let until = match *delivery {
-                Delivery::After(delay) => now - delay,
-                Delivery::Ending if !series.has_ended => now,
-                Delivery::Ending | Delivery::Silent => continue,
+                After(delay) => now - delay,
+                Ending if !series.has_ended => now,
+                Ending | Silent => continue,
             };
             let phase = series.id.cast_signed() * 7_919 % self.scrape_interval;
             let newest_ms = until - (until - phase) % self.scrape_interval;
             if newest_ms > series.newest_ms {
-                let has_ended = *delivery == Delivery::Ending;
+                let has_ended = *delivery == Ending;
                 *series = v1::SeriesProgress { newest_ms, has_ended, ..*series };
                 self.report.newest_ms = self.report.newest_ms.max(newest_ms);
                 self.report.seen_ms = now;
             }
         }
         let series = self.series.iter().map(|(series, _)| *series).collect();
-        let progress = Some(v1::SenderProgress {
-            series,
-            failed_ms: self.failed_ms,
-            level: 0,
-            ids_omit_replica: true,
-        });
-        v1::Sender { progress, ..self.report.clone() }
+        let failed_ms = self.failed_ms;
+        let progress = v1::SenderProgress { series, failed_ms, level: 0, ids_omit_replica: true };
+        v1::Sender { progress: Some(progress), ..self.report.clone() }
     }
 }
 
@@ -181,33 +176,37 @@ fn at_level(mut report: v1::Sender, level: u32) -> v1::Sender {
 
 #[test]
 fn cluster_is_as_far_as_its_slowest_queue() {
-    for delivery in [Delivery::Silent, Delivery::After(3 * MINUTE + 10 * SECOND)] {
+    for delivery in [Silent, After(3 * MINUTE + 10 * SECOND)] {
         let mut fleet = Fleet::new(&["eu", "us"]);
         assert!(fleet.progress()[0].missing_ms > fleet.now);
         fleet.set(0, 16, delivery);
         fleet.run(3 * MINUTE + 30 * SECOND);
         assert_eq!((fleet.lag("eu"), fleet.lag("us"), fleet.awaited()), (3, 0, None));
-        fleet.set(0, 16, Delivery::After(0));
+        fleet.set(0, 16, After(0));
         fleet.run(35 * SECOND);
         assert_eq!(fleet.lag("eu"), 0);
     }
 }
 
 #[test]
-fn series_that_end_or_stay_late_do_not_hold_back_their_cluster() {
+fn ended_series_small_lags_and_longer_intervals_do_not_hold_back_a_cluster() {
+    // The changed series, the scrape interval, the tolerated minutes, and the checks after them.
     let cases = [
-        (32, Delivery::Ending, 0),
-        (4, Delivery::Silent, 0),
-        (32, Delivery::Silent, 6),
-        (32, Delivery::After(10 * MINUTE), 16),
+        ((32, Ending), SCRAPE_INTERVAL, 0, (20, MINUTE)),
+        ((4, Silent), SCRAPE_INTERVAL, 0, (20, MINUTE)),
+        ((32, Silent), SCRAPE_INTERVAL, 6, (20, MINUTE)),
+        ((32, After(10 * MINUTE)), SCRAPE_INTERVAL, 16, (20, MINUTE)),
+        ((64, After(45 * SECOND)), SCRAPE_INTERVAL, 0, (60, 5 * SECOND)),
+        ((64, After(0)), 4 * MINUTE, 30, (20, 30 * SECOND)),
     ];
-    for (count, delivery, tolerated_minutes) in cases {
+    for (case, ((count, delivery), interval, minutes, (checks, step))) in (0..).zip(cases) {
         let mut fleet = Fleet::new(&["eu"]);
         fleet.set(0, count, delivery);
-        fleet.run(tolerated_minutes * MINUTE);
-        for _ in 0..20 {
-            fleet.run(MINUTE);
-            assert_eq!(fleet.lag("eu"), 0, "{count} series, {tolerated_minutes} minutes");
+        fleet.senders[0].scrape_interval = interval;
+        fleet.run(minutes * MINUTE);
+        for _ in 0..checks {
+            fleet.run(step);
+            assert_eq!(fleet.lag("eu"), 0, "case {case}");
         }
     }
 }
@@ -215,17 +214,14 @@ fn series_that_end_or_stay_late_do_not_hold_back_their_cluster() {
 #[test]
 fn replica_covers_its_partner_but_a_shard_does_not() {
     let mut fleet = Fleet::prepare(&["eu/k8s/0", "eu/k8s/1", "eu/k8s/shard"], |at| at.shard(2, 64));
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(10 * MINUTE);
+    fleet.deliver(&[Silent], 10 * MINUTE);
     assert_eq!((fleet.lag("eu"), fleet.alerts()), (0, Vec::new()));
-    fleet.set(2, 64, Delivery::Silent);
-    fleet.run(10 * MINUTE + 5 * SECOND);
+    fleet.deliver(&[Silent, After(0), Silent], 10 * MINUTE + 5 * SECOND);
     assert_eq!((fleet.lag("eu"), fleet.alerts()), (10, vec!["SenderDown".to_owned()]));
     assert!(fleet.progress().iter().all(|sender| !sender.is_stalled));
 
     // The shard that was lost first does not count toward the stall of the cluster.
-    fleet.set(1, 64, Delivery::Silent);
-    fleet.run(120 * MINUTE);
+    fleet.deliver(&[Silent; 3], 120 * MINUTE);
     assert_eq!(Vec::from_iter(fleet.progress().iter().map(|at| at.is_stalled)), [true, false]);
 }
 
@@ -251,7 +247,7 @@ fn sparse_sender_is_down_only_when_a_sample_is_missing() {
         fleet.run(MINUTE);
         assert_eq!(fleet.alerts(), [""; 0]);
     }
-    fleet.set(0, 1, Delivery::Silent);
+    fleet.set(0, 1, Silent);
     fleet.run(11 * MINUTE + 5 * SECOND);
     assert_eq!(fleet.alerts(), ["SenderDown"]);
 }
@@ -259,29 +255,16 @@ fn sparse_sender_is_down_only_when_a_sample_is_missing() {
 #[test]
 fn steady_lag_raises_an_alert_after_it_has_delayed_rules() {
     let mut fleet = Fleet::new(&["eu", "us"]);
-    fleet.set(0, 64, Delivery::After(3 * MINUTE));
-    fleet.run(5 * MINUTE);
+    fleet.deliver(&[After(3 * MINUTE)], 5 * MINUTE);
     assert_eq!(fleet.alerts(), [""; 0]);
     fleet.run(2 * MINUTE);
     assert_eq!(fleet.alerts(), ["SenderBehind"]);
 }
 
 #[test]
-fn lag_within_the_query_offset_delays_no_rule() {
-    let mut fleet = Fleet::new(&["eu"]);
-    fleet.set(0, 64, Delivery::After(45 * SECOND));
-    for _ in 0..60 {
-        fleet.run(5 * SECOND);
-        assert_eq!(fleet.lag("eu"), 0);
-    }
-}
-
-#[test]
 fn lost_sender_does_not_share_the_stall_of_a_lagging_cluster() {
     let mut fleet = Fleet::new(&["eu/lagging", "eu/lost"]);
-    fleet.set(0, 64, Delivery::After(3 * MINUTE));
-    fleet.set(1, 64, Delivery::Silent);
-    fleet.run(4 * MINUTE);
+    fleet.deliver(&[After(3 * MINUTE), Silent], 4 * MINUTE);
     assert_eq!(Vec::from_iter(fleet.progress().iter().map(|at| at.is_stalled)), [true, false]);
 }
 
@@ -291,7 +274,7 @@ fn pause_between_the_scrapes_of_the_last_running_sender_is_not_an_outage() {
         fleet.senders[2].series.truncate(1);
         fleet.senders[2].scrape_interval = MINUTE;
     });
-    (0..2).for_each(|sender| fleet.set(sender, 64, Delivery::Silent));
+    (0..2).for_each(|sender| fleet.set(sender, 64, Silent));
     for _ in 0..60 {
         fleet.run(5 * SECOND);
         assert_eq!(fleet.awaited(), None);
@@ -304,10 +287,8 @@ fn job_raises_an_alert_only_after_a_run_of_one_hour() {
     let job = fleet.table.senders().next().unwrap().0.clone();
     fleet.table.set_origin(&job, Some(LabelOrigin::Unscraped), fleet.now);
     for (minutes, alerts) in [(30, 0), (30, 0), (61, 1)] {
-        fleet.set(0, 64, Delivery::After(0));
-        fleet.run(minutes * MINUTE);
-        fleet.set(0, 64, Delivery::Silent);
-        fleet.run(20 * MINUTE);
+        fleet.deliver(&[After(0)], minutes * MINUTE);
+        fleet.deliver(&[Silent], 20 * MINUTE);
         assert_eq!((fleet.alerts().len(), fleet.progress()[0].is_auxiliary), (alerts, alerts == 0));
     }
 }
@@ -315,22 +296,20 @@ fn job_raises_an_alert_only_after_a_run_of_one_hour() {
 #[test]
 fn series_with_a_fast_clock_does_not_hide_a_silent_sender() {
     let mut fleet = Fleet::new(&["eu", "us"]);
-    fleet.set(0, 1, Delivery::After(-4 * MINUTE));
+    fleet.set(0, 1, After(-4 * MINUTE));
     fleet.run(20 * MINUTE);
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(2 * MINUTE + 10 * SECOND);
+    fleet.deliver(&[Silent], 2 * MINUTE + 10 * SECOND);
     assert_eq!(fleet.lag("eu"), 2);
 }
 
 #[test]
 fn wait_after_an_outage_gives_the_last_queues_of_active_senders_a_moment() {
     let mut fleet = Fleet::new(&["eu", "us", "dead"]);
-    fleet.set(2, 64, Delivery::Silent);
-    fleet.run(10 * MINUTE);
+    fleet.deliver(&[After(0), After(0), Silent], 10 * MINUTE);
     assert_eq!(fleet.awaited(), None);
     fleet.outage(9 * MINUTE);
-    fleet.set(0, 64, Delivery::After(0));
-    fleet.set(1, 60, Delivery::After(0));
+    fleet.set(0, 64, After(0));
+    fleet.set(1, 60, After(0));
     fleet.run(20 * SECOND);
     assert_eq!((fleet.awaited().as_deref(), fleet.lag("us")), (Some(r#"cluster "us""#), 9));
     fleet.run(15 * SECOND);
@@ -340,12 +319,9 @@ fn wait_after_an_outage_gives_the_last_queues_of_active_senders_a_moment() {
 #[test]
 fn backlog_of_the_slower_replica_is_awaited_unless_it_lagged_before_the_outage() {
     for (lag, is_awaited) in [(0, true), (20 * MINUTE, false)] {
-        let mut fleet =
-            Fleet::prepare(&["eu/k8s/0", "eu/k8s/1"], |at| at.set(1, 64, Delivery::After(lag)));
+        let mut fleet = Fleet::prepare(&["eu/k8s/0", "eu/k8s/1"], |at| at.set(1, 64, After(lag)));
         fleet.outage(10 * MINUTE);
-        fleet.set(0, 64, Delivery::After(0));
-        fleet.set(1, 64, Delivery::After(lag + 9 * MINUTE));
-        fleet.run(4 * MINUTE);
+        fleet.deliver(&[After(0), After(lag + 9 * MINUTE)], 4 * MINUTE);
         assert_eq!((fleet.lag("eu"), fleet.awaited().is_some()), (0, is_awaited));
         fleet.run(90 * SECOND);
         assert_eq!(fleet.awaited(), None);
@@ -362,12 +338,10 @@ fn first_start_is_not_an_outage() {
 
 #[test]
 fn wait_after_an_outage_has_a_limit() {
-    for (delivery, minutes) in [(Delivery::Silent, 5), (Delivery::After(8 * MINUTE), 15)] {
+    for (delivery, minutes) in [(Silent, 5), (After(8 * MINUTE), 15)] {
         let mut fleet = Fleet::new(&["eu", "us"]);
         fleet.outage(9 * MINUTE);
-        fleet.set(0, 64, Delivery::After(0));
-        fleet.set(1, 64, delivery);
-        fleet.run(minutes * MINUTE - 10 * SECOND);
+        fleet.deliver(&[After(0), delivery], minutes * MINUTE - 10 * SECOND);
         assert!(fleet.awaited().is_some(), "{minutes}");
         fleet.run(20 * SECOND);
         assert_eq!(fleet.awaited(), None, "{minutes}");
@@ -377,8 +351,7 @@ fn wait_after_an_outage_has_a_limit() {
 #[test]
 fn silence_of_all_senders_counts_as_an_outage() {
     let mut fleet = Fleet::new(&["eu", "us"]);
-    (0..2).for_each(|sender| fleet.set(sender, 64, Delivery::Silent));
-    fleet.run(MINUTE);
+    fleet.deliver(&[Silent, Silent], MINUTE);
     assert!(fleet.awaited().is_some());
     fleet.run(10 * MINUTE);
     assert!(fleet.awaited().is_some());
@@ -389,31 +362,17 @@ fn silence_of_all_senders_counts_as_an_outage() {
 #[test]
 fn sender_whose_series_have_ended_is_not_awaited() {
     let mut fleet = Fleet::new(&["eu", "database"]);
-    fleet.set(1, 64, Delivery::Ending);
-    fleet.run(MINUTE);
+    fleet.deliver(&[After(0), Ending], MINUTE);
     assert_eq!(fleet.table.senders().count(), 1);
     fleet.outage(MINUTE);
-    fleet.set(0, 64, Delivery::After(0));
-    fleet.run(35 * SECOND);
+    fleet.deliver(&[After(0)], 35 * SECOND);
     assert_eq!((fleet.progress().len(), fleet.awaited()), (1, None));
-}
-
-#[test]
-fn longer_scrape_interval_does_not_delay_a_cluster_permanently() {
-    let mut fleet = Fleet::new(&["eu"]);
-    fleet.senders[0].scrape_interval = 4 * MINUTE;
-    fleet.run(30 * MINUTE);
-    for _ in 0..20 {
-        fleet.run(30 * SECOND);
-        assert_eq!(fleet.lag("eu"), 0);
-    }
 }
 
 #[test]
 fn write_that_fails_slowly_starts_an_outage() {
     let mut fleet = Fleet::new(&["eu"]);
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(110 * SECOND);
+    fleet.deliver(&[Silent], 110 * SECOND);
     fleet.senders[0].failed_ms = fleet.now + SECOND;
     fleet.run(4 * MINUTE);
     assert!(fleet.awaited().is_some());
@@ -439,7 +398,7 @@ fn series_that_move_to_a_distributor_with_a_smaller_sample_are_not_late() {
 fn stalled_queue_is_noticed_after_a_distributor_with_a_smaller_sample_has_left() {
     let mut fleet = Fleet::new(&["eu"]);
     fleet.senders[0].series.iter_mut().for_each(|series| series.0.interval_ms = SCRAPE_INTERVAL);
-    fleet.set(0, 16, Delivery::Silent);
+    fleet.set(0, 16, Silent);
     fleet.run(10 * SECOND);
     let former = at_level(fleet.senders[0].write(fleet.now), 2);
     for _ in 0..40 {
@@ -454,11 +413,9 @@ fn stalled_queue_is_noticed_after_a_distributor_with_a_smaller_sample_has_left()
 fn stopped_sender_with_a_future_timestamp_is_not_awaited() {
     let mut fleet = Fleet::new(&["eu", "us"]);
     fleet.senders[0].report.newest_ms = fleet.now + 10 * MINUTE;
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(3 * MINUTE);
+    fleet.deliver(&[Silent], 3 * MINUTE);
     fleet.outage(MINUTE);
-    fleet.set(1, 64, Delivery::After(0));
-    fleet.run(MINUTE);
+    fleet.deliver(&[Silent, After(0)], MINUTE);
     assert_eq!(fleet.awaited(), None);
 }
 
@@ -468,17 +425,15 @@ fn cluster_that_returns_just_before_a_crash_is_awaited() {
     for late_series in [0, 4, 48] {
         let mut fleet = Fleet::new(&["eu", "us"]);
         fleet.run(8 * MINUTE);
-        fleet.set(0, 64, Delivery::Silent);
-        fleet.run(8 * MINUTE);
+        fleet.deliver(&[Silent], 8 * MINUTE);
         let summary = fleet.table.summary();
-        fleet.set(0, 64, Delivery::After(0));
-        fleet.set(0, late_series, Delivery::Silent);
+        fleet.set(0, 64, After(0));
+        fleet.set(0, late_series, Silent);
         fleet.run(10 * SECOND);
         // Within this time, only a new summary is saved.
         assert_ne!(fleet.table.summary(), summary, "{late_series}");
         fleet.outage(9 * MINUTE);
-        fleet.set(1, 64, Delivery::After(0));
-        fleet.run(MINUTE);
+        fleet.deliver(&[Silent, After(0)], MINUTE);
         assert!(fleet.progress()[0].recovery_until_ms > fleet.now, "{late_series}");
     }
 }
@@ -487,11 +442,8 @@ fn cluster_that_returns_just_before_a_crash_is_awaited() {
 fn one_sender_that_returns_while_another_falls_behind_changes_the_summary() {
     let mut fleet = Fleet::new(&["eu", "us"]);
     fleet.run(8 * MINUTE);
-    fleet.set(0, 64, Delivery::Silent);
-    fleet.run(8 * MINUTE);
+    fleet.deliver(&[Silent], 8 * MINUTE);
     let summary = fleet.table.summary();
-    fleet.set(0, 64, Delivery::After(0));
-    fleet.set(1, 64, Delivery::Silent);
-    fleet.run(8 * MINUTE);
+    fleet.deliver(&[After(0), Silent], 8 * MINUTE);
     assert_ne!(fleet.table.summary(), summary);
 }

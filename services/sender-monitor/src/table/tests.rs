@@ -76,31 +76,23 @@ fn refusal_is_recent_for_five_minutes() {
 }
 
 #[test]
-fn silence_counts_while_only_the_owner_is_down() {
+fn silence_counts_only_while_all_distributors_can_be_polled() {
     assert_eq!(down_at(|_| Some(poll(0, &[]))), Some(7));
     assert_eq!(down_at(|minute| (minute > 5).then(|| poll(0, &[]))), Some(7));
-}
-
-#[test]
-fn outages_of_varve_are_not_silence() {
-    let poll_at = |minute| match minute {
+    let two_outages = |minute| match minute {
         10..12 => Some(poll(10, &[])),
         20.. => Some(poll(20, &[])),
         _ => None,
     };
-    assert_eq!(down_at(poll_at), Some(25));
+    assert_eq!(down_at(two_outages), Some(25));
     let without_distributors =
         |minute| Some(if minute < 10 { Poll::default() } else { poll(10, &[]) });
     assert_eq!(down_at(without_distributors), Some(16));
-}
-
-#[test]
-fn failed_poll_is_not_evidence_of_silence() {
-    let poll_at = |minute| {
+    let failed_polls = |minute| {
         let failure = (minute < 20).then(|| ("d2".to_owned(), Error::invalid("too large")));
         Some(Poll { failures: failure.into_iter().collect(), ..poll(0, &[]) })
     };
-    assert_eq!(down_at(poll_at), Some(20));
+    assert_eq!(down_at(failed_polls), Some(20));
 }
 
 #[test]
