@@ -6,7 +6,7 @@ use std::sync::Arc;
 use varve_promql::parse::Options;
 
 use crate::config::tenant_or_default;
-use crate::rules::{CachedFile, ForEachValue, Group, GroupKey, paths};
+use crate::rules::{CachedFile, Group, GroupKey, paths};
 use crate::source_access::SourceAccess;
 use crate::{Config, SourceGrantsFn};
 
@@ -16,10 +16,6 @@ pub fn check(config: &Config, parse_options: &Options, grants: SourceGrantsFn) -
     let access = SourceAccess { grants, tenants: Arc::default() };
     let mut errors = Vec::new();
     for files in &config.rule_files {
-        // Use a placeholder for the `for_each` value, which does not affect whether the rules are
-        // valid.
-        let each =
-            files.for_each.clone().map(|label| ForEachValue { label, value: "any".to_owned() });
         let tenant = tenant_or_default(files.tenant.as_deref());
         let matched = paths(Path::new(&files.path));
         if matched.is_empty() {
@@ -31,8 +27,8 @@ pub fn check(config: &Config, parse_options: &Options, grants: SourceGrantsFn) -
             let file_name = path.display().to_string();
             let groups = file.groups.iter().filter_map(|group| {
                 let key = GroupKey::new(&tenant, &file_name, &group.name);
-                Group::new(GroupKey { each: each.clone(), ..key }, group, config, parse_options)
-                    .err()
+                let key = key.with_any_value(files.for_each.as_deref());
+                Group::new(key, group, config, parse_options).err()
             });
             let denied =
                 file.groups.iter().filter_map(|group| access.check_group(&tenant, group).err());

@@ -170,10 +170,7 @@ impl Checkpoints {
     pub(crate) fn ids(&self) -> BTreeSet<String> {
         let inner = self.inner.lock();
         let others = inner.others.values().map(|(_, checkpoint)| &**checkpoint);
-        others
-            .chain([&inner.own])
-            .flat_map(|checkpoint| checkpoint.groups.keys().cloned())
-            .collect()
+        others.chain([&inner.own]).flat_map(|at| at.groups.keys().cloned()).collect()
     }
 
     /// Reads the checkpoints of the other processes from the store.

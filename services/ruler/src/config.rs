@@ -142,13 +142,8 @@ impl Config {
     /// already registered.
     pub fn notifier(&self, listen_url: &str, registry: &Registry) -> Result<Notifier, String> {
         let url = if self.external_url.is_empty() { listen_url } else { &self.external_url };
-        Notifier::new(
-            &self.alerting,
-            self.labels()?,
-            url,
-            self.max_alert_memory.as_usize(),
-            registry,
-        )
+        let max_queue_bytes = self.max_alert_memory.as_usize();
+        Notifier::new(&self.alerting, self.labels()?, url, max_queue_bytes, registry)
     }
 
     /// Returns the external labels as a label set.
@@ -182,9 +177,7 @@ impl<'de> Deserialize<'de> for RuleFiles {
         #[serde(deny_unknown_fields)]
         struct Full {
             path: String,
-            #[serde(default)]
             tenant: Option<String>,
-            #[serde(default)]
             for_each: Option<String>,
         }
         struct PathOrMap;

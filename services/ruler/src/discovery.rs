@@ -160,13 +160,13 @@ impl Ruler {
         for selection in &self.selections {
             // A node without the ruler role does not poll Kubernetes, so it needs the latest
             // objects that a ruler has saved.
-            if !self.has_role {
+            if !self.deps.has_role {
                 selection.invalidate();
             }
             errors.extend(selection.restore(&self.shared).await.err());
             configured.extend(selection.definitions());
         }
-        if !self.has_role {
+        if !self.deps.has_role {
             self.uploaded.refresh().await;
         }
         errors.extend(self.uploaded.error());
@@ -256,13 +256,9 @@ impl Ruler {
     /// Returns the part of a tenant's `max_rules` that Kubernetes objects and `for_each` groups use.
     pub(crate) async fn configured_weight(&self, tenant: &TenantId) -> usize {
         let cache = self.discovery.lock().await;
-        let is_limited = |key: &GroupKey| {
-            key.each.is_some()
-                || cache
-                    .configured
-                    .iter()
-                    .any(|group| group.is_limited && group.conflicts_with(key))
-        };
+        let limited = || cache.configured.iter().filter(|group| group.is_limited);
+        let is_limited =
+            |key: &GroupKey| key.each.is_some() || limited().any(|group| group.conflicts_with(key));
         let groups = cache.groups.values().filter(|group| group.key.tenant == *tenant);
         groups.filter(|group| is_limited(&group.key)).map(|group| weight(&group.config)).sum()
     }

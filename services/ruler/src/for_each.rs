@@ -43,11 +43,8 @@ impl LabelKey {
     /// # Errors
     /// Fails if the groups may not read their source tenants.
     pub(crate) fn reader(&self, storage: &Storage) -> Result<SourceReader, Error> {
-        storage.reader(
-            &self.tenant,
-            &self.sources,
-            Caller { is_builtin: true, ..Caller::default() },
-        )
+        let caller = Caller { is_builtin: true, ..Caller::default() };
+        storage.reader(&self.tenant, &self.sources, caller)
     }
 }
 
@@ -146,11 +143,13 @@ impl LabelValues {
         let mut outcome = Ok(());
         while let Some((origin, value, forgotten_ms)) = results.next().await {
             let previous = checks.get(&value);
+            // Unlike the series of an exporter, these series arrive in requests of their own.
+            let is_independent = clusters.iter().any(|of| of.independent.contains(&value));
             let is_active = match origin {
                 Ok(None) => false,
                 Ok(Some(_)) if label != CLUSTER_LABEL => true,
                 Ok(Some(LabelOrigin::Scraper)) => true,
-                Ok(Some(LabelOrigin::Exporter)) if query.is_independent(&value) => true,
+                Ok(Some(LabelOrigin::Exporter)) if is_independent => true,
                 Ok(Some(LabelOrigin::Exporter)) => {
                     if previous.is_none_or(|check| check.is_active) {
                         tracing::info!(%tenant, label, value, "skipping for_each groups for a label value that an exporter has set");
@@ -183,13 +182,6 @@ impl LabelQuery<'_> {
         };
         let values = keys.filter(is_own).filter_map(|key| key.each);
         values.filter(|each| each.label == self.key.label).map(|each| each.value).collect()
-    }
-
-    /// Returns whether the series of a cluster arrive in requests of their own.
-    fn is_independent(&self, cluster: &str) -> bool {
-        let all = self.shared.progress();
-        let mut progress = self.key.sources.iter().filter_map(|source| all.tenants.get(source));
-        progress.any(|progress| progress.independent.contains(cluster))
     }
 
     /// Returns the values of the label in all recent series, including rule output. Also returns
@@ -230,41 +222,27 @@ impl LabelQuery<'_> {
         forgotten_ms: Option<i64>,
         now: i64,
     ) -> Result<Option<LabelOrigin>, Error> {
-        let reader = self.key.reader(&self.shared.storage)?;
+        let SourceReader { querier, tenant } = self.key.reader(&self.shared.storage)?;
         let is_input = input_matcher(&self.recorded)?;
         let range_ms = forgotten_ms.map_or(LOOKBACK_MS, |at| (now - at).clamp(1, LOOKBACK_MS));
-        if !self.has_samples(&reader, (value, &is_input), range_ms, now).await? {
-            return Ok(None);
-        }
-        let range = TimeRange { start: now - LOOKBACK_MS, end: now };
-        label_origin(&*reader.querier, &reader.tenant, (&self.key.label, value), &[is_input], range)
-            .await
-    }
-
-    /// Returns whether a value has input samples in the last `range_ms`. Series lists match time
-    /// ranges only approximately, so this check reads samples, the cheapest selection first.
-    async fn has_samples(
-        &self,
-        SourceReader { querier, tenant }: &SourceReader,
-        (value, is_input): (&str, &Matcher),
-        range_ms: i64,
-        now: i64,
-    ) -> Result<bool, Error> {
         let (has_value, is_up) =
             (Matcher::equal(&self.key.label, value), Matcher::equal(METRIC_NAME, "up"));
         let recent_ms = range_ms.min(RECENT_MS);
-        for (name, range_ms) in [(&is_up, range_ms), (is_input, recent_ms), (is_input, range_ms)] {
-            let expr =
-                format!("group(last_over_time({{{has_value},{is_input},{name}}}[{range_ms}ms]))");
-            let mut query = internal_query(&**querier, tenant, &expr, now, true)?;
+        // Series lists match time ranges only approximately, so this check reads samples. The
+        // cheapest selection comes first.
+        for (name, ms) in [(&is_up, range_ms), (&is_input, recent_ms), (&is_input, range_ms)] {
+            let expr = format!("group(last_over_time({{{has_value},{is_input},{name}}}[{ms}ms]))");
+            let mut query = internal_query(&*querier, &tenant, &expr, now, true)?;
             // The tenant's read limits must not remove its groups.
             (query.query.limits.series, query.query.limits.samples) = (0, 0);
             let result = querier.instant(tenant.clone(), query).await?.value;
             if !matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
-                return Ok(true);
+                let (pair, filter) = ((self.key.label.as_str(), value), [is_input.clone()]);
+                let range = TimeRange { start: now - LOOKBACK_MS, end: now };
+                return label_origin(&*querier, &tenant, pair, &filter, range).await;
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }
 

@@ -36,7 +36,7 @@ impl Ruler {
         let mut runners = self.supervisor.runners();
         runners.retain(|runner| runner.group().key.tenant == *tenant);
         let groups = runners.iter().map(|runner| RuleGroup::from(&**runner)).collect();
-        GroupsResponse { groups, builtin: self.builtin_group.local(tenant) }
+        GroupsResponse { groups, builtin: self.deps.builtin_group.local(tenant) }
     }
 
     /// Returns all groups of the tenant, sorted by file and name. Handles the `AllGroups` RPC.
@@ -49,10 +49,8 @@ impl Ruler {
     ) -> BoxFuture<'a, Result<Vec<RuleGroup>, Error>> {
         Box::pin(async move {
             if !*self.shared.is_ready.borrow() {
-                return Err(Error::new(
-                    ErrorKind::Unavailable,
-                    "the ruler is still loading its rules",
-                ));
+                let message = "the ruler is still loading its rules";
+                return Err(Error::new(ErrorKind::Unavailable, message));
             }
             let known = self.shared.groups();
             let others = self.other_rulers();
@@ -76,10 +74,9 @@ impl Ruler {
                 self.shared.refresh_state().await;
             }
             let saved = missing.iter().map(|group| self.shared.load_state(group).into());
-            let builtin = builtin.unwrap_or_else(|| self.builtin_group.saved(tenant));
-            listed.extend(
-                saved.chain(Some(builtin).filter(|group| !group.rules.is_empty())).map(entry),
-            );
+            let builtin = builtin.unwrap_or_else(|| self.deps.builtin_group.saved(tenant));
+            let builtin = Some(builtin).filter(|group| !group.rules.is_empty());
+            listed.extend(saved.chain(builtin).map(entry));
             Ok(listed.into_values().collect())
         })
     }
@@ -95,7 +92,7 @@ impl Ruler {
                     Err(error) => failure = Some(error),
                 }
             }
-            if !self.has_role {
+            if !self.deps.has_role {
                 return match failure {
                     Some(error) => Err(error),
                     None => Box::pin(self.require_no_rules(tenant)).await.map(|()| Vec::new()),
@@ -109,7 +106,7 @@ impl Ruler {
     /// Fails if the tenant may have rules although no ruler is running. An empty list would then
     /// wrongly show that no alert is firing.
     async fn require_no_rules(&self, tenant: &TenantId) -> Result<(), Error> {
-        if !(self.has_rulers)() && self.uploaded_groups(tenant).await?.is_empty() {
+        if !(self.deps.has_rulers)() && self.uploaded_groups(tenant).await?.is_empty() {
             // A stopped ruler is eventually removed from the cluster table, but its state remains.
             self.shared.refresh_state().await;
             let prefix = format!("{tenant}\n");

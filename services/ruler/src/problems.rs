@@ -16,7 +16,7 @@ const REPORTED_DELAY_MS: i64 = 300_000;
 impl Ruler {
     /// Returns the problems with this node's Alertmanagers, rule sources and groups.
     pub fn problems(&self) -> Vec<ClusterProblem> {
-        let failing = self.notifier.failing().into_iter();
+        let failing = self.deps.notifier.failing().into_iter();
         let (listing_errors, object_errors) = self.kubernetes_errors();
         let load_errors = self.load_errors.lock().clone();
         let all = [

@@ -46,11 +46,8 @@ impl Ruler {
         let (shared, now) = (&self.shared, self.shared.clock.now_ms());
         let existing: BTreeSet<String> = groups.keys().map(GroupKey::id).collect();
         let mut add = |id, sources| {
-            deleted.entry(id).or_insert(DeletedGroup {
-                since_ms: now,
-                sources,
-                ..Default::default()
-            });
+            let group = DeletedGroup { since_ms: now, sources, ..Default::default() };
+            deleted.entry(id).or_insert(group);
         };
         for (key, group) in previous.iter().filter(|(key, _)| !groups.contains_key(key)) {
             add(key.id(), Some(Sources::clone(&group.sources)));
@@ -82,7 +79,7 @@ impl Ruler {
                         continue;
                     }
                     let Some(active) = active.of(&key.tenant).await else { continue };
-                    shared.resolve(&key.tenant, saved.rules.drain(..), active);
+                    shared.resolve(&key.tenant, saved.take_rules(), active);
                     group.has_resolved_alerts = true;
                 }
                 if !group.has_ended_series {

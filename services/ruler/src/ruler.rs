@@ -87,15 +87,9 @@ pub struct Deps {
 /// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
 pub struct Ruler {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) rulers: RoleMembersFn,
-    pub(crate) has_rulers: Box<dyn Fn() -> bool + Send + Sync>,
-    pub(crate) pool: Arc<Pool>,
-    pub(crate) builtin_group: Box<dyn BuiltinGroup>,
-    pub(crate) backfiller: Backfiller,
-    pub(crate) has_role: bool,
+    pub(crate) deps: Deps,
     /// Whether this node has discovered all groups at least once.
     pub(crate) knows_all_groups: AtomicBool,
-    pub(crate) notifier: Arc<Notifier>,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
     /// The locks of the tenants that have uploads or deletions in flight.
@@ -116,30 +110,30 @@ pub struct Ruler {
 /// Fails if a setting is invalid or the metrics are already registered.
 pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
     let querier = deps.querier.for_caller(Caller { is_rule: true, ..Caller::default() });
-    let access = SourceAccess { grants: deps.source_grants, tenants: Arc::clone(&deps.tenants) };
+    let querier = querier.unwrap_or_else(|| Arc::clone(&deps.querier));
+    let (grants, tenants) = (Arc::clone(&deps.source_grants), Arc::clone(&deps.tenants));
+    let access = SourceAccess { grants, tenants };
+    let alert_memory = MemoryPool::of_process(MemoryUse::Alerts, config.max_alert_memory.0);
     let shared = Arc::new(Shared {
-        storage: Storage { querier: querier.unwrap_or(deps.querier), writer: deps.writer, access },
+        storage: Storage { querier, writer: Arc::clone(&deps.writer), access },
         bucket: deps.bucket.clone(),
         store: Arc::clone(&deps.store),
         checkpoints: Checkpoints::new(),
         alerts: Arc::clone(&deps.notifier) as _,
-        clock: deps.clock,
+        clock: Arc::clone(&deps.clock),
         metrics: Metrics::new(&deps.registry).map_err(|e| e.to_string())?,
         permits: FairSemaphore::new(config.concurrency, usize::MAX),
         repeat_permits: FairSemaphore::new(config.concurrency.div_ceil(2), usize::MAX),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
-        progress: deps.progress,
-        tenants: deps.tenants,
-        limits: deps.limits,
-        alert_quota: AlertQuota::new(MemoryPool::of_process(
-            MemoryUse::Alerts,
-            config.max_alert_memory.0,
-        )),
+        progress: deps.progress.clone(),
+        tenants: Arc::clone(&deps.tenants),
+        limits: Arc::clone(&deps.limits),
+        alert_quota: AlertQuota::new(alert_memory),
         output_memory: MemoryPool::of_process(MemoryUse::RuleOutput, config.max_output_memory.0),
         graph: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
-        federation_label: deps.federation_label,
+        federation_label: deps.federation_label.clone(),
         external_labels: config.labels()?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
@@ -153,15 +147,9 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
         selections: selectors.iter().flat_map(Selection::split).collect(),
         supervisor: Supervisor::new(Arc::clone(&shared)),
         shared,
-        notifier: deps.notifier,
-        uploaded: Uploaded::new(deps.bucket, deps.store),
+        uploaded: Uploaded::new(deps.bucket.clone(), Arc::clone(&deps.store)),
         upload_locks: Mutex::default(),
-        rulers: deps.rulers,
-        has_rulers: deps.has_rulers,
-        pool: deps.pool,
-        builtin_group: deps.builtin_group,
-        backfiller: deps.backfiller,
-        has_role: deps.has_role,
+        deps,
         knows_all_groups: AtomicBool::new(false),
         deleted: tokio::sync::Mutex::default(),
         discovery: tokio::sync::Mutex::default(),
@@ -202,7 +190,7 @@ impl Ruler {
     /// `Reload` RPC. The work counts toward the CPU share of `tenant`, whose rules have changed.
     pub fn reload<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.has_role {
+            if self.deps.has_role {
                 let share = CpuShare::of(tenant);
                 share.turn().await;
                 share.measure(self.uploaded.refresh()).await;
@@ -240,7 +228,7 @@ impl Ruler {
         let alerting =
             groups.values().filter(|group| group.rules.iter().any(|rule| !rule.is_recording()));
         if self.shared.store.has_several_tenants(alerting.map(|group| group.key.tenant.as_str())) {
-            self.notifier.label_tenants();
+            self.deps.notifier.label_tenants();
         }
         if !Arc::ptr_eq(&self.shared.groups(), &groups) {
             *self.shared.graph.lock() = Arc::new(RuleGraph::new(groups));

@@ -3,59 +3,42 @@
 //! Slots are derived from the group's name, so all rulers agree on them and groups are spread over
 //! the interval.
 
-use xxhash_rust::xxh64::xxh64;
+use varve_model::Labels;
 
 const NS_PER_MS: i64 = 1_000_000;
 
 /// The slots of a group, one per interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Schedule {
-    /// Interval between slots, in nanoseconds.
+    /// Interval between slots, in milliseconds.
     interval: i64,
-    /// Time of the first slot after the epoch, in nanoseconds.
+    /// Time of the first slot after the epoch, in milliseconds.
     phase: i64,
 }
 
 impl Schedule {
     /// Creates the schedule that Prometheus would use for a group with this file and name.
     pub(crate) fn new(interval_ms: i64, file: &str, group: &str) -> Self {
-        let mut key = Vec::new();
-        for text in ["file", file, "name", group] {
-            match u8::try_from(text.len()) {
-                Ok(length) if length < 255 => key.push(length),
-                _ => {
-                    key.push(255);
-                    key.extend_from_slice(&(text.len() as u32).to_le_bytes()[..3]);
-                }
-            }
-            key.extend_from_slice(text.as_bytes());
-        }
-        let interval = interval_ms.max(1).saturating_mul(NS_PER_MS);
-        let phase = (xxh64(&key, 0) % interval.unsigned_abs()).cast_signed();
-        Self { interval, phase }
+        let hash = Labels::empty().builder().set("file", file).set("name", group).build().hash64();
+        // Prometheus computes the phase in nanoseconds.
+        let interval = Self::aligned(interval_ms).interval;
+        let phase_ns = hash % (interval * NS_PER_MS).unsigned_abs();
+        Self { interval, phase: phase_ns.cast_signed() / NS_PER_MS }
     }
 
     /// Creates a schedule whose slots are the multiples of the interval.
     pub(crate) fn aligned(interval_ms: i64) -> Self {
-        Self { interval: interval_ms.max(1).saturating_mul(NS_PER_MS), phase: 0 }
+        Self { interval: interval_ms.clamp(1, i64::MAX / NS_PER_MS), phase: 0 }
     }
 
-    /// Returns the latest slot at or before `now_ms`, in milliseconds since the epoch.
-    pub(crate) fn last(&self, now_ms: i64) -> i64 {
-        // Slots are truncated to milliseconds, so a slot within the current millisecond is due.
-        let now = now_ms.saturating_mul(NS_PER_MS) + NS_PER_MS - 1;
-        let number = (now - self.phase).div_euclid(self.interval);
-        (number * self.interval + self.phase).div_euclid(NS_PER_MS)
+    /// Returns the latest slot at or before `time_ms`, in milliseconds since the epoch.
+    pub(crate) fn last(&self, time_ms: i64) -> i64 {
+        time_ms - (time_ms - self.phase).rem_euclid(self.interval)
     }
 
-    /// Returns the first slot after any time.
-    pub(crate) fn first_after(&self, time_ms: i64) -> i64 {
-        self.after(self.last(time_ms))
-    }
-
-    /// Returns the slot that follows `slot_ms`, which must be a slot of this schedule.
-    pub(crate) fn after(&self, slot_ms: i64) -> i64 {
-        self.last(slot_ms + (self.interval + NS_PER_MS - 1) / NS_PER_MS)
+    /// Returns the first slot after `time_ms`.
+    pub(crate) fn after(&self, time_ms: i64) -> i64 {
+        self.last(time_ms) + self.interval
     }
 }
 

@@ -21,11 +21,11 @@ use crate::rules::{GroupConfig, GroupKey, RuleStore};
 
 impl Ruler {
     pub(crate) fn other_rulers(&self) -> Vec<Address> {
-        (self.rulers)().others().cloned().collect()
+        (self.deps.rulers)().others().cloned().collect()
     }
 
     pub(crate) fn client(&self, address: &Address) -> Result<RulerClient<Channel>, Error> {
-        let channel = self.pool.channel(address);
+        let channel = self.deps.pool.channel(address);
         let channel = channel.map_err(|e| Error::new(ErrorKind::Unavailable, e.to_string()))?;
         Ok(RulerClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
     }
@@ -118,26 +118,12 @@ impl Ruler {
             .map_err(refused)
     }
 
-    /// Checks that an uploaded group compiles within the memory of its request.
-    async fn check_compiles(
-        &self,
-        key: GroupKey,
-        config: &GroupConfig,
-        memory: &RequestMemory,
-    ) -> Result<(), Error> {
-        let compile = || {
-            config.charge(&self.shared.storage.parse_options(), memory)?;
-            self.shared.compile(key.clone(), config).map_err(Error::invalid)
-        };
-        run_cpu_intensive(key.tenant.as_str(), compile).await.map(drop)
-    }
-
     /// Reads the tenant's uploaded groups from the bucket, keyed by namespace.
     pub(crate) async fn uploaded_groups(
         &self,
         tenant: &TenantId,
     ) -> Result<BTreeMap<String, Vec<GroupConfig>>, Error> {
-        let all = RuleStore::of_tenant(self.shared.bucket.clone(), tenant).read().await?;
+        let all = RuleStore::of_tenant(&self.deps.bucket, tenant).read().await?;
         Ok(all.into_iter().map(|((_, namespace), groups)| (namespace, groups)).collect())
     }
 }
@@ -154,7 +140,7 @@ impl Rules for Ruler {
     }
 
     fn alertmanagers(&self, tenant: &TenantId) -> Vec<String> {
-        self.notifier.addresses(tenant.as_str())
+        self.deps.notifier.addresses(tenant.as_str())
     }
 
     async fn backfill(
@@ -180,13 +166,8 @@ impl Rules for Ruler {
             None => (!all.is_empty()).then(|| yaml(&all)),
             Some(name) => all.values().flatten().find(|group| group.name == *name).map(yaml),
         };
-        let not_found = || {
-            Error::new(
-                ErrorKind::NotFound,
-                if group.is_some() { "group does not exist" } else { "no rule groups found" },
-            )
-        };
-        selected.ok_or_else(not_found)?
+        let missing = if group.is_some() { "group does not exist" } else { "no rule groups found" };
+        selected.ok_or_else(|| Error::new(ErrorKind::NotFound, missing))?
     }
 
     async fn upload(
@@ -204,12 +185,17 @@ impl Rules for Ruler {
         self.shared.storage.access.check_group(&tenant, &config).map_err(Error::invalid)?;
         self.check_not_configured(&key).await?;
         self.check_upload_limits(&key, &config).await?;
-        self.check_compiles(key, &config, memory).await?;
+        // The group must compile within the memory of its request.
+        let compile = || {
+            config.charge(&self.shared.storage.parse_options(), memory)?;
+            self.shared.compile(key, &config).map(drop).map_err(Error::invalid)
+        };
+        run_cpu_intensive(tenant.as_str(), compile).await?;
         self.shared.tenants.admit(&tenant).await?;
-        let (bucket, owner, memory) = (self.shared.bucket.clone(), tenant.clone(), memory.clone());
+        let (store, memory) = (RuleStore::of_tenant(&self.deps.bucket, &tenant), memory.clone());
         let write = async move {
             let _charged = memory;
-            RuleStore::write(&bucket, &owner, &namespace, &config).await
+            store.write(&namespace, &config).await
         };
         self.change_groups(tenant, exclusive, write).await
     }
@@ -229,10 +215,10 @@ impl Rules for Ruler {
         if groups.is_empty() {
             return Err(Error::new(ErrorKind::NotFound, "no rule groups found"));
         }
-        let (bucket, owner) = (self.shared.bucket.clone(), tenant.clone());
+        let store = RuleStore::of_tenant(&self.deps.bucket, &tenant);
         let delete = async move {
             for group in groups {
-                RuleStore::delete(&bucket, &owner, &namespace, &group.name).await?;
+                store.delete(&namespace, &group.name).await?;
             }
             Ok::<_, Error>(())
         };

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_bucket::Bucket;
@@ -20,22 +21,38 @@ const MAX_BYTES: u64 = 256 << 20;
 /// Maximum number of state objects that are read concurrently to find a tenant's objects.
 const READ_CONCURRENCY: usize = 8;
 
+/// The part of a [`SavedState`] that is fast to parse, because it has no alerts.
+pub(crate) type StateSummary = SavedState<IgnoredAny>;
+
 /// The saved state of a group. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(into = "StateObject", from = "StateObject")]
-pub(crate) struct SavedState {
+pub(crate) struct SavedState<A = BTreeMap<String, Vec<Alert>>> {
     /// The ID of the group's key. The object name is only a hash of it.
     pub(crate) group: String,
     /// The last evaluated slot, or 0.
     pub(crate) evaluated_ms: i64,
+    /// The alerts, by the key of their rule.
+    pub(crate) alerts: A,
     /// The alerting rules, including removed rules whose alerts are not resolved yet.
-    pub(crate) rules: Vec<RuleAlerts>,
+    pub(crate) rules: Vec<SavedRule>,
     /// The first missed slot that has not been caught up.
     pub(crate) missed_since_ms: Option<i64>,
     /// The output of the last evaluation. Release 0.1.0 does not save it.
     pub(crate) output: Option<Output>,
     /// The rules that are behind. Release 0.2.0 saves only `missed_since_ms`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) backlogs: Vec<Backlog>,
+}
+
+/// An alerting rule in a [`SavedState`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SavedRule {
+    #[serde(flatten)]
+    pub(crate) signature: Signature,
+    /// The rule's key in [`SavedState::alerts`], if the rule has alerts.
+    key: Option<String>,
+    /// The time at which the rule was removed from the group.
+    pub(crate) removed_ms: Option<i64>,
 }
 
 /// A description of the samples that one evaluation has written.
@@ -47,8 +64,32 @@ pub(crate) struct Output {
 }
 
 impl SavedState {
+    /// Appends a rule with a copy of its alerts.
+    pub(crate) fn push(&mut self, signature: Signature, removed_ms: Option<i64>, alerts: &Alerts) {
+        let identity = &signature.identity;
+        let key = (!alerts.is_empty()).then(|| match self.alerts.contains_key(identity) {
+            true => format!("{identity} {}", self.rules.len()),
+            false => identity.clone(),
+        });
+        self.alerts.extend(key.clone().map(|key| (key, alerts.values().cloned().collect())));
+        self.rules.push(SavedRule { signature, key, removed_ms });
+    }
+
+    /// Removes and returns all rules with their alerts.
+    pub(crate) fn take_rules(&mut self) -> impl Iterator<Item = RuleAlerts> {
+        self.rules.drain(..).map(|SavedRule { signature, key, removed_ms }| {
+            let alerts = key.and_then(|key| self.alerts.remove(&key)).unwrap_or_default();
+            let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
+            RuleAlerts { signature, removed_ms, alerts }
+        })
+    }
+
+    pub(crate) fn alerts_of(&self, rule: &SavedRule) -> &[Alert] {
+        rule.key.as_ref().and_then(|key| self.alerts.get(key)).map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) fn has_active_alerts(&self) -> bool {
-        self.rules.iter().flat_map(|rule| rule.alerts.values()).any(Alert::is_active)
+        self.rules.iter().flat_map(|rule| self.alerts_of(rule)).any(Alert::is_active)
     }
 
     /// Returns a text that changes with the fields that affect the next evaluation. Annotations and
@@ -60,10 +101,10 @@ impl SavedState {
             format!("{:?}", (&alert.labels, alert.has_tenant_label, times))
         };
         let mut fingerprint = String::new();
-        if self.rules.iter().any(|rule| !rule.alerts.is_empty()) {
+        if self.rules.iter().any(|rule| !self.alerts_of(rule).is_empty()) {
             for rule in &self.rules {
                 fingerprint.push_str(&format!("{:?}", (&rule.signature, rule.removed_ms)));
-                fingerprint.extend(rule.alerts.values().map(alert_fields));
+                fingerprint.extend(self.alerts_of(rule).iter().map(alert_fields));
             }
         }
         fingerprint
@@ -77,96 +118,6 @@ pub(crate) struct RuleAlerts {
     /// The time at which the rule was removed from the group.
     pub(crate) removed_ms: Option<i64>,
     pub(crate) alerts: Alerts,
-}
-
-/// The part of a [`SavedState`] that identifies its group and rules. It is fast to parse, because it
-/// has no alerts.
-#[derive(Deserialize)]
-pub(crate) struct StateSummary {
-    pub(crate) group: String,
-    #[serde(default)]
-    rules: Vec<RuleSummary>,
-}
-
-#[derive(Deserialize)]
-struct RuleSummary {
-    identity: String,
-}
-
-impl StateSummary {
-    /// Returns whether the state has a rule with the given [`Signature::identity`].
-    pub(crate) fn has_rule(&self, identity: &str) -> bool {
-        self.rules.iter().any(|rule| rule.identity == identity)
-    }
-}
-
-/// The JSON form of [`SavedState`].
-#[derive(Serialize, Deserialize)]
-struct StateObject {
-    group: String,
-    evaluated_ms: i64,
-    /// The alerts, by the key of their rule.
-    alerts: BTreeMap<String, Vec<Alert>>,
-    rules: Vec<RuleEntry>,
-    missed_since_ms: Option<i64>,
-    output: Option<Output>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    backlogs: Vec<Backlog>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct RuleEntry {
-    #[serde(flatten)]
-    signature: Signature,
-    /// The rule's key in [`StateObject::alerts`], if the rule has alerts.
-    key: Option<String>,
-    removed_ms: Option<i64>,
-}
-
-impl From<SavedState> for StateObject {
-    fn from(state: SavedState) -> Self {
-        let SavedState { group, evaluated_ms, rules, missed_since_ms, output, backlogs } = state;
-        let mut object = Self {
-            group,
-            evaluated_ms,
-            alerts: BTreeMap::new(),
-            rules: Vec::new(),
-            missed_since_ms,
-            output,
-            backlogs,
-        };
-        for (i, RuleAlerts { signature, removed_ms, alerts }) in rules.into_iter().enumerate() {
-            let identity = &signature.identity;
-            let key = (!alerts.is_empty()).then(|| match object.alerts.contains_key(identity) {
-                true => format!("{identity} {i}"),
-                false => identity.clone(),
-            });
-            object.alerts.extend(key.clone().map(|key| (key, alerts.into_values().collect())));
-            object.rules.push(RuleEntry { signature, key, removed_ms });
-        }
-        object
-    }
-}
-
-impl From<StateObject> for SavedState {
-    fn from(object: StateObject) -> Self {
-        let StateObject {
-            group,
-            evaluated_ms,
-            mut alerts,
-            rules,
-            missed_since_ms,
-            output,
-            backlogs,
-        } = object;
-        let rule = |RuleEntry { signature, key, removed_ms }| {
-            let alerts = key.and_then(|key| alerts.remove(&key)).unwrap_or_default();
-            let alerts = alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect();
-            RuleAlerts { signature, removed_ms, alerts }
-        };
-        let rules = rules.into_iter().map(rule).collect();
-        Self { group, evaluated_ms, rules, missed_since_ms, output, backlogs }
-    }
 }
 
 /// Returns the name of the state object of the group with the given ID.
@@ -190,7 +141,7 @@ pub async fn state_objects(bucket: &Bucket, tenant: &TenantId) -> Result<Vec<Obj
     let prefix = &format!("{tenant}\n");
     let reads = stream::iter(all).map(|path| async move {
         let saved = match bucket.get(&path, MAX_BYTES).await {
-            Ok(json) => serde_json::from_slice::<StateObject>(&json).ok(),
+            Ok(json) => serde_json::from_slice::<SavedState>(&json).ok(),
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error.into()),
         };
@@ -216,7 +167,8 @@ mod tests {
 
     #[test]
     fn state_of_the_first_release_is_readable() {
-        let [rule] = &parse(SAVED).rules[..] else { panic!("expected one rule") };
+        let rules: Vec<_> = parse(SAVED).take_rules().collect();
+        let [rule] = &rules[..] else { panic!("expected one rule") };
         assert_eq!(rule.signature.identity, "alert A {}");
         assert_eq!(rule.alerts.values().map(|alert| alert.active_ms).collect::<Vec<_>>(), [3]);
         assert!(rule.alerts.values().all(|alert| alert.has_tenant_label == Some(false)));
@@ -227,17 +179,22 @@ mod tests {
         let json = r#"{"group":"g","evaluated_ms":9,"alerts":{}}"#;
         let error = serde_json::from_str::<SavedState>(json).unwrap_err().to_string();
         assert!(error.contains("missing field `rules`"), "{error}");
-        let empty = serde_json::to_string(&StateObject::from(SavedState::default())).unwrap();
-        assert_eq!(parse(&empty), SavedState::default());
+        let empty: SavedState = SavedState::default();
+        assert_eq!(parse(&serde_json::to_string(&empty).unwrap()), empty);
     }
 
     #[test]
     fn rules_with_the_same_identity_are_saved_separately() {
         let mut state = parse(SAVED);
-        let mut second = RuleAlerts { removed_ms: Some(8), ..state.rules[0].clone() };
+        let first = state.take_rules().next().unwrap();
+        let mut second = RuleAlerts { removed_ms: Some(8), ..first.clone() };
         second.alerts.values_mut().for_each(|alert| alert.active_ms = 4);
-        state.rules.extend([RuleAlerts { alerts: Alerts::new(), ..second.clone() }, second]);
-        let json = serde_json::to_string(&StateObject::from(state.clone())).unwrap();
-        assert_eq!(parse(&json), state);
+        let rules = [first, RuleAlerts { alerts: Alerts::new(), ..second.clone() }, second];
+        for rule in &rules {
+            state.push(rule.signature.clone(), rule.removed_ms, &rule.alerts);
+        }
+        let mut read = parse(&serde_json::to_string(&state).unwrap());
+        assert_eq!(read, state);
+        assert_eq!(Vec::from_iter(read.take_rules()), rules);
     }
 }

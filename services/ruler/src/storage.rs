@@ -31,18 +31,11 @@ pub(crate) struct SourceReader {
     pub(crate) tenant: TenantId,
 }
 
-/// The result of a rule's query.
+/// The result of a rule's query, at one time or as series.
 #[derive(Default)]
-pub(crate) struct RuleResult {
-    pub(crate) samples: Vec<InstantSample>,
+pub(crate) struct RuleResult<T = Vec<InstantSample>> {
+    pub(crate) samples: T,
     /// The query memory that `samples` use. Keep it until they are dropped.
-    pub(crate) memory: Option<Arc<Reservation>>,
-}
-
-/// The result of a rule's query at several times.
-pub(crate) struct RangeResult {
-    pub(crate) series: Vec<Series>,
-    /// The query memory that `series` use. Keep it until they are dropped.
     pub(crate) memory: Option<Arc<Reservation>>,
 }
 
@@ -168,7 +161,7 @@ impl Storage {
         text: &str,
         (start, end): (i64, i64),
         step: i64,
-    ) -> Result<RangeResult, Error> {
+    ) -> Result<RuleResult<Vec<Series>>, Error> {
         let uncached = Caller { no_store: true, ..Caller::default() };
         let SourceReader { querier, tenant } =
             self.reader(scope.tenant, scope.sources, uncached)?;
@@ -179,7 +172,7 @@ impl Storage {
             return Err(Error::execution("range query result is not a matrix"));
         };
         series.iter_mut().for_each(|series| scope.add_label(&mut series.labels));
-        Ok(RangeResult { series, memory: response.reservation })
+        Ok(RuleResult { samples: series, memory: response.reservation })
     }
 
     /// Evaluates several expressions lazily, in order. If they read only their own tenant, data that

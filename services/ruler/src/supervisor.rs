@@ -124,14 +124,12 @@ impl Supervisor {
         let (metrics, (alerts, bytes)) = (&self.shared.metrics, self.shared.alert_quota.total());
         let causes: Vec<_> = runners.iter().filter_map(|at| Some(at.wait()?.0.cause)).collect();
         metrics.set_waiting(&causes);
-        metrics
-            .delay
-            .set(runners.iter().map(|runner| runner.delay_ms()).max().unwrap_or(0) / 1_000);
+        let delay_ms = runners.iter().map(|runner| runner.delay_ms()).max().unwrap_or(0);
+        metrics.delay.set(delay_ms / 1_000);
         metrics.active_alerts.set(alerts as i64);
         metrics.alert_bytes.set(bytes as i64);
-        metrics
-            .limited_rules
-            .set(runners.iter().flat_map(|runner| runner.limited_rules()).count() as i64);
+        let limited = runners.iter().flat_map(|runner| runner.limited_rules());
+        metrics.limited_rules.set(limited.count() as i64);
     }
 
     /// Stops all tasks, and saves the state of their groups on disk and in the bucket.

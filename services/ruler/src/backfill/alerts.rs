@@ -9,7 +9,7 @@ use varve_service::OutputSample;
 
 use super::report::Report;
 use crate::group::{Shared, alert_samples, limit_alerts};
-use crate::rules::{ALERTS_FOR_STATE, Group, Output};
+use crate::rules::{ALERTS_FOR_STATE, Group};
 use crate::storage::{RuleResult, Scope};
 
 /// The pending, firing and recently resolved alerts of a rule.
@@ -32,13 +32,13 @@ impl AlertState {
         group: &Group,
         first_slot: i64,
     ) -> Result<Self, Error> {
-        let mut outputs = Output::of(&group.rules[0]);
-        let Some(output) = outputs.find(|output| output.metric == ALERTS_FOR_STATE) else {
+        let rule = &group.rules[0];
+        if rule.metrics().all(|metric| metric != ALERTS_FOR_STATE) {
             return Ok(Self::default());
-        };
+        }
         let each = group.key.each.iter().map(|each| Matcher::equal(&each.label, &each.value));
-        let matchers = output.selector().into_iter().chain(each).map(|m| m.to_string());
-        let expr = format!("{{{}}}", matchers.collect::<Vec<_>>().join(","));
+        let matchers = rule.selector(ALERTS_FOR_STATE).into_iter().chain(each);
+        let expr = format!("{{{}}}", matchers.map(|m| m.to_string()).collect::<Vec<_>>().join(","));
         let scope = Scope { sources: slice::from_ref(&group.key.tenant), ..group.scope() };
         let stored = shared.storage.query(scope, &expr, first_slot - group.offset - 1).await;
         let stored = stored

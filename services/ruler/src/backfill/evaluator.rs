@@ -13,8 +13,8 @@ use super::alerts::AlertState;
 use super::buffer::Buffer;
 use super::report::Report;
 use crate::group::Shared;
-use crate::rules::{Group, Kind, Output};
-use crate::storage::{RangeResult, RuleResult};
+use crate::rules::{Group, Kind};
+use crate::storage::RuleResult;
 
 /// Number of slots in a rule's first query. The number doubles while the results are small.
 const FIRST_STEPS: i64 = 32;
@@ -57,15 +57,15 @@ impl Evaluator {
         let rule = &group.rules[0];
         let expr = parse_expr(&rule.expr, &shared.storage.parse_options());
         let max_steps = if expr.is_ok_and(|expr| expr.is_stepwise()) { MAX_STEPS } else { 1 };
-        let limit = |o: Output<'_>| Some((o.metric.to_owned(), limits.series_limit(o.metric)?));
-        let next_slot = group.schedule.first_after(range.start);
+        let limit = |metric: &str| Some((metric.to_owned(), limits.series_limit(metric)?));
+        let next_slot = group.schedule.after(range.start);
         Ok(Self {
             next_slot,
             end: range.end,
             steps: FIRST_STEPS.min(max_steps),
             max_steps,
             retries: 0,
-            series_limits: Output::of(rule).filter_map(limit).collect(),
+            series_limits: rule.metrics().filter_map(limit).collect(),
             active_series: LabelSet::default(),
             alerts: AlertState::restore(shared, &group, next_slot).await?,
             group,
@@ -93,7 +93,7 @@ impl Evaluator {
             return Ok(false);
         }
         let steps = self.steps.min(remaining_ms / interval + 1);
-        let RangeResult { series, memory } = match self.query(shared, steps).await {
+        let RuleResult { samples: series, memory } = match self.query(shared, steps).await {
             Ok(result) => result,
             Err(error) => return self.handle_error(error, steps, report).await.map(|()| true),
         };
@@ -119,7 +119,7 @@ impl Evaluator {
     }
 
     /// Returns the results of the rule's expression for the next `steps` slots.
-    async fn query(&self, shared: &Shared, steps: i64) -> Result<RangeResult, Error> {
+    async fn query(&self, shared: &Shared, steps: i64) -> Result<RuleResult<Vec<Series>>, Error> {
         let Group { interval, offset, rules, .. } = &self.group;
         let (scope, expr, first) = (self.group.scope(), &rules[0].expr, self.next_slot - offset);
         if steps > 1 {
@@ -135,7 +135,7 @@ impl Evaluator {
             series
         };
         let RuleResult { samples, memory } = shared.storage.query(scope, expr, first).await?;
-        Ok(RangeResult { series: samples.into_iter().map(to_series).collect(), memory })
+        Ok(RuleResult { samples: samples.into_iter().map(to_series).collect(), memory })
     }
 
     /// Prepares the next attempt after a query for `steps` slots has failed.
@@ -164,7 +164,7 @@ impl Evaluator {
         if let Some(error) = error {
             report.add_failure(format!("{}: {error}", self.group.rules[0].name));
         }
-        report.progress.evaluations += 1;
+        report.totals.progress.evaluations += 1;
         self.next_slot += self.group.interval;
     }
 

@@ -82,16 +82,16 @@ impl Ruler {
         if range.is_empty() {
             return Err(Error::invalid("the time range must include a time between 1970 and now"));
         }
-        let limits = self.backfiller.host.limits(&tenant);
-        let catalog = self.backfiller.catalog.refresh(&tenant).await?;
+        let limits = self.deps.backfiller.host.limits(&tenant);
+        let catalog = self.deps.backfiller.catalog.refresh(&tenant).await?;
         let retention = Retention::new(&*limits, None, &catalog, now);
         let mut report = Report::new(on_progress);
         if range.start < retention.expired_ms {
             let Retention { expired_ms, setting } = retention;
+            let time = CivilTime::from_unix(expired_ms.div_euclid(1_000));
             let message = format!(
-                "results up to {} are refused, because raw samples of that age are not kept \
-                 ({setting})",
-                format_time(expired_ms)
+                "results up to {time}Z are refused, because raw samples of that age are not kept \
+                 ({setting})"
             );
             if range.end <= expired_ms {
                 return Err(Error::invalid(message));
@@ -117,9 +117,4 @@ impl Ruler {
         let result = result.await;
         run.report.finish(&tenant, result)
     }
-}
-
-/// Formats a time in milliseconds since the epoch for a message.
-fn format_time(ms: i64) -> String {
-    format!("{}Z", CivilTime::from_unix(ms.div_euclid(1_000)))
 }

@@ -12,7 +12,6 @@ use super::run::Run;
 use super::selection::SelectedRule;
 use crate::Ruler;
 use crate::discovery::GroupDefinition;
-use crate::rules::Output;
 
 /// Maximum number of selectors in one deletion. The catalog limits their total size.
 const MAX_SELECTORS: usize = 200;
@@ -24,15 +23,15 @@ impl Ruler {
         rules: &[Arc<SelectedRule>],
         loaded: &[GroupDefinition],
     ) -> Result<(), Error> {
-        let selectors: Vec<_> = rules.iter().flat_map(|r| Output::of(r.rule())).collect();
-        let selectors: Vec<_> = selectors.iter().map(Output::selector).collect();
+        let replaced = rules.iter().map(|r| r.rule());
+        let selectors: Vec<_> = replaced.flat_map(|r| r.metrics().map(|m| r.selector(m))).collect();
         let others = loaded.iter().flat_map(|group| self.split_group(group)).flatten();
         for other in others {
             let (group, name) = (&other.group.key.name, &other.rule().name);
             let is_same =
                 |r: &Arc<SelectedRule>| r.group.key.name == *group && r.rule().name == *name;
-            let is_deleted = |o: Output<'_>| selectors.iter().any(|s| o.may_match(o.metric, s));
-            if !rules.iter().any(is_same) && Output::of(other.rule()).any(is_deleted) {
+            let is_deleted = |m: &str| selectors.iter().any(|s| other.rule().may_match(m, s));
+            if !rules.iter().any(is_same) && other.rule().metrics().any(is_deleted) {
                 return Err(Error::invalid(format!(
                     "replace would also delete the results of rule {name:?} in the loaded group \
                      {group:?}; include that group in the backfill"
@@ -58,14 +57,14 @@ impl Run<'_> {
             let for_each = for_each.map_err(|e| Error::invalid(e.to_string()))?;
             let TimeRange { start, end } = self.sample_range(rule);
             let selectors = by_range.entry(TimeRange::new(start.max(expired_ms), end)).or_default();
-            for output in Output::of(rule.rule()) {
-                selectors.push(output.selector().into_iter().chain(for_each.clone()).collect());
+            for selector in rule.rule().metrics().map(|metric| rule.rule().selector(metric)) {
+                selectors.push(selector.into_iter().chain(for_each.clone()).collect());
             }
         }
         by_range.retain(|range, _| !range.is_empty());
         for (range, selectors) in by_range {
             for selectors in selectors.chunks(MAX_SELECTORS) {
-                let host = &self.ruler.backfiller.host;
+                let host = &self.ruler.deps.backfiller.host;
                 host.delete_series(self.tenant.clone(), selectors.to_vec(), range).await?;
             }
         }

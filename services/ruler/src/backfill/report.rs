@@ -13,38 +13,36 @@ const MAX_ALERTS: usize = 10_000;
 
 /// The report of a running backfill.
 pub(super) struct Report<'a> {
-    pub(super) progress: BackfillProgress,
-    refusals: BTreeMap<&'static str, u64>,
-    failures: Vec<String>,
+    /// The final report, without its alerts.
+    pub(super) totals: BackfillReport,
     /// The alerts that fired, by start time and labels.
     alerts: BTreeMap<(i64, Labels), BackfilledAlert>,
-    omitted_alerts: u64,
     on_progress: &'a (dyn Fn(BackfillProgress) + Send + Sync),
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(on_progress: &'a (dyn Fn(BackfillProgress) + Send + Sync)) -> Self {
-        let (progress, refusals, failures, alerts) = Default::default();
-        Self { progress, refusals, failures, alerts, omitted_alerts: 0, on_progress }
+        Self { totals: BackfillReport::default(), alerts: BTreeMap::new(), on_progress }
     }
 
     /// Reports the current counts, and that the fraction `completed` of the work is done.
     pub(super) fn publish(&mut self, completed: f64) {
-        self.progress.completed = completed;
-        (self.on_progress)(self.progress.clone());
+        self.totals.progress.completed = completed;
+        (self.on_progress)(self.totals.progress.clone());
     }
 
     pub(super) fn add_failure(&mut self, message: String) {
-        if self.failures.len() < MAX_FAILURES && !self.failures.contains(&message) {
-            self.failures.push(message);
+        let failures = &mut self.totals.failures;
+        if failures.len() < MAX_FAILURES && !failures.contains(&message) {
+            failures.push(message);
         }
     }
 
     /// Counts `samples` samples that the limit `setting` has refused.
     pub(super) fn add_refused(&mut self, setting: &'static str, samples: usize) {
         if samples > 0 {
-            self.progress.refused_samples += samples as u64;
-            *self.refusals.entry(setting).or_default() += samples as u64;
+            self.totals.progress.refused_samples += samples as u64;
+            *self.totals.refusals.entry(setting).or_default() += samples as u64;
         }
     }
 
@@ -61,7 +59,7 @@ impl<'a> Report<'a> {
                 self.alerts
                     .insert(key, BackfilledAlert { labels, annotations, starts_ms, ends_ms });
             } else {
-                self.omitted_alerts += u64::from(starts_ms == at);
+                self.totals.omitted_alerts += u64::from(starts_ms == at);
             }
         }
     }
@@ -75,7 +73,7 @@ impl<'a> Report<'a> {
         tenant: &TenantId,
         result: Result<(), Error>,
     ) -> Result<BackfillReport, Error> {
-        let Self { progress, refusals, failures, alerts, omitted_alerts, .. } = self;
+        let BackfillReport { progress, failures, .. } = &self.totals;
         let (stored, refused) = (progress.stored_samples, progress.refused_samples);
         if let Err(error) = result {
             tracing::warn!(%tenant, stored, %error, "failed to backfill rules");
@@ -92,8 +90,7 @@ impl<'a> Report<'a> {
             ));
         }
         tracing::info!(%tenant, stored, refused, failures = failures.len(), "backfilled rules");
-        let progress = BackfillProgress { completed: 1.0, ..progress };
-        let alerts = alerts.into_values().collect();
-        Ok(BackfillReport { progress, refusals, failures, alerts, omitted_alerts })
+        let progress = BackfillProgress { completed: 1.0, ..progress.clone() };
+        Ok(BackfillReport { progress, alerts: self.alerts.into_values().collect(), ..self.totals })
     }
 }

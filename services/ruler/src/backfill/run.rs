@@ -47,7 +47,7 @@ impl Run<'_> {
                 (completed, start) = (completed + share, end);
             }
             // Wait until no querier uses a cached catalog version that lacks the results.
-            tokio::time::sleep(self.ruler.backfiller.catalog.config().max_staleness.0).await;
+            tokio::time::sleep(self.ruler.deps.backfiller.catalog.config().max_staleness.0).await;
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Run<'_> {
         let (ruler, count) = (self.ruler, evaluators.len());
         let mut pending = evaluators.values_mut().enumerate().peekable();
         while pending.peek().is_some() {
-            let _turn = ruler.backfiller.turn.lock().await;
+            let _turn = ruler.deps.backfiller.turn.lock().await;
             let mut buffer = Buffer::default();
             while let Some((finished, evaluator)) = pending.peek_mut().filter(|_| !buffer.is_full())
             {

@@ -1,7 +1,6 @@
 //! Stores buffered results as one block, without the samples that are refused or already stored.
 
 use std::collections::BTreeMap;
-use std::collections::hash_map::Entry;
 use std::path::Path;
 
 use futures::TryStreamExt;
@@ -49,7 +48,7 @@ impl Run<'_> {
         if buffer.series.is_empty() {
             return Ok(());
         }
-        let backfiller = &self.ruler.backfiller;
+        let backfiller = &self.ruler.deps.backfiller;
         let base = backfiller.catalog.refresh(self.tenant).await?;
         buffer.series =
             block_in_place(|| self.apply_limits(std::mem::take(&mut buffer.series), &base));
@@ -60,7 +59,7 @@ impl Run<'_> {
         buffer.series.values_mut().for_each(BufferedSeries::deduplicate);
         self.remove_stored(&mut buffer.series).await?;
         let new = count(&buffer);
-        self.report.progress.existing_samples += accepted - new;
+        self.report.totals.progress.existing_samples += accepted - new;
 
         let Some(span) = span(&buffer.series) else { return Ok(()) };
         let spec = backfiller.catalog.new_block_spec(&base, span);
@@ -69,7 +68,7 @@ impl Run<'_> {
         self.ruler.shared.tenants.deleted.check_write(self.tenant)?;
         let change = Change::replace(Cause::Import, vec![entry], []);
         backfiller.catalog.commit(self.tenant, change).await?;
-        self.report.progress.stored_samples += new;
+        self.report.totals.progress.stored_samples += new;
         Ok(())
     }
 
@@ -99,10 +98,8 @@ impl Run<'_> {
                 let samples = usize::from(value.is_some());
                 refusal.inspect(|setting| self.report.add_refused(setting, samples)).is_none()
             });
-            match accepted.entry(labels) {
-                Entry::Occupied(entry) => entry.into_mut().points.append(&mut series.points),
-                Entry::Vacant(entry) => drop(entry.insert(series)),
-            }
+            let empty = BufferedSeries { interval: series.interval, points: Vec::new() };
+            accepted.entry(labels).or_insert(empty).points.append(&mut series.points);
         }
         accepted
     }

@@ -141,7 +141,7 @@ impl Ruler {
         let QueryValue::Matrix(stored) = &response.value else {
             return Err(Error::execution("query result is not a matrix"));
         };
-        let limits = self.backfiller.host.limits(&output.group.key.tenant);
+        let limits = self.deps.backfiller.host.limits(&output.group.key.tenant);
         let (groups, options) = (self.shared.groups(), self.shared.storage.parse_options());
         Ok(block_in_place(|| {
             let groups = groups.values().map(|group| &**group);

@@ -5,10 +5,12 @@
 
 use std::sync::Arc;
 
+use varve_alerting::alerts::Alert;
+
 use super::results::alert_samples;
 use super::{GroupState, Shared};
-use crate::rules::{Group, GroupKey, Kind, Rule};
-use crate::state::{self, RuleAlerts, SavedState, StateSummary};
+use crate::rules::{Group, GroupKey, Rule};
+use crate::state::{self, SavedState, StateSummary};
 
 /// Maximum age of a saved state from which alerts are adopted. Prometheus has the same limit for
 /// restoring alerts.
@@ -38,27 +40,23 @@ impl Shared {
     /// Gives each new alerting rule of the group the alerts that it had in another group.
     pub(super) fn adopt_alerts(&self, state: &mut GroupState) {
         let group = Arc::clone(&state.group);
-        let mut new_rules = Vec::new();
-        for (i, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
-            if std::mem::take(&mut state.is_new) && matches!(rule.kind, Kind::Alert { .. }) {
-                new_rules.push((i, rule));
-            }
-        }
         let continuous_since = self.clock.now_ms() - 2 * group.interval - MOVE_TOLERANCE_MS;
-        for (i, rule) in new_rules {
+        for (rule, state) in group.rules.iter().zip(&mut state.rules) {
+            if !std::mem::take(&mut state.is_new) || rule.is_recording() {
+                continue;
+            }
             let others = self.other_states(&group.key, &rule.signature().identity);
-            let Some((source, evaluated_ms)) = self.find_source(&group, rule, &others) else {
+            let Some((alerts, evaluated_ms)) = self.find_source(&group, rule, &others) else {
                 continue;
             };
-            let state = &mut state.rules[i];
-            state.alerts.clone_from(&source.alerts);
+            state.alerts = alerts.iter().map(|at| (at.labels.clone(), at.clone())).collect();
             state.alerts.retain(|_, alert| !alert.is_pending() || evaluated_ms >= continuous_since);
             let samples = alert_samples(rule, &state.alerts);
             state.written = Arc::new(samples.into_iter().map(|sample| sample.labels).collect());
         }
     }
 
-    /// Returns the saved rule from which `rule` continues, and the time of its last evaluation.
+    /// Returns the saved alerts from which `rule` continues, and the time of their last evaluation.
     ///
     /// An equal rule has the same alerts, so it qualifies even if it still exists. A rule that has
     /// only the same identity qualifies if it no longer exists.
@@ -67,20 +65,22 @@ impl Shared {
         group: &Group,
         rule: &Rule,
         others: &'a [Arc<SavedState>],
-    ) -> Option<(&'a RuleAlerts, i64)> {
+    ) -> Option<(&'a [Alert], i64)> {
         let signature = rule.signature();
         let saved = others.iter().flat_map(|state| {
-            state.rules.iter().map(|rule| (rule, rule.removed_ms.unwrap_or(state.evaluated_ms)))
+            let (rules, evaluated_ms) = (state.rules.iter(), state.evaluated_ms);
+            rules.map(move |at| (at, state.alerts_of(at), at.removed_ms.unwrap_or(evaluated_ms)))
         });
         saved
-            .filter(|(old, _)| old.signature.identity == signature.identity)
-            .filter(|(old, _)| {
+            .filter(|(old, ..)| old.signature.identity == signature.identity)
+            .filter(|(old, ..)| {
                 let exists = |r: &Rule| r.name == rule.name && r.signature() == old.signature;
                 let still_exists =
                     group.rules.iter().any(exists) || self.other_group_has_rule(&group.key, exists);
                 old.signature == signature || !still_exists
             })
-            .max_by_key(|(old, at)| (old.signature == signature, !old.alerts.is_empty(), *at))
+            .max_by_key(|(old, alerts, at)| (old.signature == signature, !alerts.is_empty(), *at))
+            .map(|(_, alerts, at)| (alerts, at))
     }
 
     /// Returns the recent saved states that have a rule with the given identity. They belong to the
@@ -100,7 +100,8 @@ impl Shared {
             state.evaluated_ms.max(self.store.version(&state::name(&state.group))) > oldest
         };
         let others = all.iter_mut().filter(|other| {
-            other.key != *key && other.key.has_scope_of(key) && other.summary.has_rule(identity)
+            let mut identities = other.summary.rules.iter().map(|rule| &rule.signature.identity);
+            other.key != *key && other.key.has_scope_of(key) && identities.any(|id| id == identity)
         });
         let parse = |CachedState { summary, parsed, .. }: &mut CachedState| {
             Arc::clone(parsed.get_or_insert_with(|| Arc::new(self.saved_state(&summary.group))))

@@ -13,7 +13,7 @@ use varve_alerting::alerts::{Alert, Alerts, Condition, Conditions};
 use varve_model::{Error, Labels, TenantId};
 use varve_runtime::memory::{Lease, MemoryPool};
 
-use super::GroupState;
+use super::{GroupState, Shared};
 use crate::rules::Rule;
 
 /// Maximum number of alerts of a rule that may use the reserve.
@@ -179,13 +179,9 @@ pub(super) struct Growth<'a> {
 }
 
 impl<'a> Growth<'a> {
-    pub(super) fn new(
-        quota: &Arc<AlertQuota>,
-        tenant: &TenantId,
-        rule: &'a Rule,
-        max_alerts: u32,
-    ) -> Self {
-        let (share, max_alerts) = (Share::new(quota, tenant), max_alerts as usize);
+    pub(super) fn new(shared: &Shared, tenant: &TenantId, rule: &'a Rule) -> Self {
+        let share = Share::new(&shared.alert_quota, tenant);
+        let max_alerts = (shared.limits)(tenant).max_alerts as usize;
         Self { rule, share, max_alerts, accepted: 0, refusal: None }
     }
 

@@ -75,7 +75,7 @@ impl GroupRunner {
             state.switch_to(&group, self.shared.clock.now_ms());
             self.shared.adopt_alerts(&mut state);
             drop(state);
-            self.save();
+            self.save(false);
             self.report_position();
         }
         group
@@ -115,7 +115,7 @@ impl GroupRunner {
     }
 
     fn has_changed_input(&self, group: &Group) -> bool {
-        let (input, state) = (self.late_input(group), self.state.lock());
+        let (input, state) = (LateInput::new(&self.shared, group), self.state.lock());
         let mut rules = state.rules.iter().enumerate();
         !input.is_cluster_removed()
             && rules.any(|(i, rule)| rule.wait().is_some_and(|at| input.has_changed(i, at)))
@@ -153,7 +153,8 @@ impl GroupRunner {
     /// Checks the input of the rules in `range`, which do not read each other, and evaluates them.
     async fn run_batch(&self, pass: &mut Pass<'_>, range: Range<usize>) {
         let (group, newest) = (pass.group, pass.newest);
-        let (input, mut due) = ((!pass.is_new_slot).then(|| self.late_input(group)), Vec::new());
+        let (input, mut due) =
+            ((!pass.is_new_slot).then(|| LateInput::new(&self.shared, group)), Vec::new());
         for (i, rule) in
             self.state.lock().rules.iter().enumerate().take(range.end).skip(range.start)
         {
@@ -171,7 +172,7 @@ impl GroupRunner {
         self.acquire_permit(pass).await;
         // The rules by slot and completeness. Those that have missed no slot come first.
         let mut selected = BTreeMap::<(bool, i64, Completeness), Vec<usize>>::new();
-        let (input, started) = (self.late_input(group), Instant::now());
+        let (input, started) = (LateInput::new(&self.shared, group), Instant::now());
         if input.is_cluster_removed() {
             return;
         }

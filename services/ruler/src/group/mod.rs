@@ -46,7 +46,6 @@ use persistence::LastSave;
 pub(crate) use results::{alert_samples, limit_alerts};
 pub(crate) use rule_state::RuleState;
 pub(crate) use state::GroupState;
-use waiting::CachedInputs;
 
 /// The dependencies and settings shared by all groups. Durations are in milliseconds.
 pub(crate) struct Shared {
@@ -133,7 +132,6 @@ pub(crate) struct GroupRunner {
     last_save: Mutex<LastSave>,
     /// Whether the published position has no rule that is behind or refused.
     is_reported_healthy: AtomicBool,
-    input_groups: Mutex<CachedInputs>,
     /// A signal that a rule may have slots to repeat.
     repeat_wanted: Notify,
     /// A signal that a slot was repeated.
@@ -157,7 +155,6 @@ impl GroupRunner {
             alert_share: Mutex::new(GroupShare::new(&shared.alert_quota, &state)),
             state: Mutex::new(state),
             is_reported_healthy: AtomicBool::new(false),
-            input_groups: Mutex::default(),
             repeat_wanted: Notify::new(),
             repeated: Notify::new(),
             duplicates: Mutex::default(),

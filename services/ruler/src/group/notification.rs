@@ -4,6 +4,7 @@ use varve_alerting::alerts::{self, Alert};
 use varve_model::{LabelSet, TenantId};
 
 use super::{GroupRunner, GroupState, Shared};
+use crate::rules::Signature;
 use crate::state::RuleAlerts;
 
 impl GroupRunner {
@@ -70,16 +71,10 @@ impl Shared {
         active: &LabelSet,
     ) {
         let (now, timing) = (self.clock.now_ms(), (0, self.config.resend_delay.as_ms()));
-        for RuleAlerts { signature, mut alerts, .. } in rules {
+        for RuleAlerts { signature: Signature { expr, .. }, mut alerts, .. } in rules {
             alerts.retain(|labels, _| !active.contains(labels));
             alerts::resolve_all(&mut alerts, now);
-            self.alerts.send_due(
-                tenant.as_str(),
-                alerts.values_mut(),
-                now,
-                timing,
-                &signature.expr,
-            );
+            self.alerts.send_due(tenant.as_str(), alerts.values_mut(), now, timing, &expr);
         }
     }
 }

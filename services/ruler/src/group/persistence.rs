@@ -84,30 +84,26 @@ impl LastSave {
 }
 
 impl GroupRunner {
-    /// Saves the state if an alert has changed, or if another ruler has overwritten the state.
-    pub(super) fn save(&self) {
-        self.save_if(false);
-    }
-
     /// Saves the state like [`Self::save`]. A large state waits for the tenant's share of CPU time.
     pub(super) async fn save_paced(&self) {
         let alerts: usize = self.state.lock().rules.iter().map(|rule| rule.alerts.len()).sum();
         if alerts > MAX_INLINE_ALERTS {
             let group = self.group();
-            run_cpu_intensive(group.key.tenant.as_str(), || self.save()).await;
+            run_cpu_intensive(group.key.tenant.as_str(), || self.save(false)).await;
         } else {
-            self.save();
+            self.save(false);
         }
     }
 
     /// Saves the state with its position, from which the next owner of the group continues.
     pub(super) fn save_for_handover(&self) {
         let has_evaluated = self.state.lock().evaluated_ms > 0;
-        self.save_if(has_evaluated);
+        self.save(has_evaluated);
         self.report_position();
     }
 
-    fn save_if(&self, force: bool) {
+    /// Saves the state if an alert has changed, another ruler has overwritten it, or `force` is set.
+    pub(super) fn save(&self, force: bool) {
         let (store, mut last) = (&self.shared.store, self.last_save.lock());
         let saved = self.state.lock().to_saved();
         let (name, fingerprint) = (state::name(&saved.group), saved.fingerprint());

@@ -46,7 +46,7 @@ impl GroupRunner {
                 continue;
             }
             let permit = self.shared.repeat_permits.acquire(group.key.tenant.as_str()).await;
-            let input = self.late_input(group);
+            let input = LateInput::new(&self.shared, group);
             let next = self.next_repeat(group, &input);
             if let Some((slot, rules)) = &next {
                 let late_clusters = &LateClusters::new();
@@ -75,11 +75,8 @@ impl GroupRunner {
         let slots: Vec<Option<i64>> = (0..state.rules.len()).map(ready_slot).collect();
         let slot = slots.iter().flatten().copied().min()?;
         let selected = |batch: Range<usize>| batch.filter(|i| slots[*i] == Some(slot)).collect();
-        batches(&state)
-            .into_iter()
-            .map(selected)
-            .find(|at: &Vec<_>| !at.is_empty())
-            .map(|at| (slot, at))
+        let rules = batches(&state).into_iter().map(selected).find(|at: &Vec<_>| !at.is_empty())?;
+        Some((slot, rules))
     }
 
     /// Skips the slots that are too old, and applies the state of the rules that have no slot left.
@@ -90,7 +87,7 @@ impl GroupRunner {
             if let Some(repeat) = rule.repeat.as_mut().filter(|at| at.slots.start <= oldest) {
                 // The `for` period starts again.
                 repeat.state.alerts.retain(|_, alert| !alert.is_pending());
-                repeat.slots.start = group.schedule.first_after(oldest);
+                repeat.slots.start = group.schedule.after(oldest);
             }
             if let Some(repeat) = rule.repeat.take_if(|repeat| repeat.slots.is_empty()) {
                 rule.close_gap(repeat.state, group.schedule.last(repeat.slots.end - 1));

@@ -30,7 +30,7 @@ impl GroupRunner {
         rules: &[usize],
         outcomes: &[Outcome],
     ) {
-        let Evaluation { group, is_live, .. } = evaluation;
+        let (Evaluation { group, is_live, .. }, timestamp) = (evaluation, evaluation.timestamp());
         let mut by_time = BTreeMap::<i64, Vec<usize>>::new();
         for (i, _) in rules.iter().zip(outcomes).filter(|(_, at)| at.replaced_series.is_some()) {
             if let Some(time_ms) = self.with_rule(*i, is_live, |state| state.previous_ms) {
@@ -51,11 +51,7 @@ impl GroupRunner {
                     })
                 })
             };
-            if self
-                .shared
-                .end_series(&group.key, &previous, evaluation.timestamp(), continues)
-                .await
-            {
+            if self.shared.end_series(&group.key, &previous, timestamp, continues).await {
                 rules.iter().for_each(|i| self.with_rule(*i, is_live, |at| at.previous_ms = None));
             }
         }

@@ -10,7 +10,7 @@ use varve_alerting::alerts::Alert;
 use super::LastOutput;
 use super::rule_state::{Delay, RuleState};
 use crate::checkpoint::{Backlog, IncompleteResults};
-use crate::rules::{Group, Kind, Rule, Signature, predecessors};
+use crate::rules::{Group, Rule, Signature, predecessors};
 use crate::state::{Output, RuleAlerts, SavedState};
 
 /// The state of a group between evaluations. Times are in milliseconds since the epoch.
@@ -41,19 +41,20 @@ pub(crate) struct GroupState {
 
 impl GroupState {
     /// Creates the state of `group` from the state that was saved for any version of it.
-    pub(super) fn new(group: Arc<Group>, saved: SavedState, now: i64) -> Self {
+    pub(super) fn new(group: Arc<Group>, mut saved: SavedState, now: i64) -> Self {
+        let removed = saved.take_rules().collect();
         let SavedState { evaluated_ms, missed_since_ms, output, backlogs, .. } = saved;
         let start_ms = if evaluated_ms == 0 { now } else { evaluated_ms.min(now) };
         let mut state = Self {
             group: Arc::clone(&group),
             rules: Vec::new(),
             evaluated_ms,
-            next_ms: group.schedule.first_after(start_ms),
+            next_ms: group.schedule.after(start_ms),
             recorded: None,
             started_ms: evaluated_ms,
             duration: Duration::ZERO,
             was_slow: false,
-            removed: saved.rules,
+            removed,
             removed_output: None,
             incomplete: BTreeMap::new(),
         };
@@ -80,7 +81,7 @@ impl GroupState {
             return;
         }
         let (output, next_ms) = (self.last_output(), self.next_ms);
-        self.next_ms = group.schedule.first_after(now.min(next_ms - 1));
+        self.next_ms = group.schedule.after(now.min(next_ms - 1));
         self.assign(&group.rules, now);
         for rule in &mut self.rules {
             if rule.delay.is_none() {
@@ -95,7 +96,7 @@ impl GroupState {
     /// Moves all slots to the schedule of the current definition, and lets the next evaluations end the
     /// series of `previous` that no rule continues.
     fn follow_definition(&mut self, previous: Option<Output>) {
-        let align = |slot: &mut i64| *slot = self.group.schedule.first_after(*slot - 1);
+        let align = |slot: &mut i64| *slot = self.group.schedule.after(*slot - 1);
         for rule in &mut self.rules {
             rule.previous_ms = rule.previous_ms.or(rule.written_ms);
             align(&mut rule.next_ms);
@@ -141,13 +142,6 @@ impl GroupState {
         rules.filter_map(|(index, (rule, state))| state.backlog(index, rule)).collect()
     }
 
-    /// Returns the first slot that any rule has yet to evaluate.
-    pub(super) fn first_missing_slot(&self) -> i64 {
-        let first =
-            |rule: &RuleState| rule.repeat.as_ref().map_or(rule.next_ms, |at| at.slots.start);
-        self.rules.iter().map(first).min().unwrap_or(self.next_ms)
-    }
-
     /// Distributes the state of the current and the removed rules among `rules`. Alerts without a
     /// successor move to `removed`.
     fn assign(&mut self, rules: &[Rule], now: i64) {
@@ -183,17 +177,19 @@ impl GroupState {
 
     /// Returns the part of the state that is saved.
     pub(super) fn to_saved(&self) -> SavedState {
-        let rules = self.group.rules.iter().zip(&self.rules);
-        let alerting = rules.filter(|(rule, _)| matches!(rule.kind, Kind::Alert { .. }));
-        let current = alerting.map(|(rule, state)| RuleAlerts {
-            signature: rule.signature(),
-            removed_ms: None,
-            alerts: state.alerts.clone(),
-        });
-        let rules = current.chain(self.removed.iter().cloned()).collect();
         let (group, output) = (self.group.key.id(), self.last_output());
         let (evaluated_ms, backlogs) = (self.evaluated_ms, self.backlogs());
         let missed_since_ms = backlogs.iter().map(Backlog::first_slot).min();
-        SavedState { group, evaluated_ms, rules, missed_since_ms, output, backlogs }
+        let (alerts, rules) = (BTreeMap::new(), Vec::new());
+        let mut saved =
+            SavedState { group, evaluated_ms, alerts, rules, missed_since_ms, output, backlogs };
+        let current = self.group.rules.iter().zip(&self.rules);
+        for (rule, state) in current.filter(|(rule, _)| !rule.is_recording()) {
+            saved.push(rule.signature(), None, &state.alerts);
+        }
+        for rule in &self.removed {
+            saved.push(rule.signature.clone(), rule.removed_ms, &rule.alerts);
+        }
+        saved
     }
 }

@@ -58,8 +58,7 @@ impl GroupRunner {
     ) -> Result<Update, Error> {
         let Evaluation { group, slot, is_live, .. } = evaluation;
         let (shared, tenant, rule) = (&self.shared, &group.key.tenant, &group.rules[i]);
-        let max_alerts = (shared.limits)(tenant).max_alerts;
-        let mut growth = Growth::new(&shared.alert_quota, tenant, rule, max_alerts);
+        let mut growth = Growth::new(shared, tenant, rule);
         let mut conditions =
             shared.conditions(group.scope(), rule, templates, result, slot, |labels, new| {
                 self.with_rule(i, is_live, |state| growth.accept(&state.alerts, labels, new))
@@ -77,13 +76,10 @@ impl GroupRunner {
                 !held.is_empty() || state.written_ms.is_some_and(|ms| ms < previous_ms);
             alerts::update(&mut state.alerts, &conditions, slot, Durations { for_ms, ..durations });
             state.alerts.extend(held);
-            let unsent =
-                |at: &&Alert| at.resolved_ms == Some(slot) && at.has_tenant_label.is_none();
             if !is_live {
-                shared
-                    .metrics
-                    .unsent_alerts
-                    .inc_by(state.alerts.values().filter(unsent).count() as u64);
+                let ended = state.alerts.values().filter(|alert| alert.resolved_ms == Some(slot));
+                let unsent = ended.filter(|alert| alert.has_tenant_label.is_none());
+                shared.metrics.unsent_alerts.inc_by(unsent.count() as u64);
             }
             let allowed = limit_alerts(&mut state.alerts, group.limit, slot);
             let after = Usage::of_rule(Some(rule), &state.alerts);

@@ -1,19 +1,9 @@
-//! The input of a group, and the reports about rules that are behind.
-
-use std::sync::{Arc, Weak};
+//! The reports about rules that are behind.
 
 use varve_model::TenantId;
 
-use super::{GroupRunner, Shared};
-use crate::late::{Cause, InputGroups, LateInput, Wait};
-use crate::rules::{Group, RuleGraph};
-
-/// The input groups of one group, and the version of the graph from which they were selected.
-#[derive(Default)]
-pub(super) struct CachedInputs {
-    graph: Weak<RuleGraph>,
-    groups: InputGroups,
-}
+use super::{GroupRunner, RuleState, Shared};
+use crate::late::{Cause, Wait};
 
 impl Shared {
     /// Returns whether a sender of the tenant is delivering its backlog after an outage of Varve.
@@ -25,18 +15,6 @@ impl Shared {
 }
 
 impl GroupRunner {
-    /// Returns the senders and rules that are behind now, and from which `group` can read.
-    pub(super) fn late_input<'a>(&'a self, group: &'a Group) -> LateInput<'a> {
-        let (graph, mut cached) = (self.shared.graph(), self.input_groups.lock());
-        if !std::ptr::eq(cached.graph.as_ptr(), Arc::as_ptr(&graph)) {
-            let inputs = graph.groups.get(&group.key).map(|own| graph.input_groups(own));
-            let with_id = |input: Arc<Group>| (Arc::clone(&input), input.key.id());
-            let groups = inputs.into_iter().flatten().map(with_id).collect();
-            *cached = CachedInputs { graph: Arc::downgrade(&graph), groups };
-        }
-        LateInput::new(&self.shared, group, (graph, &cached.groups))
-    }
-
     /// Returns the input of the rule that has waited longest, with the slot that waits. A wait for
     /// another rule is secondary.
     pub(crate) fn wait(&self) -> Option<(Wait, i64)> {
@@ -48,6 +26,9 @@ impl GroupRunner {
 
     /// Returns by how many milliseconds the oldest evaluation that has yet to run is overdue.
     pub(crate) fn delay_ms(&self) -> i64 {
-        (self.shared.clock.now_ms() - self.state.lock().first_missing_slot()).max(0)
+        let state = self.state.lock();
+        let first = |at: &RuleState| at.repeat.as_ref().map_or(at.next_ms, |of| of.slots.start);
+        let slot = state.rules.iter().map(first).min().unwrap_or(state.next_ms);
+        (self.shared.clock.now_ms() - slot).max(0)
     }
 }

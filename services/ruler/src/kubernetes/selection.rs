@@ -25,7 +25,7 @@ use super::{PrometheusRuleSelector, spec};
 use crate::config::tenant_or_default;
 use crate::discovery::GroupDefinition;
 use crate::group::Shared;
-use crate::rules::{ForEachValue, GroupConfig, GroupKey};
+use crate::rules::{GroupConfig, GroupKey};
 
 /// Maximum size of the saved objects. They include the last valid versions of invalid objects, so
 /// they can be larger than a listing.
@@ -188,9 +188,8 @@ impl Selection {
         for (name, value) in specs {
             let last_valid = previous.get(&name);
             let groups = spec::parse(value).and_then(|groups| {
-                if last_valid != Some(&groups) {
-                    self.validate(&name, &groups, shared)?;
-                }
+                let mut changed = groups.iter().filter(|_| last_valid != Some(&groups));
+                changed.try_for_each(|group| self.validate(&name, group, shared))?;
                 Ok(groups)
             });
             match groups {
@@ -210,24 +209,12 @@ impl Selection {
         errors
     }
 
-    fn validate(
-        &self,
-        object: &str,
-        groups: &[GroupConfig],
-        shared: &Shared,
-    ) -> Result<(), String> {
-        // The `for_each` value does not affect whether the rules are valid.
-        let each = self.for_each.clone().map(|label| ForEachValue { label, value: "any".into() });
-        let limits = (shared.limits)(&self.tenant);
-        for group in groups {
-            limits
-                .check_group(group)
-                .map_err(|cause| format!("group {:?}: {cause}", group.name))?;
-            shared.storage.access.check_group(&self.tenant, group)?;
-            let key = GroupKey::new(&self.tenant, &file_name(object), &group.name);
-            shared.compile(GroupKey { each: each.clone(), ..key }, group)?;
-        }
-        Ok(())
+    fn validate(&self, object: &str, group: &GroupConfig, shared: &Shared) -> Result<(), String> {
+        let allowed = (shared.limits)(&self.tenant).check_group(group);
+        allowed.map_err(|cause| format!("group {:?}: {cause}", group.name))?;
+        shared.storage.access.check_group(&self.tenant, group)?;
+        let key = GroupKey::new(&self.tenant, &file_name(object), &group.name);
+        shared.compile(key.with_any_value(self.for_each.as_deref()), group).map(drop)
     }
 
     /// Writes the objects to the bucket if they have changed.

@@ -25,11 +25,7 @@ pub(super) fn parse(mut spec: Value) -> Result<Vec<GroupConfig>, String> {
             }
         }
     }
-    let file = RuleFile::deserialize(spec).map_err(|e| e.to_string())?;
-    match file.repeated_name() {
-        Some(name) => Err(format!("group {name:?} is repeated in the same object")),
-        None => Ok(file.groups),
-    }
+    RuleFile::deserialize(spec).map_err(|e| e.to_string())?.into_groups("object")
 }
 
 fn objects(list: Option<&mut Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
@@ -52,7 +48,7 @@ mod tests {
         let file = "groups: [{name: g, limit: 5, partial_response_strategy: warn, \
                     rules: [{alert: A, expr: '1', labels: {removed: ''}}, \
                     {record: b, expr: '1', metadata: {type: gauge}}]}]";
-        assert_eq!(parse(spec).unwrap(), RuleFile::parse(file.as_bytes(), "f").unwrap().groups);
+        assert_eq!(parse(spec).unwrap(), RuleFile::parse(file.as_bytes(), "f").unwrap());
         assert_eq!(parse(Value::Null).unwrap(), []);
     }
 

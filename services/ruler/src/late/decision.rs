@@ -211,7 +211,7 @@ impl LateInput<'_> {
     }
 
     fn are_all_rules_behind(&self, selectors: &[Selector], writers: &[&LateWriter]) -> bool {
-        self.input_groups.iter().all(|(group, _)| {
+        self.graph.input_groups(&self.group.key).iter().all(|(group, _)| {
             let is_input = |index: &usize| selectors.iter().any(|at| group.may_feed(*index, at));
             let mut ids = (0..group.rules.len()).filter(is_input).map(|at| rule_id(group, at));
             ids.all(|id| writers.iter().any(|writer| writer.id == id))

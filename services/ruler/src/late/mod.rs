@@ -10,4 +10,4 @@ mod series;
 mod writer;
 
 pub(crate) use decision::{Cause, Completeness, Wait};
-pub(crate) use writer::{InputGroups, LateClusters, LateInput};
+pub(crate) use writer::{LateClusters, LateInput};

@@ -12,7 +12,7 @@ use super::Completeness;
 use crate::checkpoint::{Backlog, IncompleteResults, Position};
 use crate::for_each::CLUSTER_LABEL;
 use crate::group::Shared;
-use crate::rules::{Dependency, Group, Output, RuleGraph, Selector};
+use crate::rules::{Dependency, Group, RuleGraph, Selector};
 
 /// The label that distinguishes the senders of one cluster.
 const PROMETHEUS_LABEL: &str = "prometheus";
@@ -21,9 +21,6 @@ const REMOVAL_MS: i64 = 120_000;
 
 /// The clusters whose firing alerts must not resolve, each with the time at which that ends.
 pub(crate) type LateClusters = BTreeMap<String, i64>;
-
-/// The groups whose output a group reads, each with its ID.
-pub(crate) type InputGroups = Arc<[(Arc<Group>, String)]>;
 
 /// Returns a number that identifies a rule on all rulers.
 pub(super) fn rule_id(group: &Group, index: usize) -> u64 {
@@ -78,10 +75,7 @@ impl LateWriter {
             ],
             WriterKind::Rule(group, backlog) => {
                 let rule = &group.rules[backlog.index];
-                Output::of(rule)
-                    .filter(|_| rule.is_recording())
-                    .flat_map(|at| at.selector())
-                    .collect()
+                if rule.is_recording() { rule.selector(&rule.name) } else { Vec::new() }
             }
         }
     }
@@ -128,7 +122,6 @@ pub(crate) struct LateInput<'a> {
     pub(super) shared: &'a Shared,
     pub(super) group: &'a Group,
     pub(super) graph: Arc<RuleGraph>,
-    pub(super) input_groups: InputGroups,
     pub(super) progress: Arc<Progress>,
     pub(super) now: i64,
     pub(super) writers: Vec<LateWriter>,
@@ -141,16 +134,11 @@ pub(crate) struct LateInput<'a> {
 impl<'a> LateInput<'a> {
     /// Collects the writers that are behind now. A group that may not read its source tenants has
     /// none, because a wait would reveal their senders and delay the error.
-    pub(crate) fn new(
-        shared: &'a Shared,
-        group: &'a Group,
-        (graph, inputs): (Arc<RuleGraph>, &InputGroups),
-    ) -> Self {
+    pub(crate) fn new(shared: &'a Shared, group: &'a Group) -> Self {
         let mut input = Self {
             shared,
             group,
-            graph,
-            input_groups: Arc::clone(inputs),
+            graph: shared.graph(),
             progress: shared.progress(),
             now: shared.clock.now_ms(),
             writers: Vec::new(),
@@ -159,7 +147,7 @@ impl<'a> LateInput<'a> {
         };
         if shared.storage.access.allows(group) {
             input.writers = input.late_senders();
-            for (writer, id) in inputs.iter() {
+            for (writer, id) in input.graph.input_groups(&group.key).iter() {
                 shared.checkpoints.live(id, input.now, |position, has_owner| {
                     input.add_group(writer, position, has_owner);
                 });
@@ -235,7 +223,7 @@ impl<'a> LateInput<'a> {
     fn add_group(&mut self, group: &Arc<Group>, position: &Position, has_owner: bool) {
         let mut backlogs = position.backlogs.clone();
         backlogs.retain(|at| group.rules.get(at.index).is_some_and(|rule| rule.name == at.name));
-        if !has_owner && group.schedule.first_after(position.next_ms) <= self.now {
+        if !has_owner && group.schedule.after(position.next_ms) <= self.now {
             let stopped = group.rules.iter().enumerate().filter(|(index, _)| {
                 position.backlogs.iter().all(|at| at.index != *index || at.next_ms.is_none())
             });

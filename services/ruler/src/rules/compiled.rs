@@ -8,7 +8,7 @@ use varve_runtime::config::HumanDuration;
 use varve_template::Template;
 
 use super::dependencies::Inputs;
-use super::format::{GroupConfig, RuleConfig, Strategy};
+use super::format::{GroupConfig, RuleConfig};
 use super::metadata::RuleMetadata;
 use super::source_tenants::Sources;
 use crate::Config;
@@ -46,7 +46,6 @@ pub(crate) struct Group {
     /// Query offset, in milliseconds.
     pub(crate) offset: i64,
     pub(crate) limit: usize,
-    pub(crate) strategy: Strategy,
     pub(crate) rules: Vec<Rule>,
     /// The names of the metrics that the rules write.
     pub(crate) outputs: BTreeSet<String>,
@@ -82,6 +81,12 @@ impl GroupKey {
     /// Creates the key of a group without a `for_each` value.
     pub(crate) fn new(tenant: &TenantId, file: &str, name: &str) -> Self {
         Self { tenant: tenant.clone(), file: file.to_owned(), name: name.to_owned(), each: None }
+    }
+
+    /// Sets a placeholder for the `for_each` value, which does not affect whether the rules are valid.
+    pub(crate) fn with_any_value(self, for_each: Option<&str>) -> Self {
+        let each = for_each.map(|label| ForEachValue { label: label.into(), value: "any".into() });
+        Self { each, ..self }
     }
 
     /// Returns the key as one string. The format must not change, because the hash of the string
@@ -156,7 +161,6 @@ impl Group {
             interval,
             offset: ms_or(config.offset()?, settings.query_offset),
             limit: limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(0),
-            strategy: config.partial_response_strategy,
             outputs: rules.iter().flat_map(Rule::metrics).map(str::to_owned).collect(),
             rules,
             config: config.clone(),
@@ -178,7 +182,8 @@ impl Group {
     /// Returns the scope in which the group's expressions are evaluated.
     pub(crate) fn scope(&self) -> Scope<'_> {
         let GroupKey { tenant, each, .. } = &self.key;
-        Scope { tenant, sources: &self.sources, strategy: self.strategy, each: each.as_ref() }
+        let strategy = self.config.partial_response_strategy;
+        Scope { tenant, sources: &self.sources, strategy, each: each.as_ref() }
     }
 }
 
@@ -221,11 +226,12 @@ impl Rule {
         }
         Labels::from_pairs(&labels).map_err(|e| rule_error(e.to_string()))?;
         let ms = |duration: Option<HumanDuration>| duration.map_or(0, HumanDuration::as_ms);
+        let (for_ms, keep_firing_for_ms) = (ms(config.for_duration), ms(config.keep_firing_for));
         let kind = if config.alert.is_empty() {
             let extra = [
                 (!config.annotations.is_empty(), "annotations"),
-                (ms(config.for_duration) > 0, "for"),
-                (ms(config.keep_firing_for) > 0, "keep_firing_for"),
+                (for_ms > 0, "for"),
+                (keep_firing_for_ms > 0, "keep_firing_for"),
             ];
             if let Some((_, field)) = extra.iter().find(|(set, _)| *set) {
                 return Err(rule_error(format!("invalid field '{field}' in recording rule")));
@@ -242,18 +248,11 @@ impl Rule {
                 let parsed = Template::parse(text);
                 Ok((name.clone(), parsed.map_err(|e| rule_error(format!("{name}: {e}")))?))
             };
-            Kind::Alert {
-                durations: Durations {
-                    for_ms: ms(config.for_duration),
-                    keep_firing_for_ms: ms(config.keep_firing_for),
-                },
-                labels: labels.iter().map(template).collect::<Result<_, String>>()?,
-                annotations: config
-                    .annotations
-                    .iter()
-                    .map(template)
-                    .collect::<Result<_, String>>()?,
-            }
+            let templates = |texts: &BTreeMap<_, _>| -> Result<Templates, String> {
+                texts.iter().map(template).collect()
+            };
+            let (labels, annotations) = (templates(&labels)?, templates(&config.annotations)?);
+            Kind::Alert { durations: Durations { for_ms, keep_firing_for_ms }, labels, annotations }
         };
         let inputs = Inputs::new(&expr, kind.has_queries());
         let is_read = |earlier: &Self| inputs.dependency(earlier).is_some();

@@ -5,7 +5,7 @@ use varve_model::{METRIC_NAME, MatchOp, Matcher};
 use varve_promql::ast::{At, DurationExpr, Expr, ExprKind, Shift};
 use varve_promql::parse::{Options, parse_expr};
 
-use super::{Output, Rule};
+use super::Rule;
 
 /// The suffixes under which `promql-native-histograms-as-classic` exposes a native histogram.
 const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
@@ -61,14 +61,14 @@ impl Selector {
         Some(Self { matchers, is_converted: true, ..*self })
     }
 
-    /// Returns how the selector depends on one output of a rule.
-    pub(crate) fn dependency(&self, output: &Output<'_>) -> Option<Dependency> {
-        let matches = |metric: &str| output.may_match(metric, &self.matchers);
-        let matches_suffix = |suffix: &&str| matches(&[output.metric, suffix].concat());
+    /// Returns how the selector depends on the metric `output` of the rule `writer`.
+    pub(super) fn dependency(&self, writer: &Rule, output: &str) -> Option<Dependency> {
+        let matches = |metric: &str| writer.may_match(metric, &self.matchers);
+        let matches_suffix = |suffix: &&str| matches(&[output, suffix].concat());
         match self.metric() {
-            Some(_) if !matches(output.metric) => None,
+            Some(_) if !matches(output) => None,
             Some(_) if !self.is_converted => Some(Dependency::Certain),
-            _ if matches(output.metric) || HISTOGRAM_SUFFIXES.iter().any(matches_suffix) => {
+            _ if matches(output) || HISTOGRAM_SUFFIXES.iter().any(matches_suffix) => {
                 Some(Dependency::Possible)
             }
             _ => None,
@@ -118,7 +118,7 @@ impl Inputs {
     /// they read.
     pub(crate) fn dependency(&self, writer: &Rule) -> Option<Dependency> {
         let of_selector =
-            |at: &Selector| Output::of(writer).filter_map(|o| at.dependency(&o)).max();
+            |at: &Selector| writer.metrics().filter_map(|name| at.dependency(writer, name)).max();
         let unknown = self.reads_unknown.then_some(Dependency::Possible);
         self.selectors.iter().filter_map(of_selector).max().or(unknown)
     }

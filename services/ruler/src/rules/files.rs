@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use varve_model::{MatchOp, Matcher, literal_pattern};
 use xxhash_rust::xxh64::xxh64;
 
 use super::format::{GroupConfig, RuleFile};
@@ -27,7 +28,7 @@ impl CachedFile {
         }
         self.hash = hash;
         match read.and_then(|bytes| RuleFile::parse(&bytes, &path.to_string_lossy())) {
-            Ok(file) => (self.groups, self.error) = (file.groups, None),
+            Ok(groups) => (self.groups, self.error) = (groups, None),
             Err(error) => self.error = Some(error),
         }
     }
@@ -36,35 +37,24 @@ impl CachedFile {
 /// Returns the sorted paths that match `pattern`. `*` in the file name matches any characters.
 pub(crate) fn paths(pattern: &Path) -> Vec<PathBuf> {
     let name = pattern.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    if !name.contains('*') {
-        return vec![pattern.to_owned()];
-    }
+    let Some(wildcard) = wildcard(name) else { return vec![pattern.to_owned()] };
     let dir = pattern.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = dir.unwrap_or(Path::new("."));
     // A missing directory is treated as empty.
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let is_match = |entry: &std::fs::DirEntry| {
-        let file_name = entry.file_name();
-        file_name
-            .to_str()
-            .is_some_and(|file_name| !file_name.starts_with("..") && matches(name, file_name))
+        let name = entry.file_name();
+        name.to_str().is_some_and(|name| !name.starts_with("..") && wildcard.matches(name))
     };
     let mut paths: Vec<PathBuf> = entries.filter(is_match).map(|entry| entry.path()).collect();
     paths.sort();
     paths
 }
 
-/// Returns whether `name` matches `pattern`, in which `*` matches any characters.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let Some(mut left) = name.strip_prefix(first) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let last = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some((_, after)) = left.split_once(part) else { return false };
-        left = after;
-    }
-    left.ends_with(last)
+/// Returns a matcher for file names, or `None` if `pattern` has no `*`.
+fn wildcard(pattern: &str) -> Option<Matcher> {
+    let parts: Vec<String> = pattern.split('*').map(|part| literal_pattern([part])).collect();
+    (parts.len() > 1).then(|| Matcher::new(MatchOp::Regex, "file", &parts.join(".*")).ok())?
 }
 
 #[cfg(test)]
@@ -101,7 +91,7 @@ mod tests {
             ("a*a", "a", false),
             ("*", "", true),
         ] {
-            assert_eq!(matches(pattern, name), is_match, "{pattern} {name}");
+            assert_eq!(wildcard(pattern).unwrap().matches(name), is_match, "{pattern} {name}");
         }
     }
 }

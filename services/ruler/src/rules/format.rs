@@ -13,7 +13,7 @@ use super::source_tenants::SourceTenants;
 pub(crate) struct RuleFile {
     /// The namespace in a file that `mimirtool` has exported. The path of the file replaces it.
     #[serde(rename = "namespace", skip_serializing)]
-    _namespace: String,
+    pub(super) _namespace: String,
     pub(crate) groups: Vec<GroupConfig>,
 }
 
@@ -116,32 +116,26 @@ pub(crate) struct MetadataConfig {
     pub(crate) help: String,
 }
 
-impl From<GroupConfig> for RuleFile {
-    fn from(group: GroupConfig) -> Self {
-        Self { groups: vec![group], ..Self::default() }
-    }
-}
-
 impl RuleFile {
     /// Parses a rule file, without validating its expressions and templates. Like Prometheus, reads
     /// only the first YAML document. `path` names the file in the warning about other documents.
     ///
     /// # Errors
     /// Fails if the YAML is invalid or a group name is repeated.
-    pub(crate) fn parse(yaml: &[u8], path: &str) -> Result<Self, String> {
+    pub(crate) fn parse(yaml: &[u8], path: &str) -> Result<Vec<GroupConfig>, String> {
         let (file, has_more) = parse_first_document::<Self>(yaml).map_err(|e| e.to_string())?;
         if has_more {
             tracing::warn!(path, "rule file has several YAML documents, loading only the first");
         }
-        match file.repeated_name() {
-            Some(name) => Err(format!("group {name:?} is repeated in the same file")),
-            None => Ok(file),
-        }
+        file.into_groups("file")
     }
 
-    /// Returns the first name that more than one group has.
-    pub(crate) fn repeated_name(&self) -> Option<&str> {
+    /// Returns the groups. Fails if a name is repeated, and then refers to the groups' `source`.
+    pub(crate) fn into_groups(self, source: &str) -> Result<Vec<GroupConfig>, String> {
         let mut seen = BTreeSet::new();
-        self.groups.iter().map(|group| group.name.as_str()).find(|name| !seen.insert(*name))
+        match self.groups.iter().map(|group| &group.name).find(|name| !seen.insert(*name)) {
+            Some(name) => Err(format!("group {name:?} is repeated in the same {source}")),
+            None => Ok(self.groups),
+        }
     }
 }

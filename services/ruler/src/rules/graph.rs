@@ -3,19 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use varve_model::TenantId;
 
 use super::dependencies::Selector;
-use super::{Group, GroupKey, Output};
+use super::{Group, GroupKey};
 
 /// The rules that write each metric, each as its group and its index.
 type Writers = BTreeMap<String, Vec<(Arc<Group>, usize)>>;
+/// The groups whose output a group reads, each with its ID.
+type InputGroups = Arc<[(Arc<Group>, String)]>;
 
 /// One version of all groups, indexed by the metrics that they write.
 #[derive(Default)]
 pub(crate) struct RuleGraph {
     pub(crate) groups: Arc<BTreeMap<GroupKey, Arc<Group>>>,
     writers: BTreeMap<TenantId, Writers>,
+    /// The results of [`Self::input_groups`] so far.
+    inputs: Mutex<BTreeMap<GroupKey, InputGroups>>,
 }
 
 impl RuleGraph {
@@ -25,14 +30,12 @@ impl RuleGraph {
             let by_metric = writers.entry(group.key.tenant.clone()).or_default();
             for (index, rule) in group.rules.iter().enumerate() {
                 for metric in rule.metrics() {
-                    by_metric
-                        .entry(metric.to_owned())
-                        .or_default()
-                        .push((Arc::clone(group), index));
+                    let rules = by_metric.entry(metric.to_owned()).or_default();
+                    rules.push((Arc::clone(group), index));
                 }
             }
         }
-        Self { groups, writers }
+        Self { groups, writers, inputs: Mutex::default() }
     }
 
     /// Returns the rules of a tenant that write `metric`, each as its group and its index.
@@ -40,8 +43,12 @@ impl RuleGraph {
         self.writers.get(tenant).and_then(|all| all.get(metric)).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the groups whose output a selector of `reader` can match, which may include `reader`.
-    pub(crate) fn input_groups(&self, reader: &Group) -> Vec<Arc<Group>> {
+    /// Returns the groups whose output the group `key` can select, which may include that group.
+    pub(crate) fn input_groups(&self, key: &GroupKey) -> InputGroups {
+        if let Some(known) = self.inputs.lock().get(key) {
+            return Arc::clone(known);
+        }
+        let Some(reader) = self.groups.get(key) else { return Arc::default() };
         let mut inputs = BTreeMap::new();
         for selector in reader.rules.iter().flat_map(|rule| rule.inputs().selectors) {
             for tenant in reader.sources.iter() {
@@ -50,12 +57,14 @@ impl RuleGraph {
                 let all = all.into_iter().flat_map(BTreeMap::values).flatten();
                 for (group, index) in named.into_iter().flatten().chain(all) {
                     if !inputs.contains_key(&group.key) && group.may_feed(*index, &selector) {
-                        inputs.insert(&group.key, Arc::clone(group));
+                        inputs.insert(&group.key, (Arc::clone(group), group.key.id()));
                     }
                 }
             }
         }
-        inputs.into_values().collect()
+        let inputs: InputGroups = inputs.into_values().collect();
+        self.inputs.lock().insert(key.clone(), Arc::clone(&inputs));
+        inputs
     }
 }
 
@@ -65,6 +74,6 @@ impl Group {
         let rule = &self.rules[index];
         let each = self.key.each.as_ref().filter(|each| !rule.labels.contains_key(&each.label));
         each.is_none_or(|each| selector.allows(&each.label, &each.value))
-            && Output::of(rule).any(|output| selector.dependency(&output).is_some())
+            && rule.metrics().any(|metric| selector.dependency(rule, metric).is_some())
     }
 }

@@ -87,41 +87,33 @@ fn infer_type(declared: [MetricType; 2], source_name: &str, value: &Value) -> Me
 
 /// Returns whether every result of `expr` is a stored sample with its original name, type and unit.
 fn copies_samples(expr: &Expr) -> bool {
-    let mut pending = vec![expr];
-    while let Some(node) = pending.pop() {
-        let Some(operands) = forwarded_operands(node) else { return false };
-        pending.extend(operands);
-    }
-    true
-}
-
-/// Returns the operands whose samples `node` forwards, or `None` if `node` may compute new samples.
-fn forwarded_operands(node: &Expr) -> Option<Vec<&Expr>> {
     use AggregateOp::{Bottomk, LimitRatio, Limitk, Topk};
     let is_ordinary_label = |argument: &Expr| match &argument.kind {
         ExprKind::String(name) => !is_metadata_label(&String::from_utf8_lossy(name)),
         _ => false,
     };
-    match &node.kind {
-        ExprKind::Selector(_) => Some(Vec::new()),
-        ExprKind::Paren(inner) => Some(vec![&**inner]),
-        ExprKind::Aggregate(a) if matches!(a.op, Topk | Bottomk | Limitk | LimitRatio) => {
-            Some(vec![&a.expr])
+    match &expr.kind {
+        ExprKind::Selector(_) => true,
+        ExprKind::Paren(inner) => copies_samples(inner),
+        ExprKind::Aggregate(a) => {
+            matches!(a.op, Topk | Bottomk | Limitk | LimitRatio) && copies_samples(&a.expr)
         }
-        ExprKind::Binary(b) if b.op == BinaryOp::Or => Some(vec![&b.lhs, &b.rhs]),
-        ExprKind::Binary(b) if b.op.is_set() => Some(vec![&b.lhs]),
+        ExprKind::Binary(b) if b.op == BinaryOp::Or => {
+            copies_samples(&b.lhs) && copies_samples(&b.rhs)
+        }
+        ExprKind::Binary(b) if b.op.is_set() => copies_samples(&b.lhs),
         ExprKind::Binary(b) if b.op.is_comparison() && !b.return_bool => {
             let mut vectors = vec![&b.lhs, &b.rhs];
             vectors.retain(|side| side.value_type() == ValueType::Vector);
-            (vectors.len() == 1).then_some(vectors)
+            matches!(vectors[..], [vector] if copies_samples(vector))
         }
         ExprKind::Call(call) => match (call.func.name, &call.args[..]) {
-            (name, [input, ..]) if name.starts_with("sort") => Some(vec![input]),
+            (name, [input, ..]) if name.starts_with("sort") => copies_samples(input),
             ("label_replace" | "label_join", [input, target, ..]) => {
-                is_ordinary_label(target).then(|| vec![input])
+                is_ordinary_label(target) && copies_samples(input)
             }
-            _ => None,
+            _ => false,
         },
-        _ => None,
+        _ => false,
     }
 }

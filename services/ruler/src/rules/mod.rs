@@ -23,7 +23,7 @@ pub(crate) use graph::RuleGraph;
 pub(crate) use memory::action_bytes;
 pub use metadata::MetadataFeatures;
 pub(crate) use metadata::RuleMetadata;
-pub(crate) use output::{ALERTS_FOR_STATE, Output};
+pub(crate) use output::ALERTS_FOR_STATE;
 pub(crate) use signature::{Signature, predecessors};
 pub(crate) use source_tenants::Sources;
 pub(crate) use stored::{RuleStore, UploadedGroups};

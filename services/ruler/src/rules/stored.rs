@@ -19,7 +19,7 @@ pub(crate) type UploadedGroups = BTreeMap<(TenantId, String), Vec<GroupConfig>>;
 /// Reads and writes the uploaded groups in the bucket.
 pub(crate) struct RuleStore {
     bucket: Bucket,
-    /// The directory that is read.
+    /// The directory of all tenants, or of one tenant.
     directory: ObjectPath,
     /// The modification time, namespace and group of each object read so far, by path.
     cache: BTreeMap<String, (i64, String, GroupConfig)>,
@@ -30,9 +30,9 @@ impl RuleStore {
         Self { bucket, directory: paths::rules(), cache: BTreeMap::new() }
     }
 
-    /// Creates a store that reads only the groups of `tenant`.
-    pub(crate) fn of_tenant(bucket: Bucket, tenant: &TenantId) -> Self {
-        Self { directory: paths::rules().join(tenant.as_str()), ..Self::new(bucket) }
+    /// Creates a store for the groups of `tenant`. Only such a store may change groups.
+    pub(crate) fn of_tenant(bucket: &Bucket, tenant: &TenantId) -> Self {
+        Self { directory: paths::rules().join(tenant.as_str()), ..Self::new(bucket.clone()) }
     }
 
     /// Returns all uploaded groups, reading only the objects that have changed. Invalid objects are
@@ -54,17 +54,11 @@ impl RuleStore {
                 Err(error) if error.is_not_found() => continue,
                 Err(error) => return Err(error.into()),
             };
-            match parse(&bytes) {
-                Ok((namespace, group)) => {
-                    self.cache.insert(path, (object.modified_ms, namespace, group));
-                }
-                Err(error) => {
-                    tracing::error!(
-                        path,
-                        error,
-                        "failed to parse uploaded rule group, skipping it"
-                    );
-                }
+            let parsed = parse(&bytes).inspect_err(|error| {
+                tracing::error!(path, error, "failed to parse uploaded rule group, skipping it");
+            });
+            if let Ok((namespace, group)) = parsed {
+                self.cache.insert(path, (object.modified_ms, namespace, group));
             }
         }
         let mut all = UploadedGroups::new();
@@ -80,12 +74,7 @@ impl RuleStore {
     ///
     /// # Errors
     /// Returns `Invalid` if the object could not be read again, for example because of its size.
-    pub(crate) async fn write(
-        bucket: &Bucket,
-        tenant: &TenantId,
-        namespace: &str,
-        group: &GroupConfig,
-    ) -> Result<(), Error> {
+    pub(crate) async fn write(&self, namespace: &str, group: &GroupConfig) -> Result<(), Error> {
         let text = encode(namespace, group).map_err(Error::invalid)?;
         if text.len() as u64 > MAX_BYTES {
             return Err(Error::invalid(format!(
@@ -95,28 +84,24 @@ impl RuleStore {
                 text.len()
             )));
         }
-        Ok(bucket.put(&path(tenant, namespace, &group.name), Bytes::from(text)).await?)
+        Ok(self.bucket.put(&self.path(namespace, &group.name), Bytes::from(text)).await?)
     }
 
     /// Deletes a group. Deleting an unknown group succeeds.
-    pub(crate) async fn delete(
-        bucket: &Bucket,
-        tenant: &TenantId,
-        namespace: &str,
-        group: &str,
-    ) -> Result<(), Error> {
-        Ok(bucket.delete(&path(tenant, namespace, group)).await?)
+    pub(crate) async fn delete(&self, namespace: &str, group: &str) -> Result<(), Error> {
+        Ok(self.bucket.delete(&self.path(namespace, group)).await?)
     }
-}
 
-fn path(tenant: &TenantId, namespace: &str, group: &str) -> ObjectPath {
-    paths::rules().join(tenant.as_str()).join(namespace).join(group)
+    fn path(&self, namespace: &str, group: &str) -> ObjectPath {
+        self.directory.join(namespace).join(group)
+    }
 }
 
 /// Returns the content of a group's object. The first line is a comment with the namespace, which
 /// cannot be recovered from the path.
 fn encode(namespace: &str, group: &GroupConfig) -> Result<String, String> {
-    let yaml = config::to_yaml(&RuleFile::from(group.clone())).map_err(|e| e.to_string())?;
+    let file = RuleFile { groups: vec![group.clone()], ..RuleFile::default() };
+    let yaml = config::to_yaml(&file).map_err(|e| e.to_string())?;
     // The writer limits plain keys to 1024 characters, but the parser limits them to 1024 bytes.
     config::parse::<RuleFile>(&yaml).map_err(|e| {
         format!(

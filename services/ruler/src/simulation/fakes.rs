@@ -1,6 +1,6 @@
 //! The clock, storage and Alertmanager of the simulation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,8 +74,8 @@ impl Alertmanager {
 pub(super) struct Data {
     /// The time up to which the metric `broken` has samples. All other metrics have none.
     pub(super) broken_until_ms: i64,
-    /// The expression and time of each successful rule query, in order.
-    pub(super) queries: Vec<(String, i64)>,
+    /// The expression and time of each successful rule query.
+    pub(super) queries: BTreeSet<(String, i64)>,
     /// The durations of the next queries, in reverse order.
     pub(super) stall_seconds: Vec<u64>,
     /// The budget from which each result reserves one byte.
@@ -121,7 +121,7 @@ querier! {
             let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
             let sample =
                 InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
-            data.queries.push((text, time_ms));
+            data.queries.insert((text, time_ms));
             let samples = has_sample.then_some(sample).into_iter().collect();
             let reservation =
                 data.budget.as_ref().map(|b| Arc::new(Reservation::new(b, 1).unwrap()));

@@ -5,6 +5,10 @@ use std::time::Duration;
 use super::world::{World, groups};
 
 const GROUPS: usize = 9;
+/// The history of an alert that has fired without interruption.
+const FIRING: (usize, bool) = (1, true);
+/// The history of an alert that has fired once and has ended.
+const RESOLVED: (usize, bool) = (1, false);
 
 /// Starts rulers with one alert per group, and runs them until the alerts fire.
 async fn firing(rulers: u64) -> World {
@@ -15,16 +19,15 @@ async fn firing_with(rulers: u64, durations: &str) -> World {
     let group =
         |i| format!("{{name: g{i}, rules: [{{alert: A{i}, expr: broken + {i}, {durations}}}]}}");
     let world = World::new(rulers, groups(&(0..GROUPS).map(group).collect::<Vec<_>>().join(",")));
-    world.run(7).await;
-    assert_histories(&world, (1, true));
+    assert_after(&world, 7 * 60, FIRING).await;
     world
 }
 
-#[track_caller]
-fn assert_histories(world: &World, expected: (usize, bool)) {
-    let actual: Vec<_> =
-        (0..GROUPS).map(|i| world.alertmanager.history(&format!("A{i}"))).collect();
-    assert_eq!(actual, [expected; GROUPS]);
+/// Lets `seconds` pass, and asserts the history of every alert.
+async fn assert_after(world: &World, seconds: u64, expected: (usize, bool)) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+    let actual = (0..GROUPS).map(|i| world.alertmanager.history(&format!("A{i}")));
+    assert_eq!(Vec::from_iter(actual), [expected; GROUPS], "after {seconds} s");
 }
 
 fn assert_no_gaps(world: &World) {
@@ -39,24 +42,27 @@ fn hang_bucket(world: &World) {
 async fn alerts_resolve_while_the_bucket_hangs() {
     let world = firing(1).await;
     hang_bucket(&world);
-    world.run(10).await;
-    assert_histories(&world, (1, true));
+    assert_after(&world, 10 * 60, FIRING).await;
     world.data.lock().broken_until_ms = world.now();
-    world.run(3).await;
-    assert_histories(&world, (1, false));
+    assert_after(&world, 3 * 60, RESOLVED).await;
     assert_no_gaps(&world);
 }
 
 #[tokio::test(start_paused = true)]
-async fn alerts_survive_a_restart_while_the_bucket_hangs() {
-    let mut world = firing(1).await;
-    hang_bucket(&world);
-    world.kill(1);
-    world.run(2).await;
-    world.start(1);
-    world.run(10).await;
-    assert_histories(&world, (1, true));
-    assert_no_gaps(&world);
+async fn alerts_survive_a_restart_without_either_the_bucket_or_the_disk() {
+    for has_disk in [true, false] {
+        let mut world = firing(1).await;
+        world.kill(1);
+        if has_disk {
+            hang_bucket(&world);
+            world.run(2).await;
+        } else {
+            world.erase_disk(1);
+        }
+        world.start(1);
+        assert_after(&world, 10 * 60, FIRING).await;
+        assert_no_gaps(&world);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,9 +74,8 @@ async fn alerts_survive_handovers_while_the_bucket_hangs() {
         world.kill(node);
         world.run(5).await;
         world.start(node + 3);
-        world.run(5).await;
+        assert_after(&world, 5 * 60, FIRING).await;
     }
-    assert_histories(&world, (1, true));
     assert_no_gaps(&world);
 }
 
@@ -88,63 +93,37 @@ async fn catch_up_continues_after_a_second_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alerts_survive_the_loss_of_all_disks() {
-    let mut world = firing(1).await;
-    world.kill(1);
-    world.erase_disk(1);
-    world.start(1);
-    world.run(10).await;
-    assert_histories(&world, (1, true));
-    assert_no_gaps(&world);
-}
-
-#[tokio::test(start_paused = true)]
 async fn isolated_ruler_takes_over_nothing_and_revives_no_alert() {
     let world = firing(3).await;
     let owned = world.group_count(3);
     assert!((1..GROUPS).contains(&owned));
     world.isolate(3);
-    world.run(6).await;
-    assert_histories(&world, (1, true));
+    assert_after(&world, 6 * 60, FIRING).await;
     assert_eq!(
         (world.group_count(3), world.group_count(1) + world.group_count(2)),
         (owned, GROUPS)
     );
     world.data.lock().broken_until_ms = world.now();
-    world.run(5).await;
-    assert_histories(&world, (1, false));
+    assert_after(&world, 5 * 60, RESOLVED).await;
 
     world.reconnect();
-    world.run(5).await;
-    assert_histories(&world, (1, false));
+    assert_after(&world, 5 * 60, RESOLVED).await;
     assert_eq!((1..=3).map(|node| world.group_count(node)).sum::<usize>(), GROUPS);
     assert_no_gaps(&world);
 }
 
 #[tokio::test(start_paused = true)]
-async fn evaluation_that_outlasts_an_isolation_revives_no_alert() {
-    let world = firing(3).await;
-    world.isolate(3);
-    // With the query offset, the next slot is the last in which the alerts fire.
-    world.data.lock().broken_until_ms = world.now();
-    tokio::time::sleep(Duration::from_secs(130)).await;
-    assert_histories(&world, (1, false));
-    world.reconnect();
-    world.run(3).await;
-    assert_histories(&world, (1, false));
-}
-
-#[tokio::test(start_paused = true)]
-async fn outdated_state_revives_no_alert_when_an_isolation_ends() {
-    for seconds in (360..540).step_by(20) {
-        let world = firing_with(3, "keep_firing_for: 1m").await;
+async fn late_evaluation_or_outdated_state_revives_no_alert_when_an_isolation_ends() {
+    // An evaluation outlasts the first isolation. The longer isolations leave an outdated state.
+    let longer = (360..540).step_by(20).map(|seconds| ("keep_firing_for: 1m", seconds));
+    for (durations, seconds) in [("for: 5m", 130)].into_iter().chain(longer) {
+        let world = firing_with(3, durations).await;
         world.isolate(3);
+        // With the query offset, the next slot is the last in which the condition holds.
         world.data.lock().broken_until_ms = world.now();
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_histories(&world, (1, false));
+        assert_after(&world, seconds, RESOLVED).await;
         world.reconnect();
-        world.run(3).await;
-        assert_histories(&world, (1, false));
+        assert_after(&world, 3 * 60, RESOLVED).await;
     }
 }
 
@@ -152,11 +131,9 @@ async fn outdated_state_revives_no_alert_when_an_isolation_ends() {
 async fn alerts_are_resent_while_queries_hang_and_no_ruler_has_a_majority() {
     let world = firing(2).await;
     world.stop_controller();
-    world.run(15).await;
-    assert_histories(&world, (1, true));
+    assert_after(&world, 15 * 60, FIRING).await;
     world.reconnect();
-    world.run(3).await;
-    assert_histories(&world, (1, true));
+    assert_after(&world, 3 * 60, FIRING).await;
     assert_no_gaps(&world);
 }
 

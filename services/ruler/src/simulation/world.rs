@@ -39,7 +39,7 @@ pub(super) const MINUTE: i64 = 60_000;
 /// Compiles the groups of a rule file.
 pub(super) fn groups(yaml: &str) -> Groups {
     let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes(), "rules").unwrap();
-    let groups = file.groups.iter().map(|config| {
+    let groups = file.iter().map(|config| {
         let key = GroupKey::new(&TenantId::anonymous(), "rules", &config.name);
         let group = Group::new(key.clone(), config, &Config::default(), &Options::all());
         (key, Arc::new(group.unwrap()))
@@ -240,7 +240,7 @@ impl World {
         runners.filter_map(|runner| Some(runner.output_since(0)?.slot_ms)).collect()
     }
 
-    /// Returns the times at which `expr` was evaluated, in the order of evaluation.
+    /// Returns the times at which `expr` was evaluated, sorted and distinct.
     pub(super) fn evaluations(&self, expr: &str) -> Vec<i64> {
         let data = self.data.lock();
         data.queries.iter().filter(|(text, _)| text == expr).map(|(_, time)| *time).collect()
@@ -248,7 +248,7 @@ impl World {
 
     /// Asserts that `expr` was evaluated for every minute up to now.
     pub(super) fn assert_no_gap(&self, expr: &str) {
-        let times = Vec::from_iter(BTreeSet::from_iter(self.evaluations(expr)));
+        let times = self.evaluations(expr);
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] == MINUTE), "{expr}: {times:?}");
         assert!(times[0] <= super::fakes::START_MS, "{expr}: {times:?}");
         assert!(times[times.len() - 1] >= self.now() - 2 * MINUTE, "{expr}: {times:?}");

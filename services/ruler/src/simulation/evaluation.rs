@@ -1,8 +1,10 @@
-//! Tests that query results count as query memory for as long as they are used.
+//! Tests of the query memory of an evaluation, and of passes that are slow.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::sleep;
 use varve_model::Labels;
 use varve_promql::source::{MemoryBudget, OverBudget};
 use varve_promql::value::{InstantSample, Value};
@@ -46,4 +48,32 @@ async fn template_queries_stay_reserved_until_their_template_is_expanded() {
 
     let expected = ["reserve", "reserve", "release", "release", "reserve", "release"];
     assert_eq!(*budget.0.lock(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn output_is_readable_while_the_next_evaluation_runs() {
+    // Each query takes five seconds, so the group is idle for only 1% of the time.
+    let group = "{name: busy, interval: 5050ms, rules: [{record: copy, expr: slow}]}";
+    let world = World::new(1, groups(group));
+    world.run(1).await;
+    for _ in 0..20 {
+        let [slot_ms] = world.output_slots()[..] else { panic!("no output at {}", world.now()) };
+        assert!(world.now() - slot_ms <= 2 * 5_050, "the output of {slot_ms} is outdated");
+        sleep(Duration::from_millis(700)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_single_short_stall_loses_no_slot() {
+    for (stall_seconds, loses_slots) in [(&[20][..], false), (&[40], true), (&[20; 4], true)] {
+        let rules = "{name: g, interval: 5s, rules: [{record: copy, expr: broken}]}";
+        let world = World::new(1, groups(rules));
+        world.run(1).await;
+        world.data.lock().stall_seconds = stall_seconds.to_vec();
+        world.run(3).await;
+
+        let times = world.evaluations("broken");
+        let has_gap = times.windows(2).any(|pair| pair[1] - pair[0] > 5_000);
+        assert_eq!(has_gap, loses_slots, "stalls of {stall_seconds:?} s: {times:?}");
+    }
 }
