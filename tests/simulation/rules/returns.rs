@@ -43,6 +43,9 @@ pub(super) fn scenario(seed: u64) -> Scenario {
         rule(true, "TargetDown", "count(up == 0)", Some(60)),
         rule(true, "Absent", "absent(heartbeat)", Some(0)),
     ];
+    if scenario.clusters[0].interval <= 30 {
+        rules.push(rule(true, "Rate", "count(rate(ticks[5m]) > 0)", Some(0)));
+    }
     if end - start <= MAX_HELD_CUT {
         rules.extend([
             rule(false, "Global", "count by (cluster) (up == 0)", Some(60)),

@@ -1,6 +1,7 @@
 //! Selects the newest slot for which a rule can be evaluated, and limits its wait for later slots.
 
 use std::cell::LazyCell;
+use std::iter::repeat;
 
 use varve_model::TenantId;
 use varve_service::SenderProgress;
@@ -210,16 +211,20 @@ impl LateInput<'_> {
         matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)
     }
 
+    /// Returns whether rules feed each selector, and all of these rules are among `writers`.
     fn are_all_rules_behind(&self, selectors: &[Selector], writers: &[&LateWriter]) -> bool {
-        self.graph.input_groups(&self.group.key).iter().all(|(group, _)| {
-            let is_input = |index: &usize| selectors.iter().any(|at| group.may_feed(*index, at));
-            let mut ids = (0..group.rules.len()).filter(is_input).map(|at| rule_id(group, at));
-            ids.all(|id| writers.iter().any(|writer| writer.id == id))
+        let groups = self.graph.input_groups(&self.group.key);
+        selectors.iter().all(|selector| {
+            let rules =
+                groups.iter().flat_map(|(group, _)| repeat(group).zip(0..group.rules.len()));
+            let mut inputs = rules.filter(|(group, at)| group.may_feed(*at, selector)).peekable();
+            inputs.peek().is_some()
+                && inputs.all(|(group, at)| writers.iter().any(|w| w.id == rule_id(group, at)))
         })
     }
 
     /// Returns whether no sender of `cluster` is on time, and the last time at which that was the case.
-    fn stall(&self, cluster: &str) -> (bool, i64) {
+    pub(super) fn stall(&self, cluster: &str) -> (bool, i64) {
         let senders = self.senders().filter(|(_, sender)| sender.cluster == cluster);
         senders.map(|(_, sender)| (sender.is_stalled, sender.stalled_ms)).max().unwrap_or_default()
     }

@@ -180,10 +180,12 @@ impl LateInput<'_> {
             let is_on_time = |series: &Series| {
                 let samples = timestamps(series);
                 let is_late = |writer: &&LateWriter| match &writer.kind {
-                    WriterKind::Sender(sender) if !sender.is_partial => sender.is_overdue,
+                    WriterKind::Sender(at) if !at.is_partial && !at.is_overdue => false,
                     // The series may also have ended long before the writer fell behind.
                     WriterKind::Sender(at)
-                        if at.is_overdue && samples.last() < Some(&(at.missing_ms, false)) =>
+                        if (at.is_overdue && at.interval_ms > 0)
+                            && (!at.is_partial
+                                || samples.last() < Some(&(at.missing_ms, false))) =>
                     {
                         true
                     }

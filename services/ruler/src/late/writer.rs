@@ -283,11 +283,12 @@ impl<'a> LateInput<'a> {
                     };
                     is_late.then_some((sender.cluster.as_str(), sender.reached_ms))?
                 }
-                // The rule may not have noticed yet that its cluster has caught up.
-                WriterKind::Rule(group, _) => (
-                    cluster_of(group).filter(|_| writer.lacks_newest(timestamp))?,
-                    writer.missing_ms,
-                ),
+                // The rule may not have noticed yet that its stalled cluster has caught up.
+                WriterKind::Rule(group, _) => {
+                    let has_stalled = |cluster: &&str| self.stall(cluster).1 >= writer.missing_ms;
+                    let cluster = cluster_of(group).filter(|_| writer.lacks_newest(timestamp));
+                    (cluster.filter(has_stalled)?, writer.missing_ms)
+                }
             };
             // Groups that read each other pass the deadline back and forth, so it must be finite.
             Some((cluster, self.deadline(writer, due, false).min(self.now + self.shared.max_wait)))

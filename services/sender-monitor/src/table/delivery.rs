@@ -68,10 +68,14 @@ impl Delivery {
         // The other replica delivers current samples meanwhile, and their pages must not wait long.
         let has_expired = now - self.backlog.end > timing.down_after;
         self.backlog.start = self.backlog.start.max(if has_expired { now } else { own_missing_ms });
-        // After this time, a group with the default interval evaluates a time after the gap.
-        let gap_ms = now - timing.query_offset - 2 * timing.normal_delay;
-        self.recent.retain(|(_, replaced_ms)| *replaced_ms > gap_ms);
-        if (1..since_ms - timing.query_offset).contains(&self.missing_ms) {
+        // After the longer time, a group with the default interval sees two samples after a gap.
+        let far_behind = 1..since_ms - timing.query_offset;
+        let kept_since_ms = match far_behind.contains(&missing_ms) {
+            true => since_ms,
+            false => far_behind.end - 2 * timing.normal_delay,
+        };
+        self.recent.retain(|(_, replaced_ms)| *replaced_ms > kept_since_ms);
+        if far_behind.contains(&self.missing_ms) {
             self.recent.push_back((self.missing_ms, now));
         }
         (self.missing_ms, self.reached_ms) = (missing_ms, reached_ms);

@@ -47,7 +47,7 @@ fn outage_start(tenant: &[Entry<'_>], poll: PollTimes, timing: Timing) -> Option
     });
     let have_all_stopped = active.clone().map(|(id, _)| id.server()).collect::<BTreeSet<_>>().len()
         > 1
-        && active.all(|(_, sender)| sender.delivery.reached_ms < poll.now - timing.normal_delay)
+        && active.all(|(_, sender)| !sender.is_delivering(poll.now, timing))
         && silence_ms <= (timing.max_wait - timing.down_after).max(timing.down_after);
     (has_failed || have_all_stopped).then_some(advanced_ms)
 }

@@ -48,9 +48,7 @@ fn add_cluster(
     }
 
     let is_main = |sender: &Sender| sender.expects_samples() && !sender.delivery.is_auxiliary;
-    let is_delivering = |sender: &Sender| {
-        sender.advanced_ms >= on_time_ms - sender.sample.intervals().min().unwrap_or(0)
-    };
+    let is_delivering = |sender: &Sender| sender.is_delivering(poll.now, timing);
     let main = || cluster.iter().map(|(_, at)| &**at).filter(|sender| is_main(sender));
     let (reached_ms, is_silent) =
         (main().map(|sender| sender.delivery.reached_ms).max(), !main().any(is_delivering));

@@ -136,6 +136,11 @@ impl Sender {
         !self.properties.has_ended && !self.delivery.is_replaced
     }
 
+    /// Returns whether new samples have arrived within the sender's shortest interval.
+    pub(super) fn is_delivering(&self, now: i64, timing: Timing) -> bool {
+        now - self.advanced_ms <= timing.normal_delay + self.sample.intervals().min().unwrap_or(0)
+    }
+
     pub(super) fn is_long_lived(&self) -> bool {
         self.seen_ms - self.first_ms >= LONG_LIVED_MS
     }
