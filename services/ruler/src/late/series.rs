@@ -1,6 +1,7 @@
 //! Reads from storage which of a rule's series lack a sample, and whether others are on time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::slice;
 use std::time::Duration;
 
@@ -42,16 +43,16 @@ fn last_time(samples: &[(i64, bool)]) -> i64 {
     samples.last().map_or(0, |(timestamp, _)| *timestamp)
 }
 
-/// Returns the start of the first gap from `start_ms` that later samples follow. A replica leaves such a
+/// Returns the first gap from `start_ms` that later samples follow. A replica leaves such a
 /// gap if it restarts during an outage, because Prometheus then discards its backlog.
 ///
 /// The interval of the series is its longest earlier distance, because timestamps can be irregular.
-fn first_gap(samples: &[(i64, bool)], start_ms: i64) -> Option<i64> {
+fn first_gap(samples: &[(i64, bool)], start_ms: i64) -> Option<Range<i64>> {
     let mut interval_ms = 0;
     for &[(last, _), (next, _)] in samples.array_windows().filter(|[(_, is_marker), _]| !is_marker)
     {
         if interval_ms > 0 && (last + interval_ms).max(start_ms) + interval_ms / 2 < next {
-            return Some(start_ms.max(last + 1));
+            return Some(start_ms.max(last + 1)..next);
         }
         interval_ms = interval_ms.max(next - last);
     }
@@ -68,10 +69,15 @@ impl LateInput<'_> {
         (end, range_ms): (i64, i64),
     ) -> Option<i64> {
         let due = match &writer.kind {
-            WriterKind::Sender(sender) => first_gap(samples, writer.missing_ms)
-                // A lost shard has not left the later gaps in the series of other shards.
-                .filter(|start_ms| *start_ms <= sender.reached_ms)
-                .or_else(|| self.missing_end(samples, sender))?,
+            WriterKind::Sender(sender) => {
+                // A lost shard has not left the later gaps in the series of other shards. A gap that
+                // has just ended may show a return that the progress does not reflect yet.
+                let recent_ms = self.now - self.shared.down_after / 5;
+                let is_own =
+                    |gap: &Range<i64>| gap.start <= sender.reached_ms || gap.end > recent_ms;
+                let gap = first_gap(samples, writer.missing_ms).filter(is_own);
+                gap.map(|gap| gap.start).or_else(|| self.missing_end(samples, sender))?
+            }
             WriterKind::Rule(group, backlog) => {
                 let slot = |timestamp: i64| timestamp + group.offset;
                 let own = samples.iter().filter(|(timestamp, _)| group.has_timestamp(*timestamp));
@@ -301,8 +307,8 @@ mod tests {
     fn gap_is_relative_to_the_interval_of_its_series() {
         // A negative timestamp represents a stale marker.
         let cases: [(&[i64], _); 7] = [
-            (&[40, 70, 100, 400, 430], Some(110)),
-            (&[70, 100, 130, 190], Some(131)),
+            (&[40, 70, 100, 400, 430], Some(110..400)),
+            (&[70, 100, 130, 190], Some(131..190)),
             (&[40, 70, -100, 400], None),
             (&[0, 120, 240, 360], None),
             (&[0, 45, 60, 105, 120, 165], None),
