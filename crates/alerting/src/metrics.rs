@@ -1,7 +1,7 @@
 //! Metrics for the notifier. They have the `varve_ruler_` prefix because the notifier runs with the
 //! ruler role.
 
-use prometheus::{IntCounterVec, Registry, register_int_counter_vec_with_registry};
+use prometheus::{IntCounterVec, Opts, Registry};
 
 #[derive(Clone)]
 pub(crate) struct Metrics {
@@ -11,18 +11,22 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let counter = |name: &str, help: &str| {
-            register_int_counter_vec_with_registry!(name, help, &["alertmanager"], registry)
+        let counter = |name: &str, help: &str, labels: &[&str]| {
+            let counter = IntCounterVec::new(Opts::new(name, help), labels)?;
+            registry.register(Box::new(counter.clone()))?;
+            Ok::<_, prometheus::Error>(counter)
         };
         Ok(Self {
             alerts_sent: counter(
                 "varve_ruler_alerts_sent_total",
                 "Total number of alerts sent successfully, by Alertmanager URL.",
+                &["alertmanager"],
             )?,
             alerts_dropped: counter(
                 "varve_ruler_alerts_dropped_total",
                 "Total number of alerts dropped because the request failed or the queue was full, \
                  by Alertmanager URL.",
+                &["alertmanager"],
             )?,
         })
     }

@@ -47,9 +47,9 @@ impl Delivery {
     }
 
     /// Returns the timestamp from which rules look for gaps. This sender may still fill a gap that
-    /// another replica has left, or may have returned without its backlog.
-    pub(super) fn backlog_ms(&self) -> i64 {
-        self.backlog.clone().next().unwrap_or(i64::MAX).min(self.missing_since(i64::MIN))
+    /// another replica has left, or may have returned without its backlog after `since_ms`.
+    pub(super) fn backlog_since(&self, since_ms: i64) -> i64 {
+        self.backlog.clone().next().unwrap_or(i64::MAX).min(self.missing_since(since_ms))
     }
 
     /// Records a poll. `own_missing_ms` is `missing_ms` without the samples of other senders.

@@ -19,6 +19,13 @@ impl Sender {
         self.delivery.reached_ms >= (time_ms - 3 * timing.normal_delay).max(1)
     }
 
+    /// Returns whether samples are overdue because the sender is silent. Series that were missing before
+    /// its last samples do not show that.
+    fn has_stopped(&self, now: i64, timing: Timing) -> bool {
+        let since_silence = self.advanced_ms - timing.normal_delay..now - timing.normal_delay;
+        since_silence.contains(&self.delivery.missing_ms) || !self.is_delivering(now, timing)
+    }
+
     /// Returns the time until which all rules wait for the sender after an outage, or 0.
     pub(super) fn recovery_until_ms(&self, timing: Timing) -> i64 {
         self.delivery.outage_ms.map_or(0, |outage_ms| {
@@ -47,7 +54,7 @@ fn outage_start(tenant: &[Entry<'_>], poll: PollTimes, timing: Timing) -> Option
     });
     let have_all_stopped = active.clone().map(|(id, _)| id.server()).collect::<BTreeSet<_>>().len()
         > 1
-        && active.all(|(_, sender)| !sender.is_delivering(poll.now, timing))
+        && active.all(|(_, sender)| sender.has_stopped(poll.now, timing))
         && silence_ms <= (timing.max_wait - timing.down_after).max(timing.down_after);
     (has_failed || have_all_stopped).then_some(advanced_ms)
 }
@@ -67,7 +74,8 @@ pub(super) fn start_recoveries(tenant: &mut [Entry<'_>], poll: PollTimes, timing
 
 /// Ends the recovery of a sender that has returned and is on time, or that has reached the limit.
 pub(super) fn end_recovery(sender: &mut Sender, now: i64, timing: Timing) {
-    let is_on_time = sender.delivery.backlog_ms() >= now - timing.max_lag();
+    let is_on_time =
+        sender.delivery.backlog_since(now - timing.normal_delay) >= now - timing.max_lag();
     let has_returned =
         sender.delivery.outage_ms.is_some_and(|ms| ms < now && ms <= sender.advanced_ms);
     if (is_on_time && has_returned) || now >= sender.recovery_until_ms(timing) {

@@ -72,7 +72,7 @@ fn add_cluster(
             let (backlog_ms, missing_ms) = match id.is_identified() || delivery.outage_ms.is_some()
             {
                 // The last queues of a backlog may have less than an eighth of the series.
-                true => (delivery.backlog_ms(), delivery.missing_since(on_time_ms)),
+                true => (delivery.backlog_since(i64::MIN), delivery.missing_since(on_time_ms)),
                 false => (i64::MAX, i64::MAX),
             };
             let is_partial = backlog_ms < on_time_ms && advanced_ms > Some(backlog_ms);
