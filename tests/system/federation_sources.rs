@@ -25,7 +25,7 @@ const EMPTY_LIST: &str = r#"{"status":"success","data":[]}"#;
 type Reply = (u16, &'static str, String);
 
 /// Starts a fake cluster and returns its URL. `reply` receives the head of each request.
-fn fake_cluster(reply: impl Fn(&str) -> Reply + Send + Sync + 'static) -> String {
+pub(crate) fn fake_cluster(reply: impl Fn(&str) -> Reply + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind a free port");
     let url = format!("http://{}", listener.local_addr().expect("get the local address"));
     let reply = Arc::new(reply);

@@ -38,6 +38,7 @@ mod differential;
 mod end_to_end;
 mod fair_shares;
 mod federation;
+mod federation_access;
 mod federation_labels;
 mod federation_pushdown;
 mod federation_sources;

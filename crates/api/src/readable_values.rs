@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use varve_model::{Error, TenantId, TimeRange};
-use varve_service::{Querier, SeriesQuery, builtin_querier};
+use varve_model::{AccessMatchers, Error, TenantId, TimeRange};
+use varve_service::{Caller, SeriesQuery};
 
-use crate::request::identity::AccessMatchers;
-use crate::restricted::RestrictedQuerier;
+use crate::restricted;
 use crate::state::{ProcessState, not_started};
 
 /// Maximum age of the series that are considered, in milliseconds (one day).
@@ -60,8 +59,9 @@ pub(crate) async fn readable_values(
     label: &str,
 ) -> Result<BTreeSet<String>, Error> {
     let Some(slot) = &state.querier else { return Ok(BTreeSet::new()) };
-    let querier = builtin_querier(slot.get().ok_or_else(|| not_started("querier"))?);
-    let querier = RestrictedQuerier { querier, matchers: Arc::clone(&access.0) };
+    let querier = Arc::clone(slot.get().ok_or_else(|| not_started("querier"))?);
+    let caller = Caller { is_builtin: true, ..Caller::default() };
+    let querier = restricted::querier_for(querier, caller, access.clone());
     let range = Some(TimeRange::new(state.clock.now_ms() - LOOKBACK_MS, i64::MAX));
     let query = SeriesQuery { range, ..SeriesQuery::default() };
     let mut batches = querier.label_values(tenant.clone(), label.to_owned(), query).await?.value;

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{
+    AccessMatchers, Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange,
+};
 use varve_promql::engine::EngineOptions;
 use varve_promql::explain::PlanNode;
 use varve_promql::parse::parse_expr;
@@ -17,20 +19,35 @@ use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_wire::v1::Cardinality;
 
 use varve_service::{
-    Batches, BlockSummary, CardinalityQuery, InstantQuery, LabelNamesCardinality,
+    Batches, BlockSummary, Caller, CardinalityQuery, InstantQuery, LabelNamesCardinality,
     LabelValuesCardinality, MetadataQuery, Querier, Query, QueryLimits, QueryResponse, RangeQuery,
     ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, StorageUsage, UsageQuery,
 };
 
-/// A querier that returns only series that match `matchers`.
-pub(crate) struct RestrictedQuerier {
-    pub(crate) querier: Arc<dyn Querier>,
-    pub(crate) matchers: Arc<[Matcher]>,
+/// Returns the querier that serves `caller` with only the series that `matchers` allow.
+pub(crate) fn querier_for(
+    querier: Arc<dyn Querier>,
+    caller: Caller,
+    matchers: AccessMatchers,
+) -> Arc<dyn Querier> {
+    let caller = Caller { access_matchers: matchers.clone(), ..caller };
+    let querier = querier.for_caller(caller).unwrap_or(querier);
+    match matchers.is_unrestricted() {
+        true => querier,
+        false => Arc::new(RestrictedQuerier { querier, matchers }),
+    }
+}
+
+struct RestrictedQuerier {
+    querier: Arc<dyn Querier>,
+    matchers: AccessMatchers,
 }
 
 impl RestrictedQuerier {
     fn selectors(&self, mut selectors: Vec<Vec<Matcher>>) -> Vec<Vec<Matcher>> {
-        selectors.iter_mut().for_each(|selector| selector.extend_from_slice(&self.matchers));
+        selectors
+            .iter_mut()
+            .for_each(|selector| selector.extend_from_slice(self.matchers.as_slice()));
         selectors
     }
 
@@ -40,7 +57,7 @@ impl RestrictedQuerier {
                  explicitly";
             return Err(Error::new(ErrorKind::Forbidden, text));
         }
-        self.matchers.iter().for_each(|matcher| query.expr.add_matcher(matcher));
+        self.matchers.as_slice().iter().for_each(|matcher| query.expr.add_matcher(matcher));
         // Both this cluster and federated clusters rely on the query text, so regenerate it with
         // the added matchers. Then reparse it, so that positions in the syntax tree refer to the
         // new text.
@@ -178,7 +195,7 @@ impl Querier for RestrictedQuerier {
         tenant: TenantId,
         mut query: CardinalityQuery,
     ) -> Result<QueryResponse<LabelNamesCardinality>, Error> {
-        query.access.extend_from_slice(&self.matchers);
+        query.access.extend_from_slice(self.matchers.as_slice());
         self.querier.label_names_cardinality(tenant, query).await
     }
 
@@ -188,7 +205,7 @@ impl Querier for RestrictedQuerier {
         names: Vec<String>,
         mut query: CardinalityQuery,
     ) -> Result<QueryResponse<LabelValuesCardinality>, Error> {
-        query.access.extend_from_slice(&self.matchers);
+        query.access.extend_from_slice(self.matchers.as_slice());
         self.querier.label_values_cardinality(tenant, names, query).await
     }
 
@@ -198,7 +215,7 @@ impl Querier for RestrictedQuerier {
         mut matchers: Vec<Matcher>,
         range: TimeRange,
     ) -> Result<QueryResponse<Batches<Labels>>, Error> {
-        matchers.extend_from_slice(&self.matchers);
+        matchers.extend_from_slice(self.matchers.as_slice());
         self.querier.active_series(tenant, matchers, range).await
     }
 
@@ -207,7 +224,7 @@ impl Querier for RestrictedQuerier {
         tenant: TenantId,
         mut query: UsageQuery,
     ) -> Result<QueryResponse<StorageUsage>, Error> {
-        query.matchers.extend_from_slice(&self.matchers);
+        query.matchers.extend_from_slice(self.matchers.as_slice());
         self.querier.usage(tenant, query).await
     }
 

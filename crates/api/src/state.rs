@@ -14,10 +14,10 @@ use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tena
 use varve_wire::OWN_DATA_HEADER;
 
 use crate::request::caller::caller_from_headers;
-use crate::request::identity::identity;
+use crate::request::identity::access_matchers;
 use crate::request::tenant::take_tenant_list;
 use crate::response::envelope::ApiError;
-use crate::restricted::RestrictedQuerier;
+use crate::restricted;
 use crate::services::{AllowedOrigin, BuildInfo, ProcessInfo};
 
 /// State of the routes that every process serves.
@@ -102,12 +102,8 @@ impl FromRequestParts<QueryRole> for QueryState {
         if let Some(tenants) = take_tenant_list(parts).await? {
             querier = querier.for_tenants(tenants).unwrap_or(querier);
         }
-        let matchers = identity(parts).map(|user| Arc::clone(&user.matchers)).unwrap_or_default();
-        let caller = caller_from_headers(&parts.headers, Arc::clone(&matchers));
-        querier = querier.for_caller(caller).unwrap_or(querier);
-        if !matchers.is_empty() {
-            querier = Arc::new(RestrictedQuerier { querier, matchers });
-        }
+        let (caller, access) = (caller_from_headers(&parts.headers), access_matchers(parts));
+        let querier = restricted::querier_for(querier, caller, access);
         let QueryRole { clock, admin, .. } = role.clone();
         Ok(Self { querier, clock, admin })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{Error, ErrorKind, Labels, Matcher, TenantId};
+use varve_model::{AccessMatchers, Error, ErrorKind, Labels, TenantId};
 use varve_promql::parse::{Options, parse_metric_selector};
 
 use crate::UserConfig;
@@ -33,7 +33,7 @@ pub struct Identity {
     /// Accessible tenants. `None` means all tenants.
     tenants: Option<BTreeSet<TenantId>>,
     /// Matchers that restrict the series that the user may read.
-    pub matchers: Arc<[Matcher]>,
+    pub matchers: AccessMatchers,
     /// Labels set on every series that the user writes, overriding existing values.
     pub labels: Arc<[(String, String)]>,
 }
@@ -46,7 +46,7 @@ impl Identity {
             name: name.to_owned(),
             rights: [Right::Read, Right::Write, Right::Rules].into(),
             tenants: None,
-            matchers: Arc::default(),
+            matchers: AccessMatchers::default(),
             labels: Arc::default(),
         }
     }
@@ -80,7 +80,7 @@ impl Identity {
             name: name.clone(),
             rights: allow.iter().copied().collect(),
             tenants: (!all).then_some(tenants),
-            matchers: matchers.into(),
+            matchers: matchers.into_iter().collect(),
             labels: labels.clone().into_iter().collect(),
         })
     }
@@ -98,7 +98,7 @@ impl Identity {
     /// Returns whether the user may access all series of a tenant, which requires that `matchers`
     /// and `labels` are both empty.
     pub fn is_unrestricted(&self) -> bool {
-        self.matchers.is_empty() && self.labels.is_empty()
+        self.matchers.is_unrestricted() && self.labels.is_empty()
     }
 
     /// Returns whether the user has access to all tenants.

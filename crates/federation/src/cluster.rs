@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::time::timeout;
+use varve_model::AccessMatchers;
 
 use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
 use crate::health::up_gauge;
 use crate::members::MemberLayout;
+use crate::restricted::remote_matchers;
 use crate::rule_results::LocalSelectors;
 use crate::standard::EngineState;
 use crate::{ClusterConfig, Config, ConfigError, Origin, Request, Strategy};
@@ -70,7 +72,8 @@ impl Federation {
         Ok(Some(Arc::new(Self { config, clusters, members, local_selectors, calls })))
     }
 
-    /// Starts a request.
+    /// Starts a request, which reads only the remote series that `access` allows. The caller must also
+    /// add those matchers to each selector.
     ///
     /// `allow_partial` overrides whether the result may omit unreachable clusters. `replica_labels`
     /// overrides the labels that distinguish the servers of an HA pair. With `local_history`, the local
@@ -78,15 +81,19 @@ impl Federation {
     pub fn request(
         self: &Arc<Self>,
         origin: Origin,
+        access: &AccessMatchers,
         allow_partial: Option<bool>,
         replica_labels: Option<Vec<String>>,
         local_history: bool,
     ) -> Arc<Request> {
         let allow_partial = allow_partial.unwrap_or(self.config.strategy == Strategy::BestEffort);
-        let replica_labels = replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
+        let mut replica_labels =
+            replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
+        let access = remote_matchers(access, &self.config, &mut replica_labels);
         Arc::new(Request::new(
             Arc::clone(self),
             origin,
+            access,
             allow_partial,
             replica_labels,
             local_history,

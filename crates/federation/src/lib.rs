@@ -37,6 +37,7 @@ mod pushdown;
 mod remote_lists;
 mod remote_source;
 mod request;
+mod restricted;
 mod rule_results;
 mod selector;
 mod standard;

@@ -21,9 +21,8 @@ impl ListSource for RemoteSource {
                 // The series endpoint requires at least one selector.
                 query.selectors.extend(source.without_replicas(&[]));
             }
-            let response = request.call(at, query.time(), |cluster| {
-                cluster.client.series(&request.origin, &query, &budget)
-            });
+            let response = request
+                .call(at, query.time(), |cluster| request.client(cluster).series(&query, &budget));
             let mut list = request.accept_list(at, response.await?.unwrap_or_default());
             for labels in &mut list.items {
                 source
@@ -50,7 +49,7 @@ impl ListSource for RemoteSource {
                 source.list_query(query).filter(|_| !of.is_some_and(|of| source.is_replica(of)));
             let Some(query) = query else { return Ok(ListResult::default()) };
             let response = request.call(at, query.time(), |cluster| {
-                cluster.client.strings(&request.origin, of, &query, &budget)
+                request.client(cluster).strings(of, &query, &budget)
             });
             let mut list = request.accept_list(at, response.await?.unwrap_or_default());
             if of.is_none() {
@@ -70,9 +69,8 @@ impl ListSource for RemoteSource {
             if selectors.is_empty() {
                 return Ok(Vec::new());
             }
-            let response = request.call(at, range, |cluster| {
-                cluster.client.exemplars(&request.origin, &selectors, range)
-            });
+            let response = request
+                .call(at, range, |cluster| request.client(cluster).exemplars(&selectors, range));
             let mut exemplars = request.accept_list(at, response.await?.unwrap_or_default());
             for (labels, _) in &mut exemplars {
                 source

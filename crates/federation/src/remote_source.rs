@@ -30,12 +30,13 @@ impl RemoteSource {
     }
 
     /// Removes matchers on replica labels, which deduplicated series do not have. Returns `None` if
-    /// nothing can match.
+    /// nothing can match. Access matchers are left to the client, which sees those labels.
     pub(crate) fn without_replicas(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
         let is_replica = |matcher: &&Matcher| self.is_replica(matcher.name());
         let (of_replicas, others): (Vec<&Matcher>, Vec<&Matcher>) =
             matchers.iter().partition(is_replica);
-        let can_match = of_replicas.iter().all(|matcher| matcher.matches_empty());
+        let access = self.request.access.as_slice();
+        let can_match = of_replicas.iter().all(|m| m.matches_empty() || access.contains(m));
         can_match.then(|| non_empty(others.into_iter().cloned().collect()))
     }
 
@@ -77,10 +78,8 @@ impl SeriesSource for RemoteSeries {
                 Some(matchers) => {
                     let has_pairs = source.may_have_replicas();
                     let read_range = if has_pairs { range_to_read(range) } else { range };
-                    let (origin, accounting) = (&own.origin, (&budget, &*reads));
-                    let read = own.call(cluster, range, |cluster| async {
-                        let matchers = matchers;
-                        cluster.client.read(origin, &matchers, read_range, accounting).await
+                    let read = own.call(cluster, range, |cluster| {
+                        own.client(cluster).read(matchers, read_range, (&budget, &*reads))
                     });
                     read.await?
                 }

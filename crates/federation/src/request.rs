@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use varve_model::date::CivilTime;
 use varve_model::rollup::Resolution;
-use varve_model::{Error, ErrorKind, TimeRange};
+use varve_model::{AccessMatchers, Error, ErrorKind, TimeRange};
 
 use crate::client::{Failure, ListResponse};
 use crate::cluster::Cluster;
@@ -19,6 +19,8 @@ use crate::{ExecuteReport, Federation, Origin};
 pub struct Request {
     pub(crate) federation: Arc<Federation>,
     pub(crate) origin: Origin,
+    /// The user's matchers on the labels of remote series, including their replica labels.
+    pub(crate) access: AccessMatchers,
     allow_partial: bool,
     pub(crate) replica_labels: Vec<String>,
     pub(crate) local_history: bool,
@@ -45,6 +47,7 @@ impl Request {
     pub(crate) fn new(
         federation: Arc<Federation>,
         origin: Origin,
+        access: AccessMatchers,
         allow_partial: bool,
         replica_labels: Vec<String>,
         local_history: bool,
@@ -52,6 +55,7 @@ impl Request {
         Self {
             federation,
             origin,
+            access,
             allow_partial,
             replica_labels,
             local_history,

@@ -4,6 +4,7 @@
 //! All crates exchange data in these types, so a sample has the same meaning in the WAL, in a block
 //! and in a query result.
 
+mod access;
 mod column;
 pub mod date;
 mod deletion;
@@ -30,6 +31,7 @@ mod time;
 mod time_ranges;
 pub mod varint;
 
+pub use access::AccessMatchers;
 pub use column::Column;
 pub use deletion::Deletion;
 pub use error::{Error, ErrorKind, with_causes};
@@ -58,6 +60,6 @@ pub use request_memory::RequestMemory;
 pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stale, stale_nan};
 pub use series_filter::SeriesFilter;
 pub use sum::Sum;
-pub use tenant::{TenantError, TenantId};
+pub use tenant::{TENANT_LABEL, TenantError, TenantId};
 pub use time::{DAY_MS, TimeRange, WEEK_MS, WINDOW_MS, window_end};
 pub use time_ranges::TimeRanges;

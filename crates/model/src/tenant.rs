@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+/// The label that identifies the tenant in a result for several tenants, as in Mimir.
+pub const TENANT_LABEL: &str = "__tenant_id__";
+
 /// A validated tenant ID, which is safe to use as one path segment in object storage.
 ///
 /// An ID has 1 to 150 bytes from `[a-zA-Z0-9!_.*'()-]` and is not `.` or `..`. Mimir and Cortex use

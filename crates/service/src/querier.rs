@@ -11,7 +11,8 @@ use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
 use varve_model::rollup::Resolution;
 use varve_model::{
-    Error, ErrorKind, Exemplar, LabelRewriter, Labels, Matcher, Metadata, TenantId, TimeRange,
+    AccessMatchers, Error, ErrorKind, Exemplar, LabelRewriter, Labels, Matcher, Metadata, TenantId,
+    TimeRange,
 };
 use varve_promql::ast::Expr;
 use varve_promql::engine::EngineOptions;
@@ -65,8 +66,9 @@ pub struct Caller {
     pub dashboard: String,
     /// ID of the Grafana panel (`X-Panel-Id`).
     pub panel: String,
-    /// The label matchers that access control adds to each selector of the request.
-    pub access_matchers: Arc<[Matcher]>,
+    /// The matchers that restrict the caller. Each selector of the request already has them, and the
+    /// querier enforces them again on the series of remote clusters.
+    pub access_matchers: AccessMatchers,
     /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
     /// and their cost is not charged to the tenant.
     pub is_builtin: bool,

@@ -6,7 +6,7 @@
 use std::slice;
 use std::sync::Arc;
 
-use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
+use varve_model::{Error, ErrorKind, Matcher, TENANT_LABEL, TenantId, TimeRange};
 use varve_promql::print::{normalize, normalize_selector};
 use varve_query::{CostSink, Meter};
 use varve_service::{Query, QueryIdentity, RangeQuery};
@@ -81,10 +81,16 @@ impl Service {
             self.check_access_to_stored_series()?;
         }
         let (read, caller) = (self.tenants_of(tenant), &*self.caller);
+        // Only the series of a request for several tenants have the tenant label.
+        if self.tenants.is_empty() && caller.access_matchers.rejects(TENANT_LABEL, tenant.as_str())
+        {
+            let text = format!("the user's matchers on {TENANT_LABEL} exclude tenant {tenant}");
+            return Err(Error::new(ErrorKind::Forbidden, text));
+        }
         let tenants = caller.owner.as_ref().map_or(read, slice::from_ref);
         // The first text is the query as the user wrote it, apart from formatting.
-        let mut texts = subject.normalized(&caller.access_matchers);
-        if !caller.access_matchers.is_empty() {
+        let mut texts = subject.normalized(caller.access_matchers.as_slice());
+        if !caller.access_matchers.is_unrestricted() {
             texts.extend(subject.normalized(&[]));
         }
         let sent = match subject {
@@ -141,14 +147,16 @@ impl Service {
     /// Fails if the caller's matchers depend on the cluster label, which stored series do not have.
     pub(crate) fn check_access_to_stored_series(&self) -> Result<(), Error> {
         let Some(label) = &self.own_label else { return Ok(()) };
-        let needs_label =
-            |m: &Matcher| m.name() == label.name() && m.matches(label.value()) != m.matches("");
-        if !self.caller.access_matchers.iter().any(needs_label) {
+        let needs_label = |m: &Matcher| {
+            label.moved() == Some(m.name())
+                || (m.name() == label.name() && m.matches(label.value()) != m.matches(""))
+        };
+        if !self.caller.access_matchers.as_slice().iter().any(needs_label) {
             return Ok(());
         }
         let text = format!(
-            "this request reads series without the cluster label {:?} (federation.label), so it \
-             is not available to users with matchers on that label",
+            "this request reads series without the cluster label {0:?} (federation.label), so it \
+             is not available to users with matchers on that label or on original_{0}",
             label.name()
         );
         Err(Error::new(ErrorKind::Forbidden, text))

@@ -94,7 +94,8 @@ impl Service {
         let ClusterOptions { partial_response, replica_labels, local_history } = clusters;
         let federation = self.others.as_ref()?;
         let origin = Origin::new(tenant.clone(), self.caller.forwarded_headers());
-        Some(federation.request(origin, *partial_response, replica_labels.clone(), *local_history))
+        let (access, replica_labels) = (&self.caller.access_matchers, replica_labels.clone());
+        Some(federation.request(origin, access, *partial_response, replica_labels, *local_history))
     }
 
     /// Returns whether requests read several tenants or federated clusters.

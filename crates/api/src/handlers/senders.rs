@@ -7,14 +7,14 @@ use axum::extract::{Extension, State};
 use axum::response::Response;
 use futures::TryStreamExt;
 use serde::Serialize;
-use varve_model::TenantId;
+use varve_model::{AccessMatchers, TENANT_LABEL, TenantId};
 use varve_wire::v1;
 
 use super::rules::api_types::time;
 use super::rules::visibility::HIDDEN;
 use crate::readable_values::ReadableSenders;
 use crate::request::form::Form;
-use crate::request::identity::AccessMatchers;
+use crate::request::identity::Access;
 use crate::request::scope::RequestScope;
 use crate::request::tenant::{Tenant, Tenants};
 use crate::response::envelope::{ApiError, success_json};
@@ -75,7 +75,7 @@ pub(crate) async fn list(
     State(state): State<Arc<ProcessState>>,
     Extension(scope): Extension<Arc<RequestScope>>,
     tenants: Tenants,
-    access: AccessMatchers,
+    Access(access): Access,
 ) -> Reply {
     let (state, access, now) = (&state, &access, state.clock.now_ms());
     let mut body = ListBody::new("", &tenants, &scope);
@@ -100,6 +100,9 @@ async fn visible_senders(
     let mut senders = state.senders()?.senders(tenant.clone()).await?;
     if access.is_unrestricted() {
         return Ok(senders);
+    }
+    if access.rejects(TENANT_LABEL, tenant.as_str()) {
+        return Ok(Vec::new());
     }
     let readable = ReadableSenders::load(state, tenant, access).await?;
     senders.retain(|sender| {

@@ -1,11 +1,9 @@
 //! Extracts the client's address, its user agent and Grafana's headers from a request.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use http::header::{CACHE_CONTROL, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
-use varve_model::Matcher;
 use varve_service::Caller;
 
 /// Internal header that carries the client address to handlers. A value from the client is replaced.
@@ -13,7 +11,7 @@ const CLIENT_HEADER: &str = "x-varve-peer";
 /// Number of characters to which header values are truncated.
 const MAX_HEADER_CHARS: usize = 100;
 
-pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Matcher]>) -> Caller {
+pub(crate) fn caller_from_headers(headers: &HeaderMap) -> Caller {
     let no_store =
         truncated_header(headers, CACHE_CONTROL.as_str()).to_lowercase().contains("no-store");
     Caller {
@@ -23,10 +21,7 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap, access_matchers: Arc<[Mat
         user: truncated_header(headers, "X-Grafana-User"),
         dashboard: truncated_header(headers, "X-Dashboard-Uid"),
         panel: truncated_header(headers, "X-Panel-Id"),
-        access_matchers,
-        is_builtin: false,
-        is_rule: false,
-        owner: None,
+        ..Caller::default()
     }
 }
 
@@ -54,6 +49,6 @@ mod tests {
         let mut headers = HeaderMap::new();
         let name = HeaderValue::from_bytes("Zoë\u{85}".as_bytes()).expect("a valid header value");
         headers.insert("x-grafana-user", name);
-        assert_eq!(caller_from_headers(&headers, Arc::from([])).user, "Zoë");
+        assert_eq!(caller_from_headers(&headers).user, "Zoë");
     }
 }

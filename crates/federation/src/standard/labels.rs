@@ -1,6 +1,6 @@
 //! The difference between the labels that a remote engine sees and the labels that a part sees.
 
-use varve_model::Matcher;
+use varve_model::{AccessMatchers, Matcher};
 use varve_promql::source::SourceLabel;
 
 use super::Dialect;
@@ -16,6 +16,7 @@ pub(super) struct LabelRules<'a> {
     replica_labels: &'a [String],
     /// The labels that are added last, in this order.
     member_labels: &'a [SourceLabel],
+    access: &'a AccessMatchers,
 }
 
 /// The arguments of a `label_replace` call after the vector: destination, replacement, source and
@@ -32,9 +33,10 @@ impl<'a> LabelRules<'a> {
         dialect: &'a Dialect,
         replica_labels: &'a [String],
         member_labels: &'a [SourceLabel],
+        access: &'a AccessMatchers,
     ) -> Self {
         let replica_labels = if dialect.may_have_replicas { replica_labels } else { &[] };
-        Self { dialect, replica_labels, member_labels }
+        Self { dialect, replica_labels, member_labels, access }
     }
 
     /// Returns the external labels that are not replica labels.
@@ -67,11 +69,15 @@ impl<'a> LabelRules<'a> {
         all
     }
 
-    /// Returns the matchers for the stored series that `matchers` select, or `None` if there is no
-    /// such selector.
+    /// Returns the matchers for the stored series that `matchers` select and the user may read, or
+    /// `None` if there is no such selector.
     pub(super) fn stored_matchers(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
+        // The remote engine may not see a replica label, and its result cannot be checked.
+        if self.access.depends_on(|name| self.replica_labels.iter().any(|label| label == name)) {
+            return None;
+        }
         let mut stored = Vec::new();
-        for matcher in matchers {
+        for matcher in &self.access.restrict(matchers) {
             let name = matcher.name();
             let value = match self.member_labels.iter().rfind(|label| label.sets(name)) {
                 Some(label) if label.name() == name => Some(label.value()),

@@ -122,7 +122,8 @@ impl StandardQuery<'_> {
         if !dialect.supports(query, expr) {
             return Ok(None);
         }
-        let rules = LabelRules::new(dialect, &request.replica_labels, &part.labels);
+        let rules =
+            LabelRules::new(dialect, &request.replica_labels, &part.labels, &request.access);
         let Some(text) = rewrite::standard_text(expr, &rules, part.is_shared, engine.options())
         else {
             return Ok(None);

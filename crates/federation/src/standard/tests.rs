@@ -1,6 +1,6 @@
 //! Tests the rewriting of parts and the conversion of annotations.
 
-use varve_model::Labels;
+use varve_model::{AccessMatchers, Labels};
 use varve_promql::annotations::Severity;
 use varve_promql::engine::EngineOptions;
 use varve_promql::parse::{Options, parse_expr};
@@ -14,7 +14,8 @@ fn parse(text: &str) -> Expr {
 
 fn rewritten(text: &str, dialect: &Dialect, labels: &[SourceLabel], is_shared: bool) -> String {
     let replica_labels = ["replica".to_owned()];
-    let rules = LabelRules::new(dialect, &replica_labels, labels);
+    let access = AccessMatchers::default();
+    let rules = LabelRules::new(dialect, &replica_labels, labels, &access);
     rewrite::standard_text(&parse(text), &rules, is_shared, &EngineOptions::default())
         .unwrap_or_default()
 }

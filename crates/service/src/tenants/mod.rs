@@ -16,9 +16,8 @@ use varve_wire::v1::{TenantUsage, UnreachableNode};
 pub use deletion::{DeletedTenants, DeletionState, TenantDeletion};
 pub use known::{KnownTenants, TenantCreator};
 pub use meter::{OTHER_TENANTS, UsageMeter};
+pub use varve_model::TENANT_LABEL;
 
-/// The label that identifies the tenant in a result for several tenants, as in Mimir.
-pub const TENANT_LABEL: &str = "__tenant_id__";
 /// Maximum number of tenants that one query reads. The query opens a session for each of them.
 pub const MAX_TENANTS_PER_QUERY: usize = 1000;
 

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::TryStreamExt;
 use serde::Serialize;
-use varve_model::{Matcher, TenantId};
+use varve_model::{AccessMatchers, Matcher, TenantId};
 use varve_promql::parse::quote;
 use varve_wire::v1;
 
@@ -17,7 +17,7 @@ use super::api_types::{Alert, Group};
 use super::tenant_names::{add_tenant, split_tenant};
 use super::visibility::visible_groups;
 use crate::request::form::Form;
-use crate::request::identity::AccessMatchers;
+use crate::request::identity::Access;
 use crate::request::params::{parse_bool, parse_int};
 use crate::request::scope::RequestScope;
 use crate::request::tenant::Tenants;
@@ -83,7 +83,7 @@ async fn groups(
 pub(crate) async fn rules(
     State(state): State<Arc<ProcessState>>,
     tenants: Tenants,
-    access: AccessMatchers,
+    Access(access): Access,
     form: Form,
 ) -> Reply {
     form.check_syntax()?;
@@ -167,7 +167,7 @@ pub(crate) async fn alerts(
     State(state): State<Arc<ProcessState>>,
     Extension(scope): Extension<Arc<RequestScope>>,
     tenants: Tenants,
-    access: AccessMatchers,
+    Access(access): Access,
 ) -> Reply {
     let mut body = ListBody::new("{\"alerts\":", &tenants, &scope);
     let mut lists = fetch_each(&tenants.0, |tenant| groups(&state, &tenants, tenant, &access));

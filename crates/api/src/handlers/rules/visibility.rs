@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use varve_model::{Error, MatchOp, Matcher, TenantId};
+use varve_model::{AccessMatchers, Error, MatchOp, Matcher, TENANT_LABEL, TenantId};
 use varve_promql::parse::{Options, parse_expr};
 use varve_wire::v1;
 
 use crate::readable_values::{ReadableSenders, SENDER_LABELS, readable_values};
-use crate::request::identity::AccessMatchers;
 use crate::state::ProcessState;
 
 /// The replacement for text that may contain hidden label values.
@@ -28,6 +27,9 @@ pub(super) async fn visible_groups(
 ) -> Result<Vec<v1::RuleGroup>, Error> {
     if access.is_unrestricted() {
         return Ok(groups);
+    }
+    if access.rejects(TENANT_LABEL, tenant.as_str()) {
+        return Ok(Vec::new());
     }
     let (mut visible, mut values_by_label) = (Vec::new(), BTreeMap::new());
     for mut group in groups {
