@@ -3,6 +3,8 @@
 //! Each series has its own value of the label `owner`, which identifies the series in any response.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
@@ -119,7 +121,9 @@ fn replica_labels_do_not_change_which_remote_series_a_user_reads() {
 
 #[test]
 fn source_that_ignores_matchers_reveals_no_hidden_series() {
-    let url = fake_cluster(|head: &str| {
+    let has_config = Arc::new(AtomicBool::new(true));
+    let serves_config = Arc::clone(&has_config);
+    let url = fake_cluster(move |head: &str| {
         let all = [("shop", "owner-a"), ("payroll", "owner-b")]
             .map(|(namespace, owner)| json!({"__name__": "cost", "namespace": namespace, "owner": owner}));
         let exemplars = json!([{"labels": {}, "value": "1", "timestamp": TIME}]);
@@ -130,7 +134,8 @@ fn source_that_ignores_matchers_reveals_no_hidden_series() {
             "/api/v1/query_exemplars" => {
                 json!(all.map(|labels| json!({"seriesLabels": labels, "exemplars": exemplars})))
             }
-            _ => json!({}),
+            _ if serves_config.load(Ordering::Relaxed) => json!({}),
+            _ => return (404, "", String::new()),
         };
         (200, "", json!({"status": "success", "data": data}).to_string())
     });
@@ -148,6 +153,12 @@ fn source_that_ignores_matchers_reveals_no_hidden_series() {
     ] {
         assert_owners(http::send(request(&varve, "staff", path)), expected, path);
     }
+
+    has_config.store(false, Ordering::Relaxed);
+    wait_for("unknown external labels are refused", Duration::from_secs(30), || {
+        let response = http::send(request(&varve, "staff", "series?match[]=cost"));
+        (response.status == 403 && response.body.contains("status/config")).then_some(())
+    });
 }
 
 #[test]
@@ -157,14 +168,17 @@ fn request_without_an_added_label_cannot_avoid_the_matchers_on_it() {
     let users = [
         ("not-b", &*reader(r#"{__tenant_id__!="b"}"#)),
         ("not-x", &reader(r#"{original_region!="x"}"#)),
+        ("us-only", &reader(r#"{region=~"us.*"}"#)),
     ];
     let clusters = json!([{"label_value": "us", "url": us.url("")}]);
     let auth = auth_config(dir.path(), &users);
     let config =
         format!("federation: {{label: region, label_value: eu, clusters: {clusters}}}\n{auth}");
+    let config = config + "querier: {features: [query-cost]}\n";
     let eu = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
     write(&us.write_url(), "a", &[(("job", "app"), "a"), (("region", "x"), "b")]);
     write(&us.write_url(), "b", &[(("job", "app"), "c")]);
+    write(&us.write_url(), "platform", &[(("__tenant_id__", "b"), "d")]);
     for (path, params) in REQUESTS {
         let send = |user, tenants: &str, is_own_data: bool| {
             let request = request(&eu, user, path).query(params).header("X-Scope-OrgID", tenants);
@@ -178,5 +192,15 @@ fn request_without_an_added_label_cannot_avoid_the_matchers_on_it() {
         assert_owners(send("not-x", "a", false), &["a"], path);
         assert_eq!(send("not-b", "b", false).status, 403, "{path}");
         assert_eq!(send("not-x", "a", true).status, 403, "{path}");
+        assert_eq!(send("us-only", "a", true).status, 403, "{path}");
+        assert_owners(send("not-b", "a|platform", false), &["a", "b"], path);
+    }
+    for path in
+        ["query_cost?query=cost", "query?query=cost&explain=true", "query?query=cost&analyze=true"]
+    {
+        for (user, status) in [("not-b", 200), ("not-x", 403), ("us-only", 403)] {
+            let response = http::send(request(&eu, user, path).header("X-Scope-OrgID", "a"));
+            assert_eq!(response.status, status, "{user} {path}: {}", response.body);
+        }
     }
 }

@@ -61,6 +61,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         registry: services.registry,
         build: services.build,
         process: services.process,
+        federation_label: services.federation_label,
         started_ms: clock.now_ms(),
         clock: Arc::clone(&clock),
         cors_origins: services.cors_origins.clone(),

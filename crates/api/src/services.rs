@@ -45,6 +45,8 @@ pub struct Services {
     pub build: BuildInfo,
     /// Process information reported by `/api/v1/status/runtimeinfo`.
     pub process: ProcessInfo,
+    /// The name and the local value of the label that federated queries add.
+    pub federation_label: Option<(String, String)>,
     /// Maximum size of a write request body before decompression, in bytes.
     pub max_write_body: usize,
     /// Memory for all requests other than writes.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use prometheus::Registry;
-use varve_model::{Error, ErrorKind};
+use varve_model::{AccessMatchers, Error, ErrorKind};
 use varve_promql::parse::Options;
 use varve_runtime::{Clock, RateLimitedLog};
 use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tenants, Writer};
@@ -26,6 +26,7 @@ pub(crate) struct ProcessState {
     pub(crate) registry: Registry,
     pub(crate) build: BuildInfo,
     pub(crate) process: ProcessInfo,
+    pub(crate) federation_label: Option<(String, String)>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) started_ms: i64,
     pub(crate) cors_origins: Vec<AllowedOrigin>,
@@ -39,6 +40,13 @@ pub(crate) struct ProcessState {
 }
 
 impl ProcessState {
+    /// Returns the federation label if `access` rejects its local value. A local alert or sender without
+    /// that label is then hidden, as its series are.
+    pub(crate) fn hidden_local_label(&self, access: &AccessMatchers) -> Option<&str> {
+        let (name, value) = self.federation_label.as_ref()?;
+        access.rejects(name, value).then_some(name)
+    }
+
     /// Returns the PromQL parser options of the querier, or the defaults if none is running.
     pub(crate) fn parse_options(&self) -> Options {
         let querier = self.querier.as_ref().and_then(|slot| slot.get());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{AccessMatchers, Error, ErrorKind, Labels, TenantId};
+use varve_model::{AccessMatchers, Error, ErrorKind, Labels, Matcher, TENANT_LABEL, TenantId};
 use varve_promql::parse::{Options, parse_metric_selector};
 
 use crate::UserConfig;
@@ -36,6 +36,18 @@ pub struct Identity {
     pub matchers: AccessMatchers,
     /// Labels set on every series that the user writes, overriding existing values.
     pub labels: Arc<[(String, String)]>,
+}
+
+/// Extends the matchers on the tenant label to the name that a stored tenant label gets in a request for
+/// several tenants. Rule results can store that label.
+fn with_renamed_tenant_label(matchers: Vec<Matcher>) -> AccessMatchers {
+    let name = format!("original_{TENANT_LABEL}");
+    let renamed = |matcher: &Matcher| {
+        let same = Matcher::new(matcher.op(), &name, matcher.value()).ok();
+        same.filter(Matcher::matches_empty).unwrap_or_else(|| Matcher::equal(&name, ""))
+    };
+    let of_tenant = matchers.iter().filter(|matcher| matcher.name() == TENANT_LABEL);
+    matchers.iter().cloned().chain(of_tenant.map(renamed)).collect()
 }
 
 impl Identity {
@@ -80,7 +92,7 @@ impl Identity {
             name: name.clone(),
             rights: allow.iter().copied().collect(),
             tenants: (!all).then_some(tenants),
-            matchers: matchers.into_iter().collect(),
+            matchers: with_renamed_tenant_label(matchers),
             labels: labels.clone().into_iter().collect(),
         })
     }

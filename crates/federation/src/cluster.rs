@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::time::timeout;
-use varve_model::AccessMatchers;
+use varve_model::{AccessMatchers, Matcher};
 
 use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
@@ -80,7 +80,7 @@ impl Federation {
     /// cluster is the only store of its member, and has no time bounds.
     pub fn request(
         self: &Arc<Self>,
-        origin: Origin,
+        mut origin: Origin,
         access: &AccessMatchers,
         allow_partial: Option<bool>,
         replica_labels: Option<Vec<String>>,
@@ -90,6 +90,7 @@ impl Federation {
         let mut replica_labels =
             replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
         let access = remote_matchers(access, &self.config, &mut replica_labels);
+        origin.needs_all_labels = access.as_slice().iter().any(Matcher::matches_empty);
         Arc::new(Request::new(
             Arc::clone(self),
             origin,

@@ -196,6 +196,12 @@ impl Config {
         }
     }
 
+    /// Returns the name and the local value of the label that queries add, if they add one.
+    pub fn local_label(&self) -> Option<(String, String)> {
+        let is_added = !self.label.is_empty() && !self.clusters.is_empty();
+        is_added.then(|| (self.label.clone(), self.label_value.clone()))
+    }
+
     fn validate_label(&self) -> Result<(), String> {
         let mut values =
             self.clusters.iter().map(|one| &one.label_value).chain([&self.label_value]);

@@ -8,6 +8,8 @@ use varve_model::TenantId;
 pub struct Origin {
     pub(crate) tenant: TenantId,
     headers: HeaderMap,
+    /// Whether a missing label could reveal a series that the user's matchers hide.
+    pub(crate) needs_all_labels: bool,
 }
 
 impl Origin {
@@ -21,7 +23,7 @@ impl Origin {
         let headers = headers.filter_map(|(name, value)| {
             Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
         });
-        Self { tenant, headers: headers.collect() }
+        Self { tenant, headers: headers.collect(), needs_all_labels: false }
     }
 
     /// Returns the forwarded headers together with the `configured` headers of a cluster. A client

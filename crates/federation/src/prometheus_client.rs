@@ -12,7 +12,7 @@ use futures::future::try_join;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use varve_model::{Exemplar, Labels, Matcher, Metadata, TimeRange};
+use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
 use crate::client::{ClusterClient, Failure, ListResponse, ReadResult};
@@ -29,8 +29,8 @@ const EXTERNAL_LABELS_TTL: Duration = Duration::from_secs(5);
 /// A client for one Prometheus server.
 pub(crate) struct PrometheusClient {
     http: HttpClient,
-    /// The external labels and the time at which they expire.
-    cache: Mutex<Option<(ExternalLabels, Instant)>>,
+    /// The result of [`Self::fetch_external_labels`], and the time at which it expires.
+    cache: Mutex<Option<(Option<ExternalLabels>, Instant)>>,
 }
 
 #[derive(Deserialize)]
@@ -45,8 +45,23 @@ impl PrometheusClient {
         Ok(Self { http: HttpClient::new(config)?, cache: Mutex::default() })
     }
 
-    /// Returns the server's external labels. A server without the endpoint has none.
+    /// Returns the server's external labels. A server without the endpoint is assumed to have none,
+    /// unless that could reveal hidden series.
     async fn external_labels(&self, origin: &Origin) -> Result<ExternalLabels, Failure> {
+        match self.fetch_external_labels(origin).await? {
+            None if origin.needs_all_labels => Err(Failure::Refused(Error::new(
+                ErrorKind::Forbidden,
+                "failed to enforce the user's matchers: /api/v1/status/config does not return the \
+                 external labels; allow that path in the proxy",
+            ))),
+            labels => Ok(labels.unwrap_or_default()),
+        }
+    }
+
+    async fn fetch_external_labels(
+        &self,
+        origin: &Origin,
+    ) -> Result<Option<ExternalLabels>, Failure> {
         let mut cache = self.cache.lock().await;
         if let Some((labels, _)) = cache.as_ref().filter(|(_, expiry)| Instant::now() < *expiry) {
             return Ok(labels.clone());
@@ -55,9 +70,9 @@ impl PrometheusClient {
         let response = self.http.get(origin, "status/config", Vec::new(), TimeRange::ALL, &budget);
         let labels = match response.await {
             Ok(ListResponse { list: (ConfigResponse { yaml }, _), .. }) => {
-                ExternalLabels::from_config(&yaml)
+                ExternalLabels::from_config(&yaml).map(Some)
             }
-            Err(Failure::Unsupported(_)) => Ok(ExternalLabels::default()),
+            Err(Failure::Unsupported(_)) => Ok(None),
             Err(Failure::Unavailable(cause)) => Err(cause),
             Err(Failure::Refused(error)) => Err(error.message),
         };
@@ -160,10 +175,10 @@ impl ClusterClient for PrometheusClient {
 impl RemoteEngine for PrometheusClient {
     async fn describe(&self, origin: &Origin) -> Result<Dialect, Failure> {
         let (dialect, external) =
-            try_join(self.http.describe(origin), self.external_labels(origin)).await?;
+            try_join(self.http.describe(origin), self.fetch_external_labels(origin)).await?;
         Ok(Dialect {
             may_have_replicas: true,
-            external_labels: external.labels().clone(),
+            external_labels: external.unwrap_or_default().labels().clone(),
             ..dialect
         })
     }
@@ -177,6 +192,7 @@ impl RemoteEngine for PrometheusClient {
         call: QueryCall<'_>,
         assumptions: &Assumptions<'_>,
     ) -> Result<(), Failure> {
+        self.external_labels(call.origin).await?;
         self.http.check(call, assumptions).await
     }
 }

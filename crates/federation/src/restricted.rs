@@ -15,7 +15,7 @@ use varve_promql::source::{MemoryBudget, ReadStats, SourceLabel};
 use crate::client::{ClusterClient, Failure, ListResponse, ReadResult};
 use crate::cluster::Cluster;
 use crate::lists::{ListQuery, ListResult};
-use crate::selector::non_empty;
+use crate::selector::{has_label, narrow};
 use crate::{Config, Origin, Request};
 
 /// A metric that no source has. A source that lists labels for it ignores matchers.
@@ -23,8 +23,8 @@ const ABSENT_METRIC: &str = "varve:absent_metric:access_check";
 
 /// Returns the access matchers that apply to the labels of a remote cluster.
 ///
-/// The other matchers refer to the federation label or the tenant label, which are added later. Those
-/// labels are removed from `replica_labels`, so that the matchers see them.
+/// The other matchers refer to the federation label or the tenant label, which are added later. A matcher
+/// on `original_<name>` must see the stored label, which is therefore removed from `replica_labels`.
 pub(crate) fn remote_matchers(
     access: &AccessMatchers,
     config: &Config,
@@ -34,7 +34,8 @@ pub(crate) fn remote_matchers(
         return access.clone();
     }
     let added = [&config.label, TENANT_LABEL].map(|name| SourceLabel::new(name, ""));
-    for label in added.iter().filter(|label| access.depends_on(|name| label.sets(name))) {
+    for label in added.iter().filter(|label| access.depends_on(|name| label.moved() == Some(name)))
+    {
         replica_labels.retain(|name| !label.sets(name));
     }
     let is_remote = |matcher: &&Matcher| !added.iter().any(|label| label.sets(matcher.name()));
@@ -60,8 +61,11 @@ impl RestrictedClient<'_> {
         self,
         matchers: Vec<Matcher>,
         range: TimeRange,
-        accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
+        (budget, stats): (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
+        // The size of a response would reveal the hidden series that are removed from it.
+        let unreported = ReadStats::default();
+        let accounting = (budget, if self.access.is_unrestricted() { stats } else { &unreported });
         let matchers = self.access.restrict(&matchers);
         let mut result = self.client.read(self.origin, &matchers, range, accounting).await?;
         result.series.retain(|one| self.access.allows_series(&one.labels));
@@ -122,11 +126,12 @@ impl RestrictedClient<'_> {
     }
 
     fn restrict(&self, query: &ListQuery) -> ListQuery {
-        let mut selectors: Vec<_> =
-            query.selectors.iter().map(|s| self.access.restrict(s)).collect();
-        if selectors.is_empty() && !self.access.is_unrestricted() {
-            selectors.push(non_empty(self.access.restrict(&[])));
+        if self.access.is_unrestricted() {
+            return query.clone();
         }
+        // A Thanos sidecar removes the matchers on external labels, and needs one to remain.
+        let selectors = narrow(&query.selectors, &[has_label(METRIC_NAME)]);
+        let selectors = selectors.iter().map(|one| self.access.restrict(one)).collect();
         ListQuery { selectors, ..*query }
     }
 }

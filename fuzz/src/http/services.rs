@@ -41,6 +41,7 @@ pub(super) fn services() -> Services {
         clock: Arc::new(ManualClock::new(1_800_000_000_000)),
         build: Default::default(),
         process: Default::default(),
+        federation_label: None,
         max_write_body: MAX_BODY,
         requests: Default::default(),
         delivery,

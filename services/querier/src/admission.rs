@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use varve_model::{Error, ErrorKind, Matcher, TENANT_LABEL, TenantId, TimeRange};
 use varve_promql::print::{normalize, normalize_selector};
+use varve_promql::source::SourceLabel;
 use varve_query::{CostSink, Meter};
 use varve_service::{Query, QueryIdentity, RangeQuery};
 use varve_wire::v1::QueryRecord;
@@ -80,6 +81,9 @@ impl Service {
         if self.others.is_none() {
             self.check_access_to_stored_series()?;
         }
+        if matches!(subject, Subject::Query(query, _) if query.analyze) {
+            self.check_access_to_estimates()?;
+        }
         let (read, caller) = (self.tenants_of(tenant), &*self.caller);
         // Only the series of a request for several tenants have the tenant label.
         if self.tenants.is_empty() && caller.access_matchers.rejects(TENANT_LABEL, tenant.as_str())
@@ -149,7 +153,7 @@ impl Service {
         let Some(label) = &self.own_label else { return Ok(()) };
         let needs_label = |m: &Matcher| {
             label.moved() == Some(m.name())
-                || (m.name() == label.name() && m.matches(label.value()) != m.matches(""))
+                || (m.name() == label.name() && !(m.matches(label.value()) && m.matches("")))
         };
         if !self.caller.access_matchers.as_slice().iter().any(needs_label) {
             return Ok(());
@@ -157,6 +161,22 @@ impl Service {
         let text = format!(
             "this request reads series without the cluster label {0:?} (federation.label), so it \
              is not available to users with matchers on that label or on original_{0}",
+            label.name()
+        );
+        Err(Error::new(ErrorKind::Forbidden, text))
+    }
+
+    /// Fails if the caller's matchers depend on a label that the query adds. Estimates are made before
+    /// such a label is added, so they would count hidden series.
+    pub(crate) fn check_access_to_estimates(&self) -> Result<(), Error> {
+        let tenant_label = (!self.tenants.is_empty()).then(|| SourceLabel::new(TENANT_LABEL, ""));
+        let mut added = self.own_label.as_deref().into_iter().chain(&tenant_label);
+        let access = &self.caller.access_matchers;
+        let Some(label) = added.find(|label| access.depends_on(|name| label.sets(name))) else {
+            return Ok(());
+        };
+        let text = format!(
+            "query plans and cost estimates are not available to users with matchers on the label {:?}",
             label.name()
         );
         Err(Error::new(ErrorKind::Forbidden, text))

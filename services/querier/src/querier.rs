@@ -237,6 +237,7 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<PlanNode>, Error> {
+        self.check_access_to_estimates()?;
         let this = &self.admit("explain", &tenant, Subject::range(&request))?;
         let limit = timeout_of(&request.query);
         let explain = async {
@@ -259,6 +260,7 @@ impl Querier for Service {
         tenant: TenantId,
         request: RangeQuery,
     ) -> Result<QueryResponse<ReadEstimate>, Error> {
+        self.check_access_to_estimates()?;
         let this = &self.admit("query_cost", &tenant, Subject::range(&request))?;
         let limit = timeout_of(&request.query);
         let estimate = async {

@@ -101,7 +101,7 @@ async fn visible_senders(
     if access.is_unrestricted() {
         return Ok(senders);
     }
-    if access.rejects(TENANT_LABEL, tenant.as_str()) {
+    if access.rejects(TENANT_LABEL, tenant.as_str()) || state.hidden_local_label(access).is_some() {
         return Ok(Vec::new());
     }
     let readable = ReadableSenders::load(state, tenant, access).await?;

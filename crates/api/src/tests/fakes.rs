@@ -85,6 +85,7 @@ fn fixture_with_engine(
         clock: Arc::new(ManualClock::new(1_700_000_000_123)),
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
+        federation_label: None,
         max_write_body: 1000,
         requests: Default::default(),
         delivery,

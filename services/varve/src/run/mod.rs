@@ -179,6 +179,7 @@ pub(crate) async fn serve(
             ..varve_api::BuildInfo::default()
         },
         process: process_info()?,
+        federation_label: config.federation.local_label(),
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
         requests: requests.clone(),
         delivery: delivery.clone(),

@@ -92,7 +92,6 @@ impl RulerServices {
         };
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
-        let federation = &shared.config.federation;
         let features = &shared.config.querier.features;
         let cluster = shared.cluster.clone();
         let deps = varve_ruler::Deps {
@@ -111,8 +110,7 @@ impl RulerServices {
             source_grants: source_grants(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
-            federation_label: (!federation.label.is_empty() && !federation.clusters.is_empty())
-                .then(|| (federation.label.clone(), federation.label_value.clone())),
+            federation_label: shared.config.federation.local_label(),
             metadata_features: varve_ruler::MetadataFeatures {
                 inference: features.is_enabled("auto-recording-metadata"),
                 labels: features.is_enabled("type-and-unit-labels"),

@@ -42,6 +42,11 @@ pub(super) async fn visible_groups(
         for input in inputs.chain([&mut group.waiting_for]).filter(|input| !input.is_empty()) {
             *input = format!("input {HIDDEN}");
         }
+        if let Some(name) = state.hidden_local_label(access) {
+            for rule in &mut group.rules {
+                rule.alerts.retain(|alert| alert.labels.contains_key(name));
+            }
+        }
         group.rules.retain_mut(|rule| restrict_rule(rule, access));
         if group.is_builtin && !group.rules.is_empty() {
             let readable = ReadableSenders::load(state, tenant, access).await?;
