@@ -698,6 +698,14 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}
+  /senders/progress:
+    get:
+      operationId: getSendersProgress
+      tags: [Ingestion]
+      summary: "Show how far each sender has delivered its series. The rules of federating Varve clusters use this route."
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
   /admin/senders/forget:
     post:
       operationId: postSendersForget

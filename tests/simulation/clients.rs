@@ -155,7 +155,7 @@ impl Clients {
 
 async fn read_all(session: &Arc<Session>) -> Result<BTreeSet<Sample>, Error> {
     let selector = vec![Matcher::equal("__name__", "x")];
-    let (_, mut batches) = session.sorted(&[selector], TimeRange::ALL, None).await?;
+    let (_, mut batches) = session.sorted(&[selector], (TimeRange::ALL, None), None).await?;
     let mut samples = BTreeSet::new();
     while let Some(batch) = batches.next().await {
         for series in batch.decode()?.series {

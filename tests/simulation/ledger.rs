@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use varve_model::Omission;
 use varve_query::Coverage;
 
 /// A sample, identified by its writer and its timestamp in milliseconds. Each writer has one series.
@@ -49,12 +50,17 @@ impl Ledger {
         if let Some(unexpected) = returned.difference(&self.sent).next() {
             return Err(format!("query returned {unexpected:?}, which was never sent"));
         }
-        if !coverage.is_complete() && !self.disk_lost {
+        if !coverage.omissions.is_complete() && !self.disk_lost {
             return Err(format!(
                 "query result is incomplete although no disk was lost: {coverage:?}"
             ));
         }
-        let is_reported = |time| coverage.lost.iter().any(|l| (l.from_ms..=l.to_ms).contains(time));
+        let is_reported = |time| {
+            let mut kinds = coverage.omissions.iter().map(|(kind, _)| kind);
+            kinds.any(
+                |kind| matches!(kind, Omission::Lost(l) if (l.from_ms..=l.to_ms).contains(time)),
+            )
+        };
         let missing =
             self.acknowledged[..writes].iter().filter(|sample| !returned.contains(sample));
         let (reported, unreported): (Vec<&Sample>, _) =

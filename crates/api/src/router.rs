@@ -14,6 +14,7 @@ use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 use varve_runtime::RateLimitedLog;
+use varve_wire::federation;
 
 use crate::handlers::rules::backfill::PROGRESS_CONTENT_TYPE;
 use crate::metrics::Metrics;
@@ -21,6 +22,7 @@ use crate::middleware::audit::{Auditor, audit};
 use crate::middleware::authorize::{Authorizer, authorize};
 use crate::middleware::browser::{BrowserGuard, guard};
 use crate::middleware::deliver::{deliver, mark_large};
+use crate::middleware::external_periods::report_external_periods;
 use crate::middleware::instrument::{Instrumentation, instrument};
 use crate::middleware::normalize_path::{Prefix, normalize_path};
 use crate::middleware::panic::panic_response;
@@ -105,6 +107,10 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         .nest("/tenant/{tenant}", base.clone())
         .nest("/tenant/{tenant}/prometheus", base)
         .fallback(|| async { ApiError::unknown_route() });
+    if !services.external_periods.is_empty() {
+        let periods = Arc::from(federation::periods(&services.external_periods));
+        app = app.layer(from_fn_with_state(periods, report_external_periods));
+    }
     let permissions = Arc::new(permissions);
     if let Some(authenticator) = services.authenticator.clone() {
         let authorizer =

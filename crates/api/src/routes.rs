@@ -77,6 +77,7 @@ pub(crate) fn routes() -> Vec<Route> {
         distributor(POST, otlp::GRPC_PATH, Tenant(Write), otlp::grpc),
         process(PUT_POST_DELETE, "/metrics/{*group}", Tenant(Write), pushgateway::push),
         process(GET, "/api/v1/senders", Tenant(Read), senders::list),
+        process(GET, "/api/v1/senders/progress", Tenant(Read), senders::progress),
 
         // Rules and alerts
         process(GET, "/api/v1/rules", Tenant(Read), list::rules),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use prometheus::Registry;
 use serde::{Deserialize, Serialize};
 use varve_auth::Authenticator;
+use varve_model::TimeRanges;
 use varve_runtime::Clock;
 use varve_service::{
     Admin, PushStore, Querier, RequestPool, Rules, Senders, ServiceSlot, TenantRegistry, Tenants,
@@ -47,6 +48,8 @@ pub struct Services {
     pub process: ProcessInfo,
     /// The name and the local value of the label that federated queries add.
     pub federation_label: Option<(String, String)>,
+    /// The periods that queries read only from federated sources.
+    pub external_periods: TimeRanges,
     /// Maximum size of a write request body before decompression, in bytes.
     pub max_write_body: usize,
     /// Memory for all requests other than writes.

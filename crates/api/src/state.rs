@@ -11,7 +11,7 @@ use varve_model::{AccessMatchers, Error, ErrorKind};
 use varve_promql::parse::Options;
 use varve_runtime::{Clock, RateLimitedLog};
 use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tenants, Writer};
-use varve_wire::OWN_DATA_HEADER;
+use varve_wire::federation::OWN_DATA_HEADER;
 
 use crate::request::caller::caller_from_headers;
 use crate::request::identity::access_matchers;

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use varve_model::rollup::Windows;
+use varve_model::rollup::{Rollup, Windows};
 use varve_model::{Error, ErrorKind, FloatSamples, HistogramSamples, Labels, Series, TimeRange};
 use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation, SeriesBatch};
 use varve_tsdb::Chunk;
 use varve_tsdb::downsampled::{self, Density, DownsampledChunk};
 
+use crate::copies::trim;
 use crate::ha_dedup::{deduplicate, range_to_read};
 use crate::merge::merge_parts;
 
@@ -22,12 +23,14 @@ pub(crate) struct EncodedSeries {
     pub(crate) chunks: Vec<Chunk>,
     /// The chunks for periods that a Thanos source holds only downsampled.
     pub(crate) downsampled: Vec<DownsampledChunk>,
+    /// The rollup windows of a Varve cluster. `chunks` has their kept samples.
+    pub(crate) windows: Vec<Windows>,
 }
 
 impl EncodedSeries {
     /// Creates a series of raw samples.
     pub(crate) fn new(labels: Labels, chunks: Vec<Chunk>) -> Self {
-        Self { labels, chunks, downsampled: Vec::new() }
+        Self { labels, chunks, downsampled: Vec::new(), windows: Vec::new() }
     }
 
     fn samples(&self) -> usize {
@@ -77,16 +80,11 @@ fn decode(
     let mut reserved = Reservation::new(budget, 24 * samples)?;
     let (mut series, mut windows) = (Vec::with_capacity(batch.len()), Vec::new());
     for servers in batch.chunk_by(|a, b| a.labels == b.labels) {
-        let is_downsampled = servers.iter().any(|server| !server.downsampled.is_empty());
-        let raw = if is_downsampled { downsampled::raw_range(range) } else { range };
-        let read = if servers.len() > 1 { range_to_read(raw) } else { raw };
-        let parts = servers.iter().map(|encoded| decoded(encoded, read));
-        let parts = (1..).zip(parts).map(|(server, part)| Ok((server, part?)));
-        let parts = parts.collect::<Result<_, Error>>()?;
-        let mut one = deduplicate(servers[0].labels.clone(), parts, raw);
-        let own = is_downsampled.then(|| fill_gaps(&mut one, servers, range)).transpose()?;
-        let sums = own.as_ref().map_or(0, |own| own.histogram_sums.memory());
-        reserved.grow(one.histograms.memory() + sums)?;
+        let (one, own) = match servers {
+            [only] if !only.windows.is_empty() => with_windows(only, range)?,
+            _ => of_servers(servers, range)?,
+        };
+        reserved.grow(one.histograms.memory() + own.as_ref().map_or(0, Windows::memory))?;
         if one.is_empty() {
             continue;
         }
@@ -97,6 +95,33 @@ fn decode(
         series.push(one);
     }
     Ok(DecodedBatch { series, windows, reserved })
+}
+
+/// Decodes and deduplicates the samples that the servers of an HA pair have for one series.
+fn of_servers(
+    servers: &[EncodedSeries],
+    range: TimeRange,
+) -> Result<(Series, Option<Windows>), Error> {
+    let is_downsampled = servers.iter().any(|server| !server.downsampled.is_empty());
+    let raw = if is_downsampled { downsampled::raw_range(range) } else { range };
+    let read = if servers.len() > 1 { range_to_read(raw) } else { raw };
+    let parts = servers.iter().map(|encoded| decoded(encoded, read));
+    let parts = (1..).zip(parts).map(|(server, part)| Ok((server, part?)));
+    let parts = parts.collect::<Result<_, Error>>()?;
+    let mut series = deduplicate(servers[0].labels.clone(), parts, raw);
+    let windows = is_downsampled.then(|| fill_gaps(&mut series, servers, range)).transpose()?;
+    Ok((series, windows))
+}
+
+/// Decodes the raw samples and the rollup windows of a series from a Varve cluster.
+fn with_windows(
+    encoded: &EncodedSeries,
+    range: TimeRange,
+) -> Result<(Series, Option<Windows>), Error> {
+    let Series { labels, floats, histograms } = decoded(encoded, TimeRange::ALL)?;
+    let mut all = Rollup { floats, histograms, windows: Windows::join(encoded.windows.clone()) };
+    trim(&mut all, range);
+    Ok((Series { labels, floats: all.floats, histograms: all.histograms }, Some(all.windows)))
 }
 
 /// Adds the downsampled data of `servers` wherever `series` has no raw samples.

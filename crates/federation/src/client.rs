@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use varve_model::{Error, Exemplar, Labels, Matcher, Metadata, TimeRange};
+use varve_model::rollup::RollupNeeds;
+use varve_model::{
+    Error, Exemplar, Labels, Matcher, Metadata, Omission, Omissions, TimeRange, TimeRanges,
+};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, OverBudget, ReadStats, Reservation};
 
@@ -57,29 +60,30 @@ pub(crate) struct ReadResult {
     /// The series, in any order. Each server of an HA pair contributes its own series.
     pub(crate) series: Vec<EncodedSeries>,
     pub(crate) reserved: Reservation,
-    /// The cluster's warnings about missing data.
-    pub(crate) notes: Vec<String>,
+    pub(crate) omissions: Omissions,
 }
 
 /// A cluster's response to a request for series, labels, exemplars or metadata.
 #[derive(Default)]
 pub(crate) struct ListResponse<T> {
     pub(crate) list: T,
-    pub(crate) warnings: Vec<String>,
-    /// Whether the cluster had all data. If not, `warnings` names the missing data.
-    pub(crate) is_complete: bool,
+    pub(crate) omissions: Omissions,
+}
+
+/// Converts the warnings of a server that returns warnings only for missing data.
+pub(crate) fn missing_data(warnings: Vec<String>) -> Omissions {
+    warnings.into_iter().map(|text| (Omission::IncompleteCluster, text)).collect()
 }
 
 impl<T> ListResponse<T> {
     /// Creates the response of a cluster that returns warnings only for missing data.
     pub(crate) fn new(list: T, warnings: Vec<String>) -> Self {
-        Self { list, is_complete: warnings.is_empty(), warnings }
+        Self { list, omissions: missing_data(warnings) }
     }
 
-    /// Converts the list and keeps the warnings.
+    /// Converts the list and keeps the omissions.
     pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> ListResponse<U> {
-        let Self { list, warnings, is_complete } = self;
-        ListResponse { list: convert(list), warnings, is_complete }
+        ListResponse { list: convert(self.list), omissions: self.omissions }
     }
 }
 
@@ -90,12 +94,13 @@ pub(crate) trait ClusterClient: RemoteEngine {
     /// affects. Returns the cause if the check fails or exceeds `timeout`.
     async fn check_health(&self, timeout: Duration) -> Result<(), String>;
 
-    /// Reads the matching series, with the chunks that overlap `range`.
+    /// Reads the matching series, with the chunks that overlap `range`. Where a Varve cluster has no raw
+    /// samples, it returns the rollup columns `needs`.
     async fn read(
         &self,
         origin: &Origin,
         matchers: &[Matcher],
-        range: TimeRange,
+        range: (TimeRange, RollupNeeds),
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure>;
 
@@ -130,6 +135,17 @@ pub(crate) trait ClusterClient: RemoteEngine {
         origin: &Origin,
         metric: Option<&str>,
     ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure>;
+
+    /// Returns the periods that the cluster reads only from its own federated sources, as of its latest
+    /// response.
+    fn external_periods(&self) -> TimeRanges {
+        TimeRanges::EMPTY
+    }
+
+    /// Returns the progress of the tenant's senders, as the JSON of `/api/v1/senders/progress`.
+    async fn progress(&self, _origin: &Origin) -> Result<serde_json::Value, Failure> {
+        Err(Failure::Unsupported("the cluster reports no progress".to_owned()))
+    }
 
     /// Returns whether the cluster may have the same engine, so that [`Self::execute`] may succeed.
     fn may_execute(&self) -> bool {

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::time::timeout;
-use varve_model::{AccessMatchers, Matcher};
 
 use crate::circuit_breaker::CircuitBreaker;
 use crate::client::{ClusterClient, Failure, client};
 use crate::health::up_gauge;
 use crate::members::MemberLayout;
-use crate::restricted::remote_matchers;
+
 use crate::rule_results::LocalSelectors;
 use crate::standard::EngineState;
-use crate::{ClusterConfig, Config, ConfigError, Origin, Request, Strategy};
+use crate::{ClusterConfig, Config, ConfigError};
 
 /// The local cluster and the remote clusters that it queries.
 pub struct Federation {
@@ -70,35 +69,6 @@ impl Federation {
             local_selectors.transpose().map_err(|e| ConfigError(e.to_string()))?;
         let members = MemberLayout::all(&config);
         Ok(Some(Arc::new(Self { config, clusters, members, local_selectors, calls })))
-    }
-
-    /// Starts a request, which reads only the remote series that `access` allows. The caller must also
-    /// add those matchers to each selector.
-    ///
-    /// `allow_partial` overrides whether the result may omit unreachable clusters. `replica_labels`
-    /// overrides the labels that distinguish the servers of an HA pair. With `local_history`, the local
-    /// cluster is the only store of its member, and has no time bounds.
-    pub fn request(
-        self: &Arc<Self>,
-        mut origin: Origin,
-        access: &AccessMatchers,
-        allow_partial: Option<bool>,
-        replica_labels: Option<Vec<String>>,
-        local_history: bool,
-    ) -> Arc<Request> {
-        let allow_partial = allow_partial.unwrap_or(self.config.strategy == Strategy::BestEffort);
-        let mut replica_labels =
-            replica_labels.unwrap_or_else(|| self.config.replica_labels.clone());
-        let access = remote_matchers(access, &self.config, &mut replica_labels);
-        origin.needs_all_labels = access.as_slice().iter().any(Matcher::matches_empty);
-        Arc::new(Request::new(
-            Arc::clone(self),
-            origin,
-            access,
-            allow_partial,
-            replica_labels,
-            local_history,
-        ))
     }
 
     /// Counts a call to a cluster by outcome.

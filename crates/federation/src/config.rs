@@ -14,6 +14,7 @@ use varve_runtime::config::{HumanDuration, ListenAddress};
 use varve_tls::{ClientTls, ListenerTls};
 
 use crate::Timestamp;
+use crate::origin::TENANT_HEADER;
 
 /// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -269,6 +270,12 @@ impl ClusterConfig {
     /// Returns the period that the cluster serves, if it has a time bound.
     pub(crate) fn bounds(&self) -> Option<TimeRange> {
         bounds(self.min_time.as_ref(), self.max_time.as_ref())
+    }
+
+    /// Returns whether all tenants read the same series from the cluster.
+    pub(crate) fn is_shared(&self) -> bool {
+        let has_header = self.headers.keys().any(|name| name.eq_ignore_ascii_case(TENANT_HEADER));
+        self.kind != Kind::Varve || self.tenant.is_some() || has_header
     }
 
     /// Returns the cluster's label value, or its URL if it has none.

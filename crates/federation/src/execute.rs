@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use varve_model::rollup::Resolutions;
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, Omissions};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SourceLabel};
 use varve_promql::value::QueryOutput;
@@ -25,10 +25,8 @@ const MAX_LABEL_BYTES: usize = 512;
 /// The completeness and the sources of the results of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ExecuteReport {
-    /// Whether the cluster had all data. If not, `warnings` names the missing data.
-    pub is_complete: bool,
-    /// The warnings about the cluster's storage. PromQL warnings belong to the outputs.
-    pub warnings: Vec<String>,
+    /// The data that the results lack. PromQL annotations belong to the outputs.
+    pub omissions: Omissions,
     /// Number of blocks that were selected.
     pub blocks: u64,
     /// The resolutions of these blocks.
@@ -76,7 +74,6 @@ fn are_valid(labels: &[SourceLabel]) -> bool {
         let (name, value) = (label.name(), label.value());
         name.len() + value.len() <= MAX_LABEL_BYTES
             && !name.is_empty()
-            && !value.is_empty()
             && *label == SourceLabel::new(name, value)
     };
     labels.len() <= MAX_LABELS && labels.iter().all(is_valid)
@@ -220,7 +217,7 @@ mod tests {
         for labels in [
             vec![label("a"), label("b"), label("c")],
             vec![label(&"x".repeat(MAX_LABEL_BYTES))],
-            vec![label("")],
+            vec![SourceLabel::new("", "eu")],
             vec![serde_json::from_str(moved_to_itself).unwrap()],
         ] {
             assert!(!are_valid(&labels), "{labels:?}");

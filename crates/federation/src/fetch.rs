@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use varve_model::rollup::RollupNeeds;
 use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange};
 use varve_promql::source::{ReadStats, unlimited_budget};
 use varve_tsdb::Chunk;
@@ -17,8 +18,8 @@ use crate::{ClusterConfig, Origin};
 /// the iterator decodes them one at a time.
 ///
 /// # Errors
-/// Fails if the server is unreachable or rejects the request. The iterator yields an error for a
-/// series with corrupt samples.
+/// Fails if the server is unreachable, rejects the request or reports missing samples. The iterator
+/// yields an error for a series with corrupt samples.
 pub async fn fetch(
     from: &ClusterConfig,
     matchers: &[Matcher],
@@ -27,14 +28,16 @@ pub async fn fetch(
     let client = PrometheusClient::new(from).map_err(|error| Error::invalid(error.to_string()))?;
     let budget = unlimited_budget();
     let reads = ReadStats::default();
-    let origin = Origin::new(TenantId::anonymous(), []);
-    let read = client.read(&origin, matchers, range, (&budget, &reads)).await;
+    let origin = Origin::new(&[TenantId::anonymous()], []);
+    let read =
+        client.read(&origin, matchers, (range, RollupNeeds::default()), (&budget, &reads)).await;
     let read = read.map_err(|failure| match failure {
         Failure::Unavailable(cause) | Failure::Unsupported(cause) => {
             Error::new(ErrorKind::Unavailable, format!("failed to read from {}: {cause}", from.url))
         }
         Failure::Refused(error) => error,
     })?;
+    read.omissions.require_complete()?;
     let mut series: BTreeMap<Labels, Vec<Chunk>> = BTreeMap::new();
     for EncodedSeries { labels, chunks, .. } in read.series {
         series.entry(labels).or_default().extend(chunks);

@@ -11,14 +11,15 @@
 //! member's series before matchers, functions or aggregations see them. Matchers on that label
 //! select which members are queried. Clusters with the same value divide their member by time, or
 //! are deduplicated (`time_bounds`). A [`Request`] is one query or list request across all clusters,
-//! and tracks which clusters are missing from its result. Local rule results keep their stored value
-//! of the label (`rule_results`).
+//! and tracks what its result lacks. Local rule results keep their stored value of the label
+//! (`rule_results`). A request for several tenants reads a cluster without tenants once (`shared`).
 
 mod batches;
 mod circuit_breaker;
 mod client;
 mod cluster;
 mod config;
+mod copies;
 mod divided;
 mod execute;
 mod external_labels;
@@ -32,6 +33,7 @@ mod members;
 mod merge;
 mod origin;
 mod overlapping;
+mod progress;
 mod prometheus_client;
 mod pushdown;
 mod remote_lists;
@@ -40,6 +42,7 @@ mod request;
 mod restricted;
 mod rule_results;
 mod selector;
+mod shared;
 mod standard;
 mod subset;
 mod thanos;
@@ -54,6 +57,8 @@ pub use lists::{
     Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource, ListUnion,
 };
 pub use origin::Origin;
-pub use request::Request;
+pub use progress::ClusterProgress;
+pub use request::{Request, RequestOptions};
+pub use shared::{MergedLists, Stores};
 pub use time_bounds::Timestamp;
 pub use varve_promql::source::SourceLabel;

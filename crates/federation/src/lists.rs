@@ -154,15 +154,17 @@ impl ListUnion {
             let list = source.strings(name, query, Arc::clone(&budget));
             async move {
                 let mut list = list.await?;
+                let value = Some(label.value()).filter(|value| !value.is_empty());
                 match of {
                     _ if list.items.is_empty() => {}
                     None => {
                         let is_moved = list.items.iter().any(|name| name == label.name());
+                        list.items.retain(|name| name != label.name());
                         let moved = label.moved().filter(|_| is_moved);
-                        list.items
-                            .extend(moved.into_iter().chain([label.name()]).map(str::to_owned));
+                        let added = value.map(|_| label.name());
+                        list.items.extend(moved.into_iter().chain(added).map(str::to_owned));
                     }
-                    Some(_) if is_label => list.items = vec![label.value().to_owned()],
+                    Some(_) if is_label => list.items = Vec::from_iter(value.map(str::to_owned)),
                     Some(_) => {}
                 }
                 Ok::<_, Error>(list)
@@ -225,6 +227,21 @@ pub(crate) async fn merge_lists<T: Ord>(lists: Vec<ListFuture<T>>) -> Result<Lis
     all.items.sort_unstable();
     all.items.dedup();
     Ok(all)
+}
+
+/// Groups exemplars by series, sorted by time and without duplicates.
+pub(crate) fn merge_exemplars(
+    lists: impl IntoIterator<Item = (Labels, Vec<Exemplar>)>,
+) -> BTreeMap<Labels, Vec<Exemplar>> {
+    let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
+    for (labels, exemplars) in lists {
+        all.entry(labels).or_default().extend(exemplars);
+    }
+    for exemplars in all.values_mut() {
+        exemplars.sort_by_key(|exemplar| exemplar.timestamp);
+        exemplars.dedup();
+    }
+    all
 }
 
 /// Merges the metadata of several sources by metric family.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_model::TimeRange;
+use varve_model::{TimeRange, TimeRanges};
 use varve_promql::engine::Query;
 use varve_promql::source::{
     Delegate, Guests, Member, PartOutputs, SeriesSource, SourceLabel, Union,
@@ -16,12 +16,15 @@ use crate::pushdown::RemoteDelegate;
 use crate::remote_source::{RemoteSeries, RemoteSource};
 use crate::rule_results::{FederatedLists, FederatedSource};
 use crate::time_bounds::{BoundedDelegate, BoundedLists, BoundedSource, Timeline};
-use crate::{Config, DividedSource, Evaluator, Federation, ListSource, ListUnion, Request, Store};
+use crate::{
+    ClusterConfig, Config, DividedSource, Evaluator, Federation, ListSource, ListUnion, Request,
+    Store, Stores,
+};
 
 /// The clusters with one value of the federation label.
 pub(crate) struct MemberLayout {
     /// The label, which has an empty name if `federation.label` is not set.
-    label: SourceLabel,
+    pub(crate) label: SourceLabel,
     /// The index of each store in `federation.clusters`, or `None` for the local cluster, which
     /// comes first.
     stores: Vec<Option<usize>>,
@@ -51,12 +54,33 @@ impl MemberLayout {
         self.stores.contains(&None)
     }
 
-    /// Returns the periods in which each store serves `request`.
-    fn timeline(&self, request: &Request) -> Arc<Timeline> {
-        match request.local_history && self.is_local() {
+    /// Returns whether the store with the index `store` is among `stores`.
+    fn includes(&self, federation: &Federation, stores: Stores, store: usize) -> bool {
+        let is_shared =
+            self.stores[store].is_some_and(|at| federation.clusters[at].config.is_shared());
+        stores == Stores::All || is_shared == (stores == Stores::Shared)
+    }
+
+    /// Returns the periods in which each of `stores` serves `request`.
+    pub(crate) fn timeline_of(&self, request: &Request, stores: Stores) -> Arc<Timeline> {
+        let all = match request.options.local_history && self.is_local() {
             true => Arc::new(Timeline::new(&[None])),
             false => Arc::clone(&self.timeline),
+        };
+        match stores {
+            Stores::All => all,
+            _ => Arc::new(all.restricted(|at| self.includes(&request.federation, stores, at))),
         }
+    }
+
+    fn timeline(&self, request: &Request) -> Arc<Timeline> {
+        self.timeline_of(request, request.options.stores)
+    }
+
+    /// Returns whether `request` reads a store of the member.
+    fn is_read(&self, request: &Request) -> bool {
+        (0..self.stores.len())
+            .any(|at| self.includes(&request.federation, request.options.stores, at))
     }
 
     /// Returns the member as one store. `own` provides the series of the local cluster.
@@ -79,7 +103,11 @@ impl MemberLayout {
         }
         let (series, stores) =
             self.stores.iter().map(store).map(|one| (one.series, one.delegate)).unzip();
-        let series: Arc<dyn SeriesSource> = Arc::new(BoundedSource::new(&timeline, series));
+        let series: Arc<dyn SeriesSource> = Arc::new(BoundedSource {
+            request: Arc::clone(request),
+            timeline: Arc::clone(&timeline),
+            stores: series,
+        });
         let combined = Arc::new(from_samples(&series));
         let delegate = BoundedDelegate { timeline, stores, combined, evaluator: evaluator.clone() };
         Store { series, delegate: Arc::new(delegate) }
@@ -100,10 +128,39 @@ impl MemberLayout {
     }
 }
 
+impl Config {
+    /// Returns the times at which queries ignore the local cluster's own samples.
+    pub fn hidden_times(&self) -> TimeRanges {
+        TimeRanges::from(TimeRange::ALL).without(&self.local_timeline().times_of(0))
+    }
+
+    /// Returns the hidden times that a federated cluster serves instead of the local cluster.
+    pub fn external_periods(&self) -> TimeRanges {
+        self.local_timeline().times_of_any(|store| store > 0).intersection(&self.hidden_times())
+    }
+
+    fn local_timeline(&self) -> Timeline {
+        let others = self.clusters.iter().filter(|other| other.label_value == self.label_value);
+        Timeline::new(&Vec::from_iter(
+            [self.bounds()].into_iter().chain(others.map(ClusterConfig::bounds)),
+        ))
+    }
+}
+
 impl Federation {
     /// Returns the label that queries add to the local series, if `federation.label` is set.
     pub fn own_label(&self) -> Option<&SourceLabel> {
         Some(&self.local_member().label).filter(|label| !label.name().is_empty())
+    }
+
+    /// Returns the times that the cluster with the index `cluster` serves, and the times that the other
+    /// stores of its member serve.
+    pub(crate) fn times_of(&self, cluster: usize) -> (TimeRanges, TimeRanges) {
+        let times = |MemberLayout { stores, timeline, .. }: &MemberLayout| {
+            let own = stores.iter().position(|store| *store == Some(cluster))?;
+            Some((timeline.times_of(own), timeline.times_of_any(|other| other != own)))
+        };
+        self.members.iter().find_map(times).expect("each cluster belongs to a member")
     }
 
     fn local_member(&self) -> &MemberLayout {
@@ -125,7 +182,7 @@ impl StoreContext {
         let series = |one: &MemberLayout| {
             (one.label.clone(), one.store(&self.request, own, &self.evaluator).series)
         };
-        Arc::new(Union::new(self.request.federation.members.iter().map(series).collect()))
+        Arc::new(Union::new(self.request.members().map(|(_, one)| series(one)).collect()))
     }
 }
 
@@ -146,7 +203,12 @@ impl Delegate for MemberDelegate {
 impl Request {
     /// Returns the timeline of the local cluster alone, which also bounds its rule results.
     fn local_timeline(&self) -> Arc<Timeline> {
-        Arc::new(self.federation.local_member().timeline(self).of_first_store())
+        Arc::new(self.federation.local_member().timeline(self).restricted(|store| store == 0))
+    }
+
+    /// Returns the members that the request reads, each with its index.
+    fn members(&self) -> impl Iterator<Item = (usize, &MemberLayout)> {
+        self.federation.members.iter().enumerate().filter(|(_, one)| one.is_read(self))
     }
 
     /// Returns the series of all clusters. `own` provides the local cluster's series.
@@ -156,8 +218,11 @@ impl Request {
             return members[0].store(self, own, evaluator).into();
         };
         let (results, others) = selectors.divide(&own.series);
-        let results: Arc<dyn SeriesSource> =
-            Arc::new(BoundedSource::new(&self.local_timeline(), vec![results]));
+        let results: Arc<dyn SeriesSource> = Arc::new(BoundedSource {
+            request: Arc::clone(self),
+            timeline: self.local_timeline(),
+            stores: vec![results],
+        });
         let context = Arc::new(StoreContext {
             request: Arc::clone(self),
             own: own.clone(),
@@ -171,11 +236,12 @@ impl Request {
                 series: Arc::clone(&results),
             }),
         };
-        let members = members.iter().enumerate().map(member).collect();
+        let members = self.members().map(member).collect();
         let selectors = selectors.clone();
         let series = LazySource::new(move || -> Arc<dyn SeriesSource> {
             let others = context.union(&Store { series: others, ..context.own.clone() });
-            Arc::new(FederatedSource::new(selectors, context.union(&context.own), results, others))
+            let (request, plain) = (Arc::clone(&context.request), context.union(&context.own));
+            Arc::new(FederatedSource { request, selectors, plain, results, others })
         });
         DividedSource { series: Arc::new(series), members }
     }
@@ -188,7 +254,7 @@ impl Request {
         };
         let union = |own| {
             ListUnion::new(
-                members.iter().map(|one| (one.label.clone(), one.lists(self, &own))).collect(),
+                self.members().map(|(_, one)| (one.label.clone(), one.lists(self, &own))).collect(),
             )
         };
         let own: Arc<dyn ListSource> =

@@ -3,27 +3,31 @@
 use reqwest::header::{HeaderMap, HeaderValue};
 use varve_model::TenantId;
 
+pub(crate) const TENANT_HEADER: &str = "X-Scope-OrgID";
+
 /// The origin of a request, as remote clusters see it.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    pub(crate) tenant: TenantId,
+    /// The value of [`TENANT_HEADER`].
+    pub(crate) tenants: String,
     headers: HeaderMap,
     /// Whether a missing label could reveal a series that the user's matchers hide.
     pub(crate) needs_all_labels: bool,
 }
 
 impl Origin {
-    /// Creates the origin of a request for `tenant` that forwards `headers`. Values that are empty
+    /// Creates the origin of a request for `tenants` that forwards `headers`. Values that are empty
     /// or not valid in a header are skipped.
     pub fn new<'a>(
-        tenant: TenantId,
+        tenants: &[TenantId],
         headers: impl IntoIterator<Item = (&'static str, &'a str)>,
     ) -> Self {
         let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
         let headers = headers.filter_map(|(name, value)| {
             Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
         });
-        Self { tenant, headers: headers.collect(), needs_all_labels: false }
+        let tenants = Vec::from_iter(tenants.iter().map(TenantId::as_str)).join("|");
+        Self { tenants, headers: headers.collect(), needs_all_labels: false }
     }
 
     /// Returns the forwarded headers together with the `configured` headers of a cluster. A client

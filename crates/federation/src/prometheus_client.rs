@@ -12,6 +12,7 @@ use futures::future::try_join;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
@@ -96,11 +97,11 @@ impl ClusterClient for PrometheusClient {
         &self,
         origin: &Origin,
         matchers: &[Matcher],
-        range: TimeRange,
+        (range, _): (TimeRange, RollupNeeds),
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
         let widened = self.external_labels(origin).await?.widen(matchers);
-        let mut result = self.http.read(origin, &widened, range, accounting).await?;
+        let mut result = self.http.read_chunks(origin, &widened, (range, None), accounting).await?;
         result.series.retain(|one| matchers.iter().all(|m| m.matches(one.labels.get(m.name()))));
         // A series that stores an external label equals the same series without that label. Sorting
         // makes the two adjacent, so that they are merged.

@@ -45,24 +45,30 @@ impl Delegate for RemoteDelegate {
         let (this, samples) = (self.clone(), self.samples.clone());
         // Dropping the `JoinSet` cancels the calls.
         let mut running = JoinSet::new();
-        running.spawn(trace::inherit(async move { Ok((this.call(&parts).await?, parts)) }));
+        running.spawn(trace::inherit(async move {
+            let response = this.call(&parts).await?;
+            let selections = |part| this.samples.evaluator.engine.selections(part);
+            let read = || parts.iter().flat_map(selections).map(|one| one.range).collect();
+            this.request.record_read(this.cluster, read);
+            Ok((response, parts))
+        }));
         let outputs = async move {
             let failed = || Error::new(ErrorKind::Internal, "a federated call failed unexpectedly");
             let result = running.join_next().await.and_then(Result::ok);
             let (response, parts): (Response, Vec<Query>) =
                 result.unwrap_or_else(|| Err(failed()))?;
-            let parts = stream::iter(parts);
             Ok::<_, Error>(match response {
-                Response::Missing => parts.map(|_| Ok(QueryOutput::default())).boxed(),
+                // A part such as `absent(x)` has a result without any series.
+                Response::Missing => samples.evaluate(parts),
                 Response::Executed(mut outputs) => {
-                    parts.map(move |part| outputs.next(&part)).boxed()
+                    stream::iter(parts).map(move |part| outputs.next(&part)).boxed()
                 }
                 Response::Standard(outputs) => {
                     let output = move |(part, output)| match output {
                         Some((output, _reserved)) => stream::iter([Ok(output)]).boxed(),
                         None => samples.evaluate(vec![part]),
                     };
-                    parts.zip(stream::iter(outputs)).flat_map(output).boxed()
+                    stream::iter(parts.into_iter().zip(outputs)).flat_map(output).boxed()
                 }
             })
         };

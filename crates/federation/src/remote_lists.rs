@@ -23,7 +23,7 @@ impl ListSource for RemoteSource {
             }
             let response = request
                 .call(at, query.time(), |cluster| request.client(cluster).series(&query, &budget));
-            let mut list = request.accept_list(at, response.await?.unwrap_or_default());
+            let mut list = request.accept_list(at, Some(query.time()), response.await?);
             for labels in &mut list.items {
                 source
                     .strip_replica_labels(labels)
@@ -51,7 +51,7 @@ impl ListSource for RemoteSource {
             let response = request.call(at, query.time(), |cluster| {
                 request.client(cluster).strings(of, &query, &budget)
             });
-            let mut list = request.accept_list(at, response.await?.unwrap_or_default());
+            let mut list = request.accept_list(at, Some(query.time()), response.await?);
             if of.is_none() {
                 list.items.retain(|name| !source.is_replica(name));
             }
@@ -71,7 +71,7 @@ impl ListSource for RemoteSource {
             }
             let response = request
                 .call(at, range, |cluster| request.client(cluster).exemplars(&selectors, range));
-            let mut exemplars = request.accept_list(at, response.await?.unwrap_or_default());
+            let mut exemplars = request.accept_list(at, Some(range), response.await?);
             for (labels, _) in &mut exemplars {
                 source
                     .strip_replica_labels(labels)
@@ -90,7 +90,7 @@ impl ListSource for RemoteSource {
             let response = request.call(at, TimeRange::ALL, |cluster| {
                 cluster.client.metadata(&request.origin, metric.as_deref())
             });
-            Ok(request.accept_list(at, response.await?.unwrap_or_default()))
+            Ok(request.accept_list(at, None, response.await?))
         }
         .boxed()
     }

@@ -79,14 +79,19 @@ impl SeriesSource for RemoteSeries {
                     let has_pairs = source.may_have_replicas();
                     let read_range = if has_pairs { range_to_read(range) } else { range };
                     let read = own.call(cluster, range, |cluster| {
-                        own.client(cluster).read(matchers, read_range, (&budget, &*reads))
+                        own.client(cluster).read(
+                            matchers,
+                            (read_range, selection.rollups.needs),
+                            (&budget, &*reads),
+                        )
                     });
                     read.await?
                 }
             };
             let (mut series, charge) = match response {
-                Some(ReadResult { series, reserved, notes }) => {
-                    notes.iter().for_each(|note| own.note(cluster, note));
+                Some(ReadResult { series, reserved, omissions }) => {
+                    own.accept(cluster, &omissions);
+                    own.record_read(cluster, || range.into());
                     let downsampled = series.iter().flat_map(|one| &one.downsampled);
                     if let Some(coarsest) = downsampled.map(|chunk| chunk.resolution).max() {
                         own.record_downsampled(cluster, coarsest);

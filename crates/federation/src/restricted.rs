@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::try_join;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{
     AccessMatchers, Exemplar, Labels, METRIC_NAME, Matcher, TENANT_LABEL, TimeRange,
 };
@@ -60,7 +61,7 @@ impl RestrictedClient<'_> {
     pub(crate) async fn read(
         self,
         matchers: Vec<Matcher>,
-        range: TimeRange,
+        range: (TimeRange, RollupNeeds),
         (budget, stats): (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
         // The size of a response would reveal the hidden series that are removed from it.
@@ -98,7 +99,7 @@ impl RestrictedClient<'_> {
         let selectors = vec![vec![Matcher::equal(METRIC_NAME, ABSENT_METRIC)]];
         let probe = list(ListQuery { selectors, limit: 1, range: query.range });
         let (probe, response) = try_join(probe, list(self.restrict(query))).await?;
-        if probe.is_complete && probe.list.items.is_empty() {
+        if probe.omissions.is_complete() && probe.list.items.is_empty() {
             return Ok(response);
         }
         drop((probe, response));

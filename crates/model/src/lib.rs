@@ -20,6 +20,7 @@ mod labels;
 mod lists;
 mod matcher;
 mod metadata;
+mod omission;
 mod page;
 mod request_memory;
 pub mod rollup;
@@ -55,6 +56,7 @@ pub use matcher::{
     literal_pattern, max_expanded_len,
 };
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
+pub use omission::{LostPeriod, Omission, Omissions, Severity};
 pub use page::{Page, PageBuilder};
 pub use request_memory::RequestMemory;
 pub use sample::{FloatSamples, HistogramSamples, STALE_NAN_BITS, Series, is_stale, stale_nan};

@@ -85,6 +85,12 @@ impl TimeRange {
         self.start < other.end && other.start < self.end
     }
 
+    /// Returns the shortest range that contains both ranges.
+    #[must_use]
+    pub fn hull(self, other: Self) -> Self {
+        Self { start: self.start.min(other.start), end: self.end.max(other.end) }
+    }
+
     /// Returns whether the range contains no timestamp.
     pub fn is_empty(&self) -> bool {
         self.start >= self.end

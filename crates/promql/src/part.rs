@@ -10,22 +10,24 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use varve_model::{Error, ErrorKind, Labels, MatchOp, Matcher};
 
-use crate::ast::{AggregateOp, Expr, ExprKind, Span};
+use crate::ast::{Expr, Span};
 use crate::plan::Enclosing;
 use crate::source::{SeriesSource, SourceLabel, Union, WithoutLabels};
-use crate::value::QueryValue;
+use crate::value::{QueryValue, Value};
 
 /// The label of an operand's series whose metric name is dropped at the end of the whole query.
 pub(crate) const DROP_NAME_LABEL: &str = "__drop_name__";
+/// The label of the series that count the terms of an average; see [`Part::divides_average`].
+pub(crate) const COUNT_LABEL: &str = "__count__";
 
 /// The subexpression that a query evaluates instead of its whole text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Part {
     /// Position of the subexpression in the query. The subexpression is an instant vector.
     pub span: Span,
-    /// The aggregation operator to use instead of the subexpression's own, if any. For example,
-    /// `avg` is divided into a `sum` and a `count`.
-    pub aggregation: Option<AggregateOp>,
+    /// Whether the subexpression is an `avg` that the coordinator finishes. The result then has the sum
+    /// of each group, and its count in a series with [`COUNT_LABEL`]. Both come from the same read.
+    pub divides_average: bool,
     /// The labels that every stored series gets before matchers and operators see it.
     pub labels: Vec<SourceLabel>,
     /// Whether other members evaluate the same subexpression. A join must then fail for duplicates
@@ -59,25 +61,67 @@ impl fmt::Debug for SyntaxTree {
     }
 }
 
-/// Returns the subexpression of `query` at `span`, with `aggregation` as its operator if one is given.
+/// Returns the subexpression of `query` at `span`.
 ///
 /// # Errors
 /// Fails if there is no expression at `span`.
-pub(crate) fn extract(
-    query: &Expr,
-    span: Span,
-    aggregation: Option<AggregateOp>,
-) -> Result<Arc<Expr>, Error> {
+pub(crate) fn extract(query: &Expr, span: Span) -> Result<Arc<Expr>, Error> {
     let missing = || {
         let text =
             format!("the query has no subexpression at bytes {} to {}", span.start, span.end);
         Error::new(ErrorKind::NotFound, text)
     };
-    let mut expr = query.at(span).ok_or_else(missing)?.clone();
-    if let (ExprKind::Aggregate(a), Some(op)) = (&mut expr.kind, aggregation) {
-        a.op = op;
+    Ok(Arc::new(query.at(span).ok_or_else(missing)?.clone()))
+}
+
+/// Returns the labels of the series that counts the terms of the sum with `labels`.
+pub(crate) fn count_labels(labels: &Labels) -> Labels {
+    labels.builder().set(COUNT_LABEL, "1").build()
+}
+
+/// Converts the float result of an `avg` to a result for [`Part::divides_average`]. `counts` is the
+/// result of the corresponding `count`, and may come from another read, because it only weights the
+/// averages. Returns `None` if the two results have different series or steps.
+pub fn weight_averages(averages: QueryValue, counts: QueryValue) -> Option<QueryValue> {
+    match (averages, counts) {
+        (QueryValue::Vector(mut all), QueryValue::Vector(mut counts))
+            if all.len() == counts.len() =>
+        {
+            all.sort_by(|a, b| a.labels.cmp(&b.labels));
+            counts.sort_by(|a, b| a.labels.cmp(&b.labels));
+            for (one, count) in all.iter_mut().zip(&mut counts) {
+                match (&mut one.value, &count.value) {
+                    (Value::Float(value), Value::Float(weight)) if one.labels == count.labels => {
+                        *value *= weight;
+                    }
+                    _ => return None,
+                }
+                count.labels = count_labels(&count.labels);
+            }
+            all.extend(counts);
+            Some(QueryValue::Vector(all))
+        }
+        (QueryValue::Matrix(mut all), QueryValue::Matrix(mut counts))
+            if all.len() == counts.len() =>
+        {
+            all.sort_by(|a, b| a.labels.cmp(&b.labels));
+            counts.sort_by(|a, b| a.labels.cmp(&b.labels));
+            for (one, count) in all.iter_mut().zip(&mut counts) {
+                if (&one.labels, &one.floats.times) != (&count.labels, &count.floats.times) {
+                    return None;
+                }
+                one.floats
+                    .values
+                    .iter_mut()
+                    .zip(&count.floats.values)
+                    .for_each(|(value, weight)| *value *= weight);
+                count.labels = count_labels(&count.labels);
+            }
+            all.extend(counts);
+            Some(QueryValue::Matrix(all))
+        }
+        _ => None,
     }
-    Ok(Arc::new(expr))
 }
 
 impl Part {

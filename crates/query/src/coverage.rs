@@ -1,22 +1,20 @@
 //! Coverage: how complete a query result is, which sources it was read from, and which catalog
 //! version was used.
 //!
-//! Reads are strict: if a source fails, the request fails. A result is therefore complete, with two
-//! exceptions: quarantined blocks, which cannot be read, and samples that were lost with a node's
-//! disk. The query proceeds without them and returns a warning.
+//! Reads are strict: if a source fails, the request fails. The [`Omissions`] list the exceptions, such
+//! as quarantined blocks and samples that were lost with a node's disk.
 //!
 //! Responses that list series or labels are streamed while they are read. Their coverage describes
 //! the sources at the start of the read, and the stream is aborted if a source fails.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU64, NonZeroUsize};
 
 use serde::Serialize;
 use varve_block::BlockEntry;
 use varve_cluster::Loss;
-use varve_model::TimeRange;
 use varve_model::date::CivilTime;
 use varve_model::rollup::Resolutions;
+use varve_model::{LostPeriod, Omission, Omissions, TimeRange};
 
 /// Maximum size of each list in the `X-Varve-Coverage` header, in bytes. Proxies limit the size of
 /// response headers: nginx accepts 4 KiB by default.
@@ -32,8 +30,6 @@ pub struct Coverage {
     /// Whether the bucket was unavailable. If so, `catalog_version` is only the last known version.
     /// The result then includes all written samples, but ignores later imports and deletions.
     pub without_bucket: bool,
-    /// Whether the object store is unsuitable, so that the catalog may have lost commits.
-    pub unsuitable_bucket: bool,
     /// Number of blocks that were selected, including the blocks that filters then skipped.
     pub blocks: u64,
     /// The resolutions of the selected blocks.
@@ -45,43 +41,49 @@ pub struct Coverage {
     /// Number of times that the read was repeated with a newer catalog version, because a head had
     /// already dropped samples that the pinned version did not contain.
     pub repins: u64,
-    /// The warning for each quarantined block that was skipped, by block ID.
-    pub quarantined: BTreeMap<String, String>,
-    /// The possible data losses that overlap the queried range.
-    pub lost: BTreeSet<Loss>,
-    /// Whether the catalog is older than the blocks that the ingesters have already released.
-    pub rolled_back: bool,
-    /// The federated clusters that are missing from the result, by the value of their cluster
-    /// label.
-    pub missing_clusters: Vec<String>,
-    /// Whether a federated cluster reported that its own response is incomplete.
-    pub incomplete_clusters: bool,
+    /// The data that the result lacks.
+    pub omissions: Omissions,
 }
 
 impl Coverage {
-    /// Returns whether no data is known to be missing. Failed sources need no check, because they
-    /// fail the whole read.
-    pub fn is_complete(&self) -> bool {
-        self.quarantined.is_empty()
-            && self.lost.is_empty()
-            && !self.rolled_back
-            && self.missing_clusters.is_empty()
-            && !self.incomplete_clusters
-    }
-
     /// Records that a block was skipped because it is quarantined for `reason`.
     pub(crate) fn add_quarantined(&mut self, block: &BlockEntry, reason: &str) {
         let (id, from, to) = (block.id, utc(block.min_time), utc(block.max_time));
         let warning =
             format!("samples from {from} to {to} are missing: block {id} is quarantined: {reason}");
-        self.quarantined.insert(id.to_string(), warning);
+        self.omissions.add(Omission::QuarantinedBlock, warning);
     }
 
     /// Records a possible data loss if it overlaps `range`.
     pub(crate) fn add_loss(&mut self, loss: &Loss, range: TimeRange) {
         if loss.from_ms <= range.end && loss.to_ms > range.start {
-            // The partitions would not fit into the header.
-            self.lost.insert(Loss { partitions: None, ..loss.clone() });
+            let Loss { node, name, from_ms, to_ms, .. } = loss.clone();
+            let period = LostPeriod { node, name, from_ms, to_ms };
+            self.omissions.add(Omission::Lost(period), loss.to_string());
+        }
+    }
+
+    /// Records that the catalog is older than the blocks that the ingesters have already released.
+    pub(crate) fn add_rollback(&mut self) {
+        let text = "recent samples may be missing: the catalog in the bucket has been rolled back";
+        self.omissions.add(Omission::RolledBackCatalog, text);
+    }
+
+    /// Records the catalog changes that the state of the bucket can hide. `is_unsuitable` is whether
+    /// the object store may have lost commits.
+    pub(crate) fn add_bucket_state(&mut self, is_unsuitable: bool) {
+        if self.without_bucket {
+            let text = format!(
+                "the bucket cannot be reached: imports and deletions after catalog version {} are \
+                 not reflected in this result",
+                self.catalog_version
+            );
+            self.omissions.add(Omission::CatalogChanges, text);
+        }
+        if is_unsuitable {
+            let text = "the bucket is unsuitable for Varve: recent changes to the catalog, such as \
+                        imports and deletions, may be missing from this result";
+            self.omissions.add(Omission::CatalogChanges, text);
         }
     }
 
@@ -89,52 +91,21 @@ impl Coverage {
     pub fn add(&mut self, other: Self) {
         self.catalog_version = self.catalog_version.max(other.catalog_version);
         self.without_bucket |= other.without_bucket;
-        self.unsuitable_bucket |= other.unsuitable_bucket;
-        self.rolled_back |= other.rolled_back;
+
         self.blocks += other.blocks;
         self.resolutions = self.resolutions.union(other.resolutions);
         self.repins += other.repins;
         self.shards += other.shards;
         self.cached_steps =
             self.cached_steps.into_iter().chain(other.cached_steps).reduce(u64::saturating_add);
-        self.quarantined.extend(other.quarantined);
-        self.lost.extend(other.lost);
-    }
-
-    /// Returns the warnings to include in the response.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let without_bucket = self.without_bucket.then(|| {
-            format!(
-                "the bucket cannot be reached: imports and deletions after catalog version {} \
-                 are not reflected in this result",
-                self.catalog_version
-            )
-        });
-        let unsuitable_bucket = self.unsuitable_bucket.then(|| {
-            "the bucket is unsuitable for Varve: recent changes to the catalog, such as imports and \
-             deletions, may be missing from this result"
-                .to_owned()
-        });
-        let rolled_back = self.rolled_back.then(|| {
-            "recent samples may be missing: the catalog in the bucket has been rolled back"
-                .to_owned()
-        });
-        self.quarantined
-            .values()
-            .cloned()
-            .chain(self.lost.iter().map(Loss::to_string))
-            .chain(without_bucket)
-            .chain(unsuitable_bucket)
-            .chain(rolled_back)
+        self.omissions.merge(other.omissions);
     }
 
     /// Returns the coverage as one line of JSON for the `X-Varve-Coverage` header. The result is
     /// shorter than 1.5 KiB, even after non-ASCII characters are escaped.
     pub fn to_json(&self) -> String {
-        let (lost, more_lost) = truncated(&self.lost);
-        let (missing_clusters, more_missing_clusters) = truncated(&self.missing_clusters);
-        let header = Header {
-            complete: self.is_complete(),
+        let mut header = Header {
+            complete: self.omissions.is_complete(),
             catalog_version: self.catalog_version,
             without_bucket: self.without_bucket,
             blocks: self.blocks,
@@ -142,20 +113,29 @@ impl Coverage {
             cached_steps: self.cached_steps,
             shards: NonZeroU64::new(self.shards),
             repins: self.repins,
-            quarantined_blocks: self.quarantined.len(),
-            lost,
-            more_lost,
-            rolled_back: self.rolled_back,
-            missing_clusters,
-            more_missing_clusters,
-            incomplete_clusters: self.incomplete_clusters,
+            ..Header::default()
         };
+        for (kind, _) in self.omissions.iter() {
+            match kind {
+                Omission::UnreachableCluster(name) => header.missing_clusters.push(name),
+                Omission::IncompleteCluster => header.incomplete_clusters = true,
+                Omission::QuarantinedBlock => header.quarantined_blocks += 1,
+                Omission::Lost(period) => header.lost.push(period),
+                Omission::RolledBackCatalog => header.rolled_back = true,
+                Omission::DownsampledSamples => header.downsampled = true,
+                Omission::CatalogChanges | Omission::ExactValues => {}
+            }
+        }
+        header.missing_clusters.dedup();
+        (header.lost, header.more_lost) = truncated(header.lost);
+        (header.missing_clusters, header.more_missing_clusters) =
+            truncated(header.missing_clusters);
         serde_json::to_string(&header).unwrap_or_default()
     }
 }
 
 /// The JSON form of a [`Coverage`]. Each `more_` field counts the entries that its list omits.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Header<'a> {
     complete: bool,
     catalog_version: u64,
@@ -170,7 +150,7 @@ struct Header<'a> {
     repins: u64,
     quarantined_blocks: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    lost: Vec<&'a Loss>,
+    lost: Vec<&'a LostPeriod>,
     #[serde(skip_serializing_if = "Option::is_none")]
     more_lost: Option<NonZeroUsize>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -181,6 +161,8 @@ struct Header<'a> {
     more_missing_clusters: Option<NonZeroUsize>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     incomplete_clusters: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    downsampled: bool,
 }
 
 /// Returns the leading entries that fit into the header, and the number of other entries.
@@ -217,12 +199,17 @@ mod tests {
     #[test]
     fn header_is_bounded_and_counts_omitted_entries() {
         for name in ["a".to_owned(), "ü".repeat(40), "x".repeat(5000)] {
-            let loss = |node| Loss {
-                node,
-                name: name.clone(),
-                from_ms: i64::MIN,
-                to_ms: i64::MAX,
-                partitions: None,
+            let kinds = |node: u64| {
+                let (from_ms, to_ms) = (i64::MIN, i64::MAX);
+                let kinds = [
+                    Omission::UnreachableCluster(format!("{name}{node}")),
+                    Omission::IncompleteCluster,
+                    Omission::QuarantinedBlock,
+                    Omission::Lost(LostPeriod { node, name: name.clone(), from_ms, to_ms }),
+                    Omission::RolledBackCatalog,
+                    Omission::DownsampledSamples,
+                ];
+                kinds.map(|kind| (kind, node.to_string()))
             };
             let coverage = Coverage {
                 catalog_version: u64::MAX,
@@ -231,11 +218,7 @@ mod tests {
                 cached_steps: Some(u64::MAX),
                 shards: u64::MAX,
                 repins: u64::MAX,
-                quarantined: (0..1000).map(|i| (i.to_string(), name.clone())).collect(),
-                lost: (0..1000).map(loss).collect(),
-                rolled_back: true,
-                missing_clusters: (0..1000).map(|i| format!("{name}{i}")).collect(),
-                incomplete_clusters: true,
+                omissions: (0..1000).flat_map(kinds).collect(),
                 ..Coverage::default()
             };
             let json = coverage.to_json().replace('ü', "\\u00fc");

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use futures::future::{BoxFuture, FutureExt};
 use varve_cluster::{Address, Channel, MAX_MESSAGE};
-use varve_model::{Error, ErrorKind, Matcher, TimeRange};
+use varve_model::{Error, ErrorKind, Matcher, Omission, TimeRange};
 use varve_promql::source::Rollups;
 use varve_runtime::trace::Span;
 use varve_wire::v1::store_client::StoreClient;
@@ -121,7 +121,11 @@ impl Session {
         };
         debug_assert!(
             heads.iter().all(|head| head.released_at <= snapshot.version())
-                || self.coverage().rolled_back,
+                || self
+                    .coverage()
+                    .omissions
+                    .iter()
+                    .any(|(kind, _)| *kind == Omission::RolledBackCatalog),
             "Q-1: version {} lacks samples that a head has released",
             snapshot.version()
         );

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_block::EncodedRollup;
 use varve_model::rollup::{Resolution, RollupNeeds};
-use varve_model::{Error, LabelRewriter, Matcher, TimeRange};
+use varve_model::{Error, LabelRewriter, Matcher, Omission, TimeRange};
 use varve_promql::order::sorted;
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation, Rollups, Selection, SeriesBatch};
 use varve_runtime::trace::Span;
@@ -52,20 +52,21 @@ impl Session {
     /// Streams the series that match any of the selectors, sorted by labels, one series per batch.
     /// Also returns the number of series.
     ///
-    /// Returns raw samples, or the samples retained by rollups where raw samples have expired. If
-    /// `renamed` is set, it rewrites each label set before sorting.
+    /// Where raw samples have expired, the series have the samples that their rollups keep. With
+    /// `columns`, they also have these columns of the whole windows that overlap `range`. Otherwise,
+    /// the coverage reports the missing samples. `renamed` rewrites each label set before sorting.
     ///
     /// # Errors
     /// Fails if a source fails.
     pub fn sorted<'a>(
         self: &'a Arc<Self>,
         selectors: &'a [Vec<Matcher>],
-        range: TimeRange,
+        (range, columns): (TimeRange, Option<RollupNeeds>),
         renamed: Option<LabelRewriter>,
     ) -> BoxFuture<'a, Result<(usize, BoxStream<'static, SeriesBatch>), Error>> {
         Box::pin(async move {
             let account = Account::new(self.budget());
-            let needs = RollupNeeds { samples: true, ..RollupNeeds::default() };
+            let needs = RollupNeeds { samples: true, ..columns.unwrap_or_default() };
             let mut all = SelectResponses::default();
             for matchers in selectors {
                 let rollups = Rollups { needs, ..Rollups::default() };
@@ -75,8 +76,13 @@ impl Session {
                 all.merge(self.fetch(&selection, &account).await?)?;
             }
             let Account { budget, known, .. } = account;
-            let (result, _) =
-                SelectResult::new(all, known, (range, Extent::Range), &budget).await?;
+            let extent = if columns.is_some() { Extent::Windows } else { Extent::Range };
+            let (result, _) = SelectResult::new(all, known, (range, extent), &budget).await?;
+            if columns.is_none() && result.has_windows() {
+                let text = "part of this time range has only rollups, so the response lacks most of \
+                            its samples";
+                self.update_coverage(|c| c.omissions.add(Omission::DownsampledSamples, text));
+            }
             let count = result.series_count();
             self.reader.meter.add_series(count);
             let (ranked, mut reserved) = (&result.labels.ranked, Reservation::new(&budget, 0)?);

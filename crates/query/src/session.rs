@@ -213,8 +213,9 @@ impl Session {
 
     /// Returns the coverage of the reads so far.
     pub fn coverage(&self) -> Coverage {
-        let unsuitable_bucket = self.reader.catalog.bucket().suspension().is_some();
-        Coverage { unsuitable_bucket, ..self.coverage.lock().clone() }
+        let mut coverage = self.coverage.lock().clone();
+        coverage.add_bucket_state(self.reader.catalog.bucket().suspension().is_some());
+        coverage
     }
 
     /// Returns a session for the series in `hash_range`. It starts with this session's catalog
@@ -338,7 +339,7 @@ impl Session {
         let reload = Box::pin(self.reader.catalog.reload(&self.tenant));
         let Ok(newest) = reload.await else { return Err(error) };
         if newest.version() < version {
-            self.update_coverage(|c| c.rolled_back = true);
+            self.update_coverage(Coverage::add_rollback);
         }
         Ok(self.remember(&mut *self.pinned.lock().await, newest))
     }

@@ -14,7 +14,7 @@ use crate::source::ReadResult;
 
 /// Maximum length of a shared read that combines different time ranges, in milliseconds. A longer
 /// range would return more series than some of the selects need.
-const MAX_JOINED_RANGE_MS: i64 = 3_600_000;
+pub(crate) const MAX_JOINED_RANGE_MS: i64 = 3_600_000;
 
 /// One read that serves several selects with the same matchers.
 pub(crate) struct SharedRead {

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 
-use crate::{Querier, SeriesQuery};
+use crate::{ClusterOptions, Querier, SeriesQuery};
 
 /// Maximum number of series from which targets are taken.
 const SAMPLED_SERIES: usize = 32;
@@ -38,7 +38,8 @@ pub enum LabelOrigin {
 }
 
 /// Returns the origin of `label="value"` in the series that also match `filter`, or `None` if no
-/// such series exists in `range`. Reads the labels of a few series, and no samples.
+/// such series exists in `range`. Reads the labels of a few series, and no samples. Skips the
+/// federated clusters that are unreachable.
 ///
 /// # Errors
 /// Fails if the series cannot be listed.
@@ -104,7 +105,8 @@ async fn list(
     limit: usize,
 ) -> Result<Vec<Labels>, Error> {
     let (selectors, range) = (vec![selector], Some(range));
-    let query = SeriesQuery { selectors, range, limit, ..SeriesQuery::default() };
+    let clusters = ClusterOptions { partial_response: Some(true), ..ClusterOptions::default() };
+    let query = SeriesQuery { selectors, range, limit, clusters };
     let mut batches = querier.series(tenant.clone(), query).await?.value;
     let mut series = Vec::new();
     while series.len() < limit

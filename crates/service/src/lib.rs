@@ -52,7 +52,9 @@ pub use request_pool::{RequestPool, decode_message, parse_request, resize_lease}
 pub use response_memory::ResponseMemory;
 pub use rules::Rules;
 pub use sender_capacity::SenderCapacity;
-pub use senders::{Progress, SenderProgress, Senders, TenantProgress};
+pub use senders::{
+    Location, MemberLabel, Progress, RemoteProgress, SenderProgress, Senders, TenantProgress,
+};
 pub use tenants::{
     DeletedTenants, DeletionState, KnownTenants, MAX_TENANTS_PER_QUERY, OTHER_TENANTS,
     TENANT_LABEL, TenantCreator, TenantDeletion, TenantList, TenantRegistry, TenantStatus, Tenants,

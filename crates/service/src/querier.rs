@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
-use varve_model::rollup::Resolution;
+use varve_model::rollup::{Resolution, RollupNeeds};
 use varve_model::{
-    AccessMatchers, Error, ErrorKind, Exemplar, LabelRewriter, Labels, Matcher, Metadata, TenantId,
-    TimeRange,
+    AccessMatchers, Error, ErrorKind, Exemplar, LabelRewriter, Labels, Matcher, Metadata,
+    Omissions, TenantId, TimeRange,
 };
 use varve_promql::ast::Expr;
 use varve_promql::engine::EngineOptions;
@@ -22,7 +22,7 @@ use varve_promql::source::{DecodedBatch, MemoryBudget, Reservation};
 use varve_promql::value::{QueryValue, ReadEstimate};
 use varve_wire::v1::Cardinality;
 
-use crate::{CardinalityQuery, LabelNamesCardinality, LabelValuesCardinality};
+use crate::{CardinalityQuery, LabelNamesCardinality, LabelValuesCardinality, RemoteProgress};
 
 /// A parsed and type-checked PromQL expression with its evaluation options.
 #[derive(Clone, Debug)]
@@ -277,18 +277,18 @@ pub struct ValueUsage {
     pub last_queried: Option<i64>,
 }
 
-/// A stream of series with their samples, sorted by labels.
+/// A stream of series with their samples. The stored series of a cluster are sorted by labels.
 ///
 /// Dropping the stream cancels the remaining reads.
 pub struct SeriesStream {
-    /// The series, one per batch. An error ends the stream.
+    /// The series. An error ends the stream.
     pub batches: BoxStream<'static, Result<DecodedBatch, Error>>,
     /// Memory budget from which consumers must reserve before they allocate for these series.
     pub budget: Arc<dyn MemoryBudget>,
     /// Completeness of the result, in the format of [`QueryResponse::coverage`].
     pub coverage: String,
-    /// Whether no data is known to be missing. `coverage` has the details.
-    pub is_complete: bool,
+    /// The data that the result lacks.
+    pub omissions: Omissions,
 }
 
 /// A stream of result batches, each with the memory reservation that covers it.
@@ -308,12 +308,20 @@ pub struct SamplesQuery {
     /// Function that rewrites the labels of each series. Results are sorted by the rewritten
     /// labels. `None` keeps the stored labels.
     pub label_rewriter: Option<LabelRewriter>,
+    /// The rollup columns to return for periods without raw samples. With `None`, such a period has
+    /// only the samples that its rollups keep, and the result is incomplete.
+    pub rollup_columns: Option<RollupNeeds>,
 }
 
 impl SamplesQuery {
     /// Creates a request for the samples of a single selector.
     pub fn new(matchers: Vec<Matcher>, range: TimeRange) -> Self {
-        Self { selectors: vec![matchers], range, label_rewriter: None }
+        Self::any_of(vec![matchers], range)
+    }
+
+    /// Creates a request for the samples of the series that match any of `selectors`.
+    pub fn any_of(selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Self {
+        Self { selectors, range, label_rewriter: None, rollup_columns: None }
     }
 }
 
@@ -335,6 +343,8 @@ pub struct QueryResponse<T> {
     pub warnings: Vec<String>,
     /// Formatted info annotations with their positions.
     pub infos: Vec<String>,
+    /// The data that the result lacks. `warnings` and `infos` include its messages.
+    pub omissions: Omissions,
     /// Completeness of the result, as one line of JSON for the `X-Varve-Coverage` header.
     pub coverage: Option<String>,
     /// Query statistics as JSON, if requested.
@@ -348,17 +358,28 @@ pub struct QueryResponse<T> {
 impl<T> QueryResponse<T> {
     /// Separates the result from the rest of the response.
     pub fn split(self) -> (T, QueryResponse<()>) {
-        let Self { value, warnings, infos, coverage, stats, analysis, reservation } = self;
+        let Self { value, warnings, infos, omissions, coverage, stats, analysis, reservation } =
+            self;
         (
             value,
-            QueryResponse { value: (), warnings, infos, coverage, stats, analysis, reservation },
+            QueryResponse {
+                value: (),
+                warnings,
+                infos,
+                omissions,
+                coverage,
+                stats,
+                analysis,
+                reservation,
+            },
         )
     }
 
     /// Replaces the result and keeps the rest of the response.
     pub fn with_value<U>(self, value: U) -> QueryResponse<U> {
-        let Self { value: _, warnings, infos, coverage, stats, analysis, reservation } = self;
-        QueryResponse { value, warnings, infos, coverage, stats, analysis, reservation }
+        let Self { value: _, warnings, infos, omissions, coverage, stats, analysis, reservation } =
+            self;
+        QueryResponse { value, warnings, infos, omissions, coverage, stats, analysis, reservation }
     }
 }
 
@@ -368,6 +389,7 @@ impl<T> From<T> for QueryResponse<T> {
             value,
             warnings: Vec::new(),
             infos: Vec::new(),
+            omissions: Omissions::default(),
             coverage: None,
             stats: None,
             analysis: None,
@@ -468,6 +490,23 @@ pub trait Querier: Send + Sync {
 
     /// Returns the matching series with their raw samples.
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error>;
+
+    /// Returns the series that a query would select from all clusters, with their raw samples and
+    /// stale markers. Unreachable clusters are omitted.
+    async fn read_federated(
+        &self,
+        tenant: TenantId,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<SeriesStream, Error> {
+        self.read(tenant, SamplesQuery::new(matchers, range)).await
+    }
+
+    /// Requests the progress of the tenant's senders from each federated Varve cluster that serves
+    /// current samples.
+    async fn remote_progress(&self, _tenant: &TenantId) -> Vec<RemoteProgress> {
+        Vec::new()
+    }
 
     /// Returns the time up to which raw samples have expired, in milliseconds since the epoch, or
     /// `i64::MIN` if none have. All later raw samples are available.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 use varve_model::{Error, TenantId};
 use varve_wire::v1::Sender;
 
@@ -14,6 +15,9 @@ pub trait Senders: Send + Sync {
     /// # Errors
     /// Returns `Unavailable` if the node that monitors senders does not respond.
     async fn senders(&self, tenant: TenantId) -> Result<Vec<Sender>, Error>;
+
+    /// Returns how far the tenant's senders have delivered their series.
+    async fn progress(&self, tenant: TenantId) -> TenantProgress;
 
     /// Stops tracking a sender until it writes again. Its tenant and labels identify the sender.
     ///
@@ -33,7 +37,10 @@ pub struct Progress {
 }
 
 /// The progress of the senders of one tenant. A cluster is a value of the `cluster` label.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+///
+/// Federated clusters of different releases exchange this type as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct TenantProgress {
     /// The senders from which samples are expected, sorted by cluster.
     pub senders: Vec<SenderProgress>,
@@ -45,12 +52,44 @@ pub struct TenantProgress {
     /// The clusters that cannot come from an exporter, because their series arrive in requests of
     /// their own.
     pub independent: BTreeSet<String>,
+    /// The federated clusters whose progress is unknown because they are unreachable.
+    #[serde(skip)]
+    pub unreachable: Vec<(Location, Error)>,
+}
+
+/// The name and the value of the label that federated queries add to the series of a cluster, if any.
+pub type MemberLabel = Option<(String, String)>;
+
+/// The Varve cluster to which a sender writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Location {
+    /// The unique description of a federated cluster, or `None` for the local cluster.
+    pub remote: Option<String>,
+    /// The label that queries add to the series of the cluster.
+    pub label: MemberLabel,
+    /// Whether all tenants read the same series, which therefore have no tenant label.
+    pub is_shared: bool,
+}
+
+/// The outcome of requesting the progress of one tenant from a federated cluster.
+#[derive(Clone, Debug)]
+pub struct RemoteProgress {
+    /// The cluster that was asked.
+    pub location: Location,
+    /// The progress, which is empty if the cluster reports none.
+    pub progress: Result<TenantProgress, Error>,
+    /// Whether the cluster fails its health checks.
+    pub is_unreachable: bool,
 }
 
 /// The progress of one replica or shard. A sample counts as delivered if any sender with the same
 /// `cluster` and `prometheus` labels has delivered it. Times are in milliseconds since the epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct SenderProgress {
+    /// The cluster that receives the sender's series.
+    #[serde(skip)]
+    pub location: Location,
     /// The `cluster` label of the sender's series.
     pub cluster: String,
     /// The `prometheus` label of the sender's series.

@@ -1,11 +1,14 @@
 //! The `Store` service: series, label names and label values.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status};
-use varve_model::{Error, ErrorKind, Labels, Matcher, Series, TenantId};
-use varve_promql::source::Reservation;
+use varve_model::{
+    Column, Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange, TimeRanges,
+};
+use varve_promql::source::{DecodedBatch, Reservation};
 use varve_service::{Batches, QueryResponse, ResponseMemory, SamplesQuery, SeriesQuery};
 use varve_tsdb::StartTimestamps;
 use varve_wire::thanos::series_response::Result as Frame;
@@ -115,13 +118,15 @@ impl Endpoint {
     ) -> Result<(Frames, Option<ResponseMemory>), Status> {
         let range = self.raw_range(&tenant, (request.min_time, request.max_time)).await?;
         let query = SamplesQuery {
-            selectors: vec![matchers],
-            range,
             label_rewriter: Some(self.relabeler(request.without_replica_labels)),
+            ..SamplesQuery::new(matchers, range)
         };
         let read = self.querier.read(tenant, query).await.map_err(to_status)?;
-        let incomplete = (!read.is_complete).then_some(Ok(Frame::Warning(read.coverage)));
-        let series = read.batches.map_ok(|batch| {
+        // Thanos fails a strict query for any warning, so only missing samples get one.
+        let incomplete = read.omissions.require_complete().err();
+        let incomplete = incomplete.map(|error| Ok(Frame::Warning(error.message)));
+        let series = read.batches.map_ok(|mut batch| {
+            remove_estimates(&mut batch);
             let frames: Vec<_> = batch.series.iter().map(series).collect();
             stream::iter(frames).inspect(move |_| {
                 // Keep the batch's memory reserved until the next batch is polled.
@@ -181,6 +186,16 @@ impl Endpoint {
         let selectors = Some(matchers).filter(|all| !all.is_empty()).into_iter().collect();
         Ok(SeriesQuery { selectors, range, ..SeriesQuery::default() })
     }
+}
+
+/// Removes the samples of imported rollups, which Thanos would mistake for raw samples.
+fn remove_estimates(batch: &mut DecodedBatch) {
+    for (one, windows) in batch.series.iter_mut().zip(take(&mut batch.windows)) {
+        let raw = TimeRanges::from(TimeRange::ALL).without(&windows.ranges.into_iter().collect());
+        one.floats = take(&mut one.floats).within(&raw);
+        one.histograms = take(&mut one.histograms).within(&raw);
+    }
+    batch.series.retain(|one| !one.is_empty());
 }
 
 fn limit_or_max(limit: i64) -> usize {

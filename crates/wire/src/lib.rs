@@ -5,12 +5,14 @@
 //! * [`prompb`]: the generated Prometheus messages.
 //! * [`remote_write`]: zero-copy decoding of remote write requests.
 //! * [`remote_read`]: remote read requests and responses.
+//! * [`federation`]: the extensions of the Prometheus API between Varve clusters.
 //! * [`exposition`]: the protobuf exposition format for scrapes.
 //! * [`thanos`]: the gRPC services of Thanos.
 
 pub mod batch;
 pub mod convert;
 pub mod exposition;
+pub mod federation;
 pub mod nodes;
 pub mod prompb;
 mod reader;
@@ -18,10 +20,6 @@ pub mod remote_read;
 pub mod remote_write;
 pub mod status;
 pub mod thanos;
-
-/// The HTTP header that restricts a query to this cluster's own series, excluding federated
-/// clusters.
-pub const OWN_DATA_HEADER: &str = "x-varve-own-data";
 
 /// The gRPC services and messages between Varve processes, generated from `proto/varve/v1`.
 #[allow(missing_docs, clippy::all)]

@@ -28,14 +28,14 @@ impl Service {
         let work = async {
             let _permit = self.acquire_permit(&tenant).await?;
             let evaluation = Evaluation::until(started + limit);
-            let local = sources.local(self, &evaluation);
+            let local = sources.local(self, &evaluation).for_parts(&parts);
             let run = async move {
                 let budget: Arc<dyn MemoryBudget> = local.session.budget();
                 let mut response = ExecuteResponse::new(&budget)?;
                 for part in &parts {
                     response.push(part, local.run(part).await)?;
                 }
-                response.finish(&report(&local.session.coverage()))
+                response.finish(&report(local.session.coverage()))
             };
             self.on_own_thread(&tenant, &evaluation, run).await
         };
@@ -47,8 +47,7 @@ impl Service {
     }
 }
 
-fn report(coverage: &Coverage) -> ExecuteReport {
-    let Coverage { blocks, resolutions, cached_steps, shards, .. } = *coverage;
-    let (is_complete, warnings) = (coverage.is_complete(), coverage.warnings().collect());
-    ExecuteReport { is_complete, warnings, blocks, resolutions, cached_steps, shards }
+fn report(coverage: Coverage) -> ExecuteReport {
+    let Coverage { omissions, blocks, resolutions, cached_steps, shards, .. } = coverage;
+    ExecuteReport { omissions, blocks, resolutions, cached_steps, shards }
 }

@@ -23,6 +23,7 @@ mod config;
 mod execute;
 mod features;
 mod last_queried;
+mod late_data;
 mod limits;
 mod lists;
 mod local;

@@ -34,6 +34,16 @@ pub(crate) struct LocalEvaluator {
 }
 
 impl LocalEvaluator {
+    /// Returns the evaluator for the parts of one query. Like the selectors of an undivided query, the
+    /// parts share their reads, so that they see the same samples.
+    pub(crate) fn for_parts(&self, parts: &[Query]) -> Self {
+        if parts.len() < 2 {
+            return self.clone();
+        }
+        let selections = parts.iter().flat_map(|part| self.engine.selections(part));
+        Self { series: self.series.sharing(selections.collect()), ..self.clone() }
+    }
+
     /// Evaluates a query on the polling thread.
     pub(crate) async fn run(&self, query: &Query) -> Result<QueryOutput, Error> {
         let estimates_only = query.part.as_ref().is_some_and(|part| part.estimates_only);
@@ -68,7 +78,7 @@ impl LocalEvaluator {
 
 impl Delegate for LocalEvaluator {
     fn evaluate(&self, parts: Vec<Query>) -> PartOutputs {
-        let this = self.clone();
+        let this = self.for_parts(&parts);
         let run = move |part: Query| {
             let this = this.clone();
             async move {

@@ -16,8 +16,8 @@ use varve_query::CostSink;
 use varve_service::{
     Batches, BlockSummary, Caller, Cardinality, CardinalityQuery, ClusterOptions, InstantQuery,
     LabelNamesCardinality, LabelValuesCardinality, MetadataQuery, PartsQuery, Querier, QueryLimits,
-    QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
-    SeriesStream, StorageUsage, UsageQuery,
+    QueryResponse, RangeQuery, ReadLimits, RemoteProgress, SamplesQuery, SeriesExemplars,
+    SeriesQuery, SeriesStream, StorageUsage, UsageQuery,
 };
 
 use crate::activity::CurrentRequest;
@@ -186,7 +186,7 @@ impl Querier for Service {
                         // A failure or warning may be caused by another query in the shared
                         // sessions. Return only a clean result, and otherwise retry this query in
                         // its own sessions.
-                        if result.is_ok() && !sources.has_local_warnings() {
+                        if result.is_ok() && !sources.has_local_omissions() {
                             return result;
                         }
                     }
@@ -290,7 +290,7 @@ impl Querier for Service {
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
-        let SamplesQuery { selectors, range, label_rewriter } = query;
+        let SamplesQuery { selectors, range, label_rewriter, rollup_columns } = query;
         let this = &self.admit("read", &tenant, Subject::Selectors(&selectors, Some(range)))?;
         this.instrumented("read", &tenant, async {
             this.require_stored_tenant("remote read")?;
@@ -301,7 +301,8 @@ impl Querier for Service {
                 .iter()
                 .for_each(|matchers| this.last_queried.record_selector(&tenant, matchers));
             let session = this.reader.session(tenant.clone());
-            let (series, batches) = session.sorted(&selectors, range, label_rewriter).await?;
+            let (series, batches) =
+                session.sorted(&selectors, (range, rollup_columns), label_rewriter).await?;
             let (limits, mut samples) = (read_limits(this.limits_of(&tenant)), 0);
             if exceeds(series as u64, limits.series) {
                 return Err(limits.series_error());
@@ -324,15 +325,32 @@ impl Querier for Service {
                 result
             });
             let coverage = session.coverage();
-            let (coverage, is_complete) = (coverage.to_json(), coverage.is_complete());
             Ok(SeriesStream {
                 batches: batches.boxed(),
                 budget: session.budget(),
-                coverage,
-                is_complete,
+                coverage: coverage.to_json(),
+                omissions: coverage.omissions,
             })
         })
         .await
+    }
+
+    async fn read_federated(
+        &self,
+        tenant: TenantId,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<SeriesStream, Error> {
+        if self.others.is_none() {
+            return self.read(tenant, SamplesQuery::new(matchers, range)).await;
+        }
+        let selectors = Subject::Selectors(slice::from_ref(&matchers), Some(range));
+        let this = &self.admit("read", &tenant, selectors)?;
+        this.instrumented("read", &tenant, this.select_all(&tenant, matchers, range)).await
+    }
+
+    async fn remote_progress(&self, tenant: &TenantId) -> Vec<RemoteProgress> {
+        self.request_progress(tenant).await
     }
 
     async fn raw_horizon(&self, tenant: TenantId) -> Result<i64, Error> {

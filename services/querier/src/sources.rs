@@ -1,14 +1,15 @@
 //! The data sources of a request: one or more tenants, in the local cluster and in any federated
 //! clusters.
 
-use std::collections::BTreeSet;
+use std::slice;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use varve_federation::{
     DividedSource, Evaluator, ExecuteReport, Exemplars, FamilyMetadata, ListFuture, ListQuery,
-    ListResult, ListSource, ListUnion, Origin, Request, SourceLabel, Store,
+    ListResult, ListSource, ListUnion, MergedLists, Origin, Request, RequestOptions, SourceLabel,
+    Store, Stores,
 };
 use varve_model::{Error, Labels, Matcher, TenantId, TimeRange};
 use varve_promql::engine::Query;
@@ -21,8 +22,12 @@ use crate::Service;
 use crate::local::LocalEvaluator;
 use crate::run::Evaluation;
 
-/// The sources of one request, one per tenant.
-pub(crate) struct Sources(Vec<Source>);
+/// The sources of one request.
+pub(crate) struct Sources {
+    tenants: Vec<Source>,
+    /// The request to the clusters that all tenants share, if several tenants are read.
+    shared_clusters: Option<Arc<Request>>,
+}
 
 /// The series sources of one tenant.
 #[derive(Clone)]
@@ -55,9 +60,17 @@ impl Source {
 
 /// Wraps a result from one local session in a response with that session's coverage and warnings.
 pub(crate) fn with_coverage<T>(session: &Session, value: T) -> QueryResponse<T> {
-    let coverage = session.coverage();
-    let warnings = coverage.warnings().collect();
-    QueryResponse { warnings, coverage: Some(coverage.to_json()), ..QueryResponse::from(value) }
+    response(session.coverage(), value)
+}
+
+fn response<T>(coverage: Coverage, value: T) -> QueryResponse<T> {
+    QueryResponse {
+        warnings: coverage.omissions.warnings(),
+        infos: coverage.omissions.infos(),
+        coverage: Some(coverage.to_json()),
+        omissions: coverage.omissions,
+        ..QueryResponse::from(value)
+    }
 }
 
 impl Service {
@@ -66,10 +79,10 @@ impl Service {
         let source = |tenant: &TenantId| Source {
             tenant: tenant.clone(),
             session: self.reader.session(tenant.clone()),
-            others: self.federated_request(tenant, clusters),
+            others: None,
             shared: None,
         };
-        Sources(self.tenants_of(tenant).iter().map(source).collect())
+        self.with_clusters(self.tenants_of(tenant).iter().map(source).collect(), clusters)
     }
 
     /// Opens sources whose local reads several queries share. See [`Sources::for_query`].
@@ -80,22 +93,43 @@ impl Service {
     ) -> Sources {
         let selections: Vec<_> = queries.flat_map(|query| self.engine.selections(query)).collect();
         let mut sources = self.sources(tenant, &ClusterOptions::default());
-        for one in &mut sources.0 {
+        for one in &mut sources.tenants {
             one.shared = Some(one.session.source_for(selections.clone()));
         }
         sources
     }
 
-    fn federated_request(
-        &self,
-        tenant: &TenantId,
-        clusters: &ClusterOptions,
-    ) -> Option<Arc<Request>> {
+    /// Starts the requests of `tenants` to the federated clusters.
+    fn with_clusters(&self, mut tenants: Vec<Source>, clusters: &ClusterOptions) -> Sources {
+        let Some(federation) = &self.others else {
+            return Sources { tenants, shared_clusters: None };
+        };
         let ClusterOptions { partial_response, replica_labels, local_history } = clusters;
-        let federation = self.others.as_ref()?;
-        let origin = Origin::new(tenant.clone(), self.caller.forwarded_headers());
-        let (access, replica_labels) = (&self.caller.access_matchers, replica_labels.clone());
-        Some(federation.request(origin, access, *partial_response, replica_labels, *local_history))
+        let access = &self.caller.access_matchers;
+        let request = |tenants: &[TenantId], stores| {
+            let options = RequestOptions {
+                allow_partial: *partial_response,
+                replica_labels: replica_labels.clone(),
+                local_history: *local_history,
+                stores,
+            };
+            federation.request(
+                Origin::new(tenants, self.caller.forwarded_headers()),
+                access,
+                options,
+            )
+        };
+        let (mut stores, mut shared_clusters) = (Stores::All, None);
+        if tenants.len() > 1 && federation.has_shared_clusters() {
+            let mut readable: Vec<_> = tenants.iter().map(|one| one.tenant.clone()).collect();
+            readable.retain(|tenant| !access.rejects(TENANT_LABEL, tenant.as_str()));
+            shared_clusters = (!readable.is_empty()).then(|| request(&readable, Stores::Shared));
+            stores = Stores::OfTenant;
+        }
+        for one in &mut tenants {
+            one.others = Some(request(slice::from_ref(&one.tenant), stores));
+        }
+        Sources { tenants, shared_clusters }
     }
 
     /// Returns whether requests read several tenants or federated clusters.
@@ -132,26 +166,37 @@ impl Service {
 impl Sources {
     /// Returns the session whose memory budget the request uses.
     pub(crate) fn session(&self) -> &Arc<Session> {
-        &self.0[0].session
+        &self.tenants[0].session
     }
 
     /// Returns sources with the same local sessions, and with new requests to other clusters.
     pub(crate) fn for_query(&self, service: &Service, clusters: &ClusterOptions) -> Self {
-        let source = |one: &Source| Source {
-            others: service.federated_request(&one.tenant, clusters),
-            ..one.clone()
-        };
-        Self(self.0.iter().map(source).collect())
+        service.with_clusters(self.tenants.clone(), clusters)
     }
 
-    /// Returns whether a local session has a warning.
-    pub(crate) fn has_local_warnings(&self) -> bool {
-        self.0.iter().any(|one| one.session.coverage().warnings().next().is_some())
+    /// Returns whether the result of a local session lacks anything.
+    pub(crate) fn has_local_omissions(&self) -> bool {
+        self.tenants.iter().any(|one| !one.session.coverage().omissions.is_empty())
+    }
+
+    fn requests(&self) -> impl Iterator<Item = &Arc<Request>> {
+        self.tenants.iter().flat_map(|one| &one.others).chain(&self.shared_clusters)
+    }
+
+    /// Returns each source with its tenant label. The shared clusters have an empty value, and their
+    /// request reads no local series.
+    fn labeled(&self) -> Vec<(SourceLabel, Source)> {
+        let shared = self
+            .shared_clusters
+            .clone()
+            .map(|request| ("", Source { others: Some(request), ..self.tenants[0].clone() }));
+        let all = self.tenants.iter().map(|one| (one.tenant.as_str(), one.clone())).chain(shared);
+        all.map(|(value, one)| (SourceLabel::new(TENANT_LABEL, value), one)).collect()
     }
 
     /// Returns the evaluator for the first tenant in the local cluster.
     pub(crate) fn local(&self, service: &Service, evaluation: &Evaluation) -> LocalEvaluator {
-        self.0[0].local(service, evaluation)
+        self.tenants[0].local(service, evaluation)
     }
 
     /// Returns the future that evaluates `query`. It computes on the thread that polls it.
@@ -161,12 +206,16 @@ impl Sources {
         evaluation: &Evaluation,
         query: Query,
     ) -> BoxFuture<'static, Result<QueryOutput, Error>> {
-        if let [Source { others: None, .. }] = &self.0[..] {
+        if let [Source { others: None, .. }] = &self.tenants[..] {
             let local = self.local(service, evaluation);
             return async move { local.run(&query).await }.boxed();
         }
-        let Evaluator { engine, budget, cancel } = self.evaluator(service, evaluation);
-        let source = self.source(service, evaluation);
+        let (evaluator, source) =
+            (self.evaluator(service, evaluation), self.source(service, evaluation));
+        if let Some(shared) = &self.shared_clusters {
+            return shared.evaluate_with_tenants(query, source, evaluator);
+        }
+        let Evaluator { engine, budget, cancel } = evaluator;
         async move { engine.run(&query, source, budget, cancel).await }.boxed()
     }
 
@@ -191,12 +240,12 @@ impl Sources {
                 None => own.into(),
             }
         };
-        match &self.0[..] {
+        match &self.tenants[..] {
             [one @ Source { others: None, .. }] => one.local(service, evaluation).series,
             [one] => Arc::new(of(one)),
-            all => {
-                let label = |one: &Source| SourceLabel::new(TENANT_LABEL, one.tenant.as_str());
-                Arc::new(DividedSource::union(all.iter().map(|one| (label(one), of(one)))))
+            _ => {
+                let all = self.labeled().into_iter().map(|(label, one)| (label, of(&one)));
+                Arc::new(DividedSource::union(all))
             }
         }
     }
@@ -211,15 +260,12 @@ impl Sources {
                 None => own,
             }
         };
-        match &self.0[..] {
-            [one] => of(one),
-            all => {
-                let all = all
-                    .iter()
-                    .map(|one| (SourceLabel::new(TENANT_LABEL, one.tenant.as_str()), of(one)));
-                Arc::new(ListUnion::new(all.collect()))
-            }
+        if let [one] = &self.tenants[..] {
+            return of(one);
         }
+        let all = self.labeled().into_iter().map(|(label, one)| (label, of(&one)));
+        let all = Arc::new(ListUnion::new(all.collect()));
+        if self.shared_clusters.is_some() { Arc::new(MergedLists(all)) } else { all }
     }
 
     /// Runs `work`, and restarts it if a federated cluster fails after some of its data was used.
@@ -230,43 +276,34 @@ impl Sources {
     ) -> Result<T, Error> {
         loop {
             let result = work().await;
-            let others = self.0.iter().flat_map(|one| &one.others);
             // Use `count` rather than `any`, because `needs_restart` also resets the state of each
             // request and must be called on all of them.
-            if others.filter(|others| others.needs_restart()).count() == 0 {
+            if self.requests().filter(|request| request.needs_restart()).count() == 0 {
                 return result;
             }
         }
     }
 
-    /// Wraps a result in a response with the combined coverage and warnings. Warnings about missing
-    /// clusters come first.
+    /// Wraps a result in a response with the combined coverage of all sources.
     pub(crate) fn with_coverage<T>(&self, value: T) -> QueryResponse<T> {
         let mut coverage = self.session().coverage();
-        for one in &self.0[1..] {
+        for one in &self.tenants[1..] {
             coverage.add(one.session.coverage());
         }
-        let others = || self.0.iter().flat_map(|one| &one.others);
-        for report in others().flat_map(|others| others.reports()) {
-            let ExecuteReport { blocks, resolutions, cached_steps, shards, .. } = report;
-            coverage.add(Coverage {
-                blocks,
-                resolutions,
-                cached_steps,
-                shards,
-                ..Coverage::default()
-            });
+        for request in self.requests() {
+            coverage.omissions.merge(request.omissions());
+            for ExecuteReport { blocks, resolutions, cached_steps, shards, .. } in request.reports()
+            {
+                coverage.add(Coverage {
+                    blocks,
+                    resolutions,
+                    cached_steps,
+                    shards,
+                    ..Coverage::default()
+                });
+            }
         }
-        coverage.missing_clusters = others().flat_map(|others| others.missing()).collect();
-        // Each tenant of a multi-tenant request reports the same clusters.
-        coverage.missing_clusters.sort_unstable();
-        coverage.missing_clusters.dedup();
-        coverage.incomplete_clusters = others().any(|others| others.has_incomplete_response());
-        let warnings = others().flat_map(|others| others.warnings()).chain(coverage.warnings());
-        let warnings = warnings.collect();
-        let infos: BTreeSet<String> = others().flat_map(|others| others.infos()).collect();
-        let (infos, coverage) = (infos.into_iter().collect(), Some(coverage.to_json()));
-        QueryResponse { warnings, infos, coverage, ..QueryResponse::from(value) }
+        response(coverage, value)
     }
 }
 

@@ -2,6 +2,7 @@
 //! into one group per label value.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::iter::repeat;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use varve_model::{Error, ErrorKind, TenantId};
 use crate::Ruler;
 use crate::config::tenant_or_default;
 use crate::for_each::{CLUSTER_LABEL, LabelKey, LabelQuery, LabelValues};
+use crate::group::Shared;
 use crate::kubernetes::Selection;
 use crate::limits::weight;
 use crate::rule_quota::{self, Candidate};
@@ -103,6 +105,21 @@ impl DiscoveryCache {
         entries.collect()
     }
 
+    /// Returns the tenants that any group may read.
+    fn source_tenants(&self, shared: &Shared) -> BTreeSet<TenantId> {
+        let configured = self.configured.iter().map(|group| (&group.key.tenant, &group.config));
+        let uploaded =
+            self.uploaded.iter().flat_map(|((owner, _), groups)| repeat(owner).zip(groups));
+        let mut all = BTreeSet::new();
+        for (owner, config) in configured.chain(uploaded) {
+            let sources = config.source_tenants.resolve(owner);
+            if shared.storage.access.check(owner, &sources).is_ok() {
+                all.extend(sources.iter().cloned());
+            }
+        }
+        all
+    }
+
     /// Returns the recorded metrics that do not keep a value of the label active.
     ///
     /// Only senders create clusters, so no rule output counts for `cluster`. Other labels may come
@@ -173,6 +190,11 @@ impl Ruler {
         self.uploaded.remove_tenants(|tenant| self.shared.tenants.deleted.is_purged(tenant));
         let uploaded = self.uploaded.groups();
         (cache.configured, cache.uploaded) = (configured, uploaded.clone().unwrap_or_default());
+        if let Some(progress) = &self.federated_progress
+            && values == ForEachValues::Current
+        {
+            progress.follow(&self.shared, cache.source_tenants(&self.shared)).await;
+        }
         errors.extend(self.refresh_label_values(cache, values, &mut ignored).await);
         cache.has_succeeded |=
             values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();

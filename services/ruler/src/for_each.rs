@@ -6,9 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
-use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
+use varve_model::{
+    Error, METRIC_NAME, MatchOp, Matcher, Omissions, TenantId, TimeRange, literal_pattern,
+};
 use varve_promql::value::QueryValue;
-use varve_service::{Caller, LabelOrigin, SeriesQuery, internal_query, label_origin};
+use varve_service::{
+    Caller, ClusterOptions, LabelOrigin, QueryResponse, SeriesQuery, internal_query, label_origin,
+};
 
 use crate::group::Shared;
 use crate::rules::{ALERTS_FOR_STATE, GroupKey, Sources};
@@ -120,11 +124,11 @@ impl LabelValues {
         self.kept.clone_from(&stale);
         self.restore(query);
 
-        let is_known = |value: &String| {
-            self.kept.contains(value) || self.checks.iter().any(|checks| checks.contains_key(value))
-        };
-        let (values, is_truncated) = query.recent_values(now, is_known).await?;
-        (self.kept, self.is_truncated) = (stale, is_truncated);
+        let known =
+            self.checks.iter().flat_map(BTreeMap::keys).chain(&self.kept).cloned().collect();
+        let (values, is_truncated) = query.recent_values(now, known).await?;
+        let restored = std::mem::replace(&mut self.kept, stale);
+        self.is_truncated = is_truncated;
         let is_first_refresh = self.checks.is_none();
         let checks = self.checks.get_or_insert_default();
         checks.retain(|value, _| values.contains(value));
@@ -161,7 +165,10 @@ impl LabelValues {
                 Ok(Some(LabelOrigin::Unscraped)) => is_first_refresh || previous.is_some(),
                 Err(error) => {
                     outcome = Err(error);
-                    continue;
+                    if previous.is_some() || !restored.contains(&value) {
+                        continue;
+                    }
+                    true
                 }
             };
             let first_ms = previous.map_or(now, |check| check.first_ms);
@@ -185,23 +192,25 @@ impl LabelQuery<'_> {
     }
 
     /// Returns the values of the label in all recent series, including rule output. Also returns
-    /// whether `max_rules` has excluded some values. It never excludes a value that `is_known`.
+    /// whether `max_rules` has excluded some values. A value in `known` is never excluded, and
+    /// stays while the list is incomplete.
     async fn recent_values(
         &self,
         now: i64,
-        is_known: impl Fn(&String) -> bool,
+        known: BTreeSet<String>,
     ) -> Result<(BTreeSet<String>, bool), Error> {
         let range = Some(TimeRange { start: now - LOOKBACK_MS, end: now });
-        let query = SeriesQuery { range, ..SeriesQuery::default() };
+        let clusters = ClusterOptions { partial_response: Some(true), ..ClusterOptions::default() };
+        let query = SeriesQuery { range, clusters, ..SeriesQuery::default() };
         let SourceReader { querier, tenant } = self.key.reader(&self.shared.storage)?;
         let response = querier.label_values(tenant, self.key.label.clone(), query);
-        let mut batches = response.await?.value;
+        let QueryResponse { value: mut batches, omissions, .. } = response.await?;
         let limit = (self.shared.limits)(&self.key.tenant).max_for_each_values();
         let (mut values, mut new, mut count) = (BTreeSet::new(), Vec::new(), 0);
         while let Some(batch) = batches.next().await {
             for value in batch?.0 {
                 count += 1;
-                if is_known(&value) {
+                if known.contains(&value) {
                     values.insert(value);
                 } else if new.len() < limit {
                     new.push(value);
@@ -211,6 +220,9 @@ impl LabelQuery<'_> {
         new.truncate(limit.saturating_sub(values.len()));
         values.extend(new);
         let is_truncated = values.len() < count;
+        if !omissions.is_complete() {
+            values.extend(known);
+        }
         Ok((values, is_truncated))
     }
 
@@ -227,7 +239,7 @@ impl LabelQuery<'_> {
         let range_ms = forgotten_ms.map_or(LOOKBACK_MS, |at| (now - at).clamp(1, LOOKBACK_MS));
         let (has_value, is_up) =
             (Matcher::equal(&self.key.label, value), Matcher::equal(METRIC_NAME, "up"));
-        let recent_ms = range_ms.min(RECENT_MS);
+        let (recent_ms, mut omissions) = (range_ms.min(RECENT_MS), Omissions::default());
         // Series lists match time ranges only approximately, so this check reads samples. The
         // cheapest selection comes first.
         for (name, ms) in [(&is_up, range_ms), (&is_input, recent_ms), (&is_input, range_ms)] {
@@ -235,14 +247,15 @@ impl LabelQuery<'_> {
             let mut query = internal_query(&*querier, &tenant, &expr, now, true)?;
             // The tenant's read limits must not remove its groups.
             (query.query.limits.series, query.query.limits.samples) = (0, 0);
-            let result = querier.instant(tenant.clone(), query).await?.value;
-            if !matches!(result, QueryValue::Vector(samples) if samples.is_empty()) {
+            let response = querier.instant(tenant.clone(), query).await?;
+            omissions.merge(response.omissions);
+            if !matches!(response.value, QueryValue::Vector(samples) if samples.is_empty()) {
                 let (pair, filter) = ((self.key.label.as_str(), value), [is_input.clone()]);
                 let range = TimeRange { start: now - LOOKBACK_MS, end: now };
                 return label_origin(&*querier, &tenant, pair, &filter, range).await;
             }
         }
-        Ok(None)
+        omissions.require_complete().map(|()| None)
     }
 }
 

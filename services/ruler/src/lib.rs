@@ -42,7 +42,7 @@ pub use config::{Config, RuleFiles};
 pub use kubernetes::{KubernetesConfig, PrometheusRuleSelector};
 pub use limits::{RuleLimits, RuleLimitsFn};
 pub use listing::BuiltinGroup;
-pub use ruler::{Deps, Ruler, start};
+pub use ruler::{Deps, Federation, Ruler, start};
 pub use rules::MetadataFeatures;
 pub use source_access::SourceGrantsFn;
 pub use state::state_objects;

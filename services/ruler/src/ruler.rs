@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join, join5};
+use futures::future::{BoxFuture, OptionFuture, join, join5};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -13,17 +13,18 @@ use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
-use varve_model::TenantId;
+use varve_model::{TenantId, TimeRanges};
 use varve_ruler_state::StateStore;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
-use varve_service::{Caller, Progress, Querier, TenantRegistry, Writer};
+use varve_service::{Caller, MemberLabel, Progress, Querier, TenantRegistry, Writer};
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
 use crate::group::{AlertQuota, Shared};
 use crate::kubernetes::Selection;
+use crate::late::FederatedProgress;
 use crate::metrics::Metrics;
 use crate::removed::DeletedGroups;
 use crate::rules::{MetadataFeatures, RuleGraph};
@@ -74,14 +75,22 @@ pub struct Deps {
     pub builtin_group: Box<dyn BuiltinGroup>,
     /// The resources for backfills.
     pub backfiller: Backfiller,
-    /// The name and this cluster's value of `federation.label`, if queries add that label.
-    pub federation_label: Option<(String, String)>,
+    /// The federation, if queries read other clusters.
+    pub federation: Option<Federation>,
     /// The feature flags for recording rules.
     pub metadata_features: MetadataFeatures,
     /// Whether this node has the ruler role. Without it, the ruler only serves the API.
     pub has_role: bool,
     /// The registry for the ruler's metrics.
     pub registry: Registry,
+}
+
+/// The effects of the `federation` settings on the local series.
+pub struct Federation {
+    /// The label that queries add to the local series.
+    pub label: MemberLabel,
+    /// The times at which queries ignore the local samples.
+    pub hidden_times: TimeRanges,
 }
 
 /// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
@@ -94,6 +103,8 @@ pub struct Ruler {
     pub(crate) uploaded: Uploaded,
     /// The locks of the tenants that have uploads or deletions in flight.
     pub(crate) upload_locks: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
+    /// The progress of the senders of all clusters, if queries read other clusters.
+    pub(crate) federated_progress: Option<FederatedProgress>,
     /// The groups that have been deleted but not ended yet.
     deleted: tokio::sync::Mutex<DeletedGroups>,
     /// The cached rules. This lock also serializes calls of [`Self::sync_groups`].
@@ -114,6 +125,10 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
     let (grants, tenants) = (Arc::clone(&deps.source_grants), Arc::clone(&deps.tenants));
     let access = SourceAccess { grants, tenants };
     let alert_memory = MemoryPool::of_process(MemoryUse::Alerts, config.max_alert_memory.0);
+    let federation_label = deps.federation.as_ref().and_then(|federation| federation.label.clone());
+    let federated_progress = (deps.federation.is_some() && deps.has_role)
+        .then(|| FederatedProgress::new(deps.progress.clone(), federation_label.clone()));
+    let progress = federated_progress.as_ref().map(FederatedProgress::subscribe);
     let shared = Arc::new(Shared {
         storage: Storage { querier, writer: Arc::clone(&deps.writer), access },
         bucket: deps.bucket.clone(),
@@ -125,7 +140,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
         permits: FairSemaphore::new(config.concurrency, usize::MAX),
         repeat_permits: FairSemaphore::new(config.concurrency.div_ceil(2), usize::MAX),
         failure_log: RateLimitedLog::new(Duration::from_secs(10)),
-        progress: deps.progress.clone(),
+        progress: progress.unwrap_or_else(|| deps.progress.clone()),
         tenants: Arc::clone(&deps.tenants),
         limits: Arc::clone(&deps.limits),
         alert_quota: AlertQuota::new(alert_memory),
@@ -133,7 +148,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
         graph: Mutex::default(),
         is_ready: watch::Sender::new(false),
         state_cache: Mutex::default(),
-        federation_label: deps.federation_label.clone(),
+        federation_label,
         external_labels: config.labels()?,
         external_url: deps.notifier.external_url().to_owned(),
         metadata_features: deps.metadata_features,
@@ -149,6 +164,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
         shared,
         uploaded: Uploaded::new(deps.bucket.clone(), Arc::clone(&deps.store)),
         upload_locks: Mutex::default(),
+        federated_progress,
         deps,
         knows_all_groups: AtomicBool::new(false),
         deleted: tokio::sync::Mutex::default(),
@@ -174,8 +190,9 @@ impl Ruler {
                     sleep(SYNC_INTERVAL).await;
                 }
             };
+            let remote = self.federated_progress.as_ref().map(|all| all.run(&self.shared));
             let work = join5(
-                sync,
+                join(sync, OptionFuture::from(remote)),
                 self.supervisor.run(),
                 self.uploaded.poll(),
                 self.poll_kubernetes(),

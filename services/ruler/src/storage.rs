@@ -62,15 +62,7 @@ impl Scope<'_> {
 
     /// Fails if a query result is incomplete and the strategy is `abort`.
     fn check_complete(self, response: &QueryResponse<QueryValue>) -> Result<(), Error> {
-        let coverage = response.coverage.as_deref().unwrap_or_default();
-        let coverage: serde_json::Value = serde_json::from_str(coverage).unwrap_or_default();
-        let is_strict = !self.allows_partial();
-        if is_strict && coverage["quarantined_blocks"].as_u64().is_some_and(|blocks| blocks > 0) {
-            let message =
-                response.warnings.first().map_or("query result is incomplete", String::as_str);
-            return Err(Error::execution(message));
-        }
-        Ok(())
+        if self.allows_partial() { Ok(()) } else { response.omissions.require_complete() }
     }
 
     /// Adds the `for_each` label, if there is one, to the labels of a result.

@@ -18,7 +18,9 @@ use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_ruler_state::{StateStore, Upload};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{Progress, Querier, SenderCapacity, Senders, TenantRegistry, label_origin};
+use varve_service::{
+    Progress, Querier, SenderCapacity, Senders, TenantProgress, TenantRegistry, label_origin,
+};
 use varve_wire::v1;
 
 use crate::failed_polls::FailedPolls;
@@ -136,8 +138,7 @@ impl SenderMonitor {
                     }
                 };
                 let _ = timeout(STARTUP_WAIT, has_rulers).await;
-                let interval =
-                    (self.options.down_after.0 / 60).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+                let interval = self.poll_interval();
                 let watchdog = Watchdog::start("sender_progress", interval, LONGEST_ROUND);
                 loop {
                     self.poll().await;
@@ -164,7 +165,7 @@ impl SenderMonitor {
     }
 
     /// Subscribes to the progress of the senders, which is `None` until the first poll.
-    pub fn progress(&self) -> watch::Receiver<Option<Arc<Progress>>> {
+    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<Progress>>> {
         self.progress.subscribe()
     }
 
@@ -208,6 +209,19 @@ impl SenderMonitor {
         })
     }
 
+    /// Returns the progress of a tenant's senders from this node's table. Handles the `Progress` RPC.
+    pub fn local_progress<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, TenantProgress> {
+        Box::pin(async move {
+            // A querier polls only on request.
+            let since_ms = self.deps.clock.now_ms() - 2 * self.poll_interval().as_millis() as i64;
+            if self.progress.borrow().is_none() || self.table.lock().polled_ms < since_ms {
+                self.poll().await;
+            }
+            let progress = self.progress.borrow().clone().unwrap_or_default();
+            progress.tenants.get(tenant).cloned().unwrap_or_default()
+        })
+    }
+
     /// Stops tracking `sender`, acting as the owner, and saves the state. An empty `replica` matches
     /// all replicas and shards. Handles the `Forget` RPC.
     ///
@@ -228,6 +242,10 @@ impl SenderMonitor {
             join(self.poll(), self.deps.store.flush()).await;
             Ok(())
         })
+    }
+
+    fn poll_interval(&self) -> Duration {
+        (self.options.down_after.0 / 60).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
     }
 
     /// Returns the interval between evaluations of the built-in alerts.
@@ -358,6 +376,15 @@ impl Senders for SenderMonitor {
         };
         senders.retain(|sender| sender.tenant == tenant.as_str());
         Ok(senders)
+    }
+
+    async fn progress(&self, tenant: TenantId) -> TenantProgress {
+        if let Some(owner) = self.remote_owner()
+            && let Ok(progress) = rpc::progress(&self.deps.pool, &owner, &tenant).await
+        {
+            return progress;
+        }
+        self.local_progress(&tenant).await
     }
 
     async fn forget_sender(&self, sender: v1::Sender) -> Result<(), Error> {

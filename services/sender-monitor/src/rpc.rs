@@ -5,14 +5,15 @@ use std::time::Duration;
 use futures::future::join_all;
 use tonic::Status;
 use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool};
-use varve_model::{Error, ErrorKind};
+use varve_model::{Error, ErrorKind, TenantId};
+use varve_service::TenantProgress;
 use varve_wire::v1::ruler_client::RulerClient;
 use varve_wire::v1::writers_client::WritersClient;
 use varve_wire::{status, v1};
 
 /// Timeout for fetching the senders from the owner.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for polling a distributor, so that one unresponsive node does not delay the rules.
+/// Timeout for a poll, so that one unresponsive node does not delay the rules.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of polling all distributors.
@@ -51,6 +52,18 @@ pub(crate) async fn senders(pool: &Pool, owner: &Address) -> Result<v1::SendersR
     let mut client = ruler_client(pool, owner)?;
     let response = with_timeout(OWNER_TIMEOUT, client.watched(v1::SendersRequest::default())).await;
     Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
+}
+
+/// Fetches the progress of a tenant's senders from the owner.
+pub(crate) async fn progress(
+    pool: &Pool,
+    owner: &Address,
+    tenant: &TenantId,
+) -> Result<TenantProgress, Error> {
+    let (mut client, tenant) = (ruler_client(pool, owner)?, tenant.to_string());
+    let response = with_timeout(POLL_TIMEOUT, client.progress(v1::GroupsRequest { tenant })).await;
+    let json = response.map_err(|e| status::error("ruler", &e))?.into_inner().json;
+    serde_json::from_str(&json).map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))
 }
 
 /// Requests that the owner stop tracking `sender`.

@@ -8,6 +8,7 @@ use axum::response::Response;
 use futures::TryStreamExt;
 use serde::Serialize;
 use varve_model::{AccessMatchers, TENANT_LABEL, TenantId};
+use varve_service::TenantProgress;
 use varve_wire::v1;
 
 use super::rules::api_types::time;
@@ -101,23 +102,68 @@ async fn visible_senders(
     if access.is_unrestricted() {
         return Ok(senders);
     }
-    if access.rejects(TENANT_LABEL, tenant.as_str()) || state.hidden_local_label(access).is_some() {
-        return Ok(Vec::new());
-    }
-    let readable = ReadableSenders::load(state, tenant, access).await?;
+    let is_visible = visibility(state, tenant, access).await?;
     senders.retain(|sender| {
-        let label = |name: &str| match name {
-            "cluster" => Some(&sender.cluster),
-            "prometheus" => Some(&sender.prometheus),
-            _ => None,
-        };
-        access.allows(label) && readable.contains(label)
+        is_visible(&sender.cluster, &sender.prometheus)
+            && access.allows(labels(&sender.cluster, &sender.prometheus))
     });
     // The message quotes a series, which can even belong to another sender in the same request.
     for sender in senders.iter_mut().filter(|sender| !sender.last_refusal.is_empty()) {
         HIDDEN.clone_into(&mut sender.last_refusal);
     }
     Ok(senders)
+}
+
+/// Returns a function that decides whether the user may read series of the sender with a `cluster` and a
+/// `prometheus` label.
+async fn visibility<'a>(
+    state: &ProcessState,
+    tenant: &TenantId,
+    access: &'a AccessMatchers,
+) -> Result<impl Fn(&String, &String) -> bool + use<'a>, ApiError> {
+    let is_hidden =
+        access.rejects(TENANT_LABEL, tenant.as_str()) || state.hidden_local_label(access).is_some();
+    let readable = match is_hidden {
+        true => None,
+        false => Some(ReadableSenders::load(state, tenant, access).await?),
+    };
+    Ok(move |cluster: &String, prometheus: &String| {
+        let is_rejected =
+            access.rejects("cluster", cluster) || access.rejects("prometheus", prometheus);
+        !is_rejected
+            && readable
+                .as_ref()
+                .is_some_and(|readable| readable.contains(labels(cluster, prometheus)))
+    })
+}
+
+/// Returns a function that looks up the labels of a sender.
+fn labels<'a>(cluster: &'a String, prometheus: &'a String) -> impl Fn(&str) -> Option<&'a String> {
+    move |name| match name {
+        "cluster" => Some(cluster),
+        "prometheus" => Some(prometheus),
+        _ => None,
+    }
+}
+
+/// Returns the progress of the tenant's senders, which the rules of other clusters follow.
+pub(crate) async fn progress(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    Access(access): Access,
+) -> Reply {
+    let mut progress = state.senders()?.progress(tenant.clone()).await;
+    if !access.is_unrestricted() {
+        let is_visible = visibility(&state, &tenant, &access).await?;
+        let TenantProgress { senders, stale, forgotten, independent, unreachable: _ } =
+            &mut progress;
+        senders.retain(|sender| is_visible(&sender.cluster, &sender.prometheus));
+        let has_sender = |cluster: &String| senders.iter().any(|sender| sender.cluster == *cluster);
+        stale.retain(has_sender);
+        independent.retain(has_sender);
+        forgotten.retain(|cluster, _| is_visible(cluster, &String::new()));
+    }
+    Ok(success_json(&progress))
 }
 
 pub(crate) async fn forget(

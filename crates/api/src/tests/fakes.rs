@@ -11,7 +11,7 @@ use prometheus::Registry;
 use varve_model::rollup::Resolution;
 use varve_model::{
     Counts, Error, ErrorKind, Exemplar, FloatSamples, Histogram, HistogramSamples, Labels, Matcher,
-    Metadata, MetricType, RequestMemory, ResetHint, Series, Span, TenantId, TimeRange,
+    Metadata, MetricType, Omissions, RequestMemory, ResetHint, Series, Span, TenantId, TimeRange,
 };
 use varve_promql::ast;
 use varve_promql::engine::EngineOptions;
@@ -86,6 +86,7 @@ fn fixture_with_engine(
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         federation_label: None,
+        external_periods: varve_model::TimeRanges::EMPTY,
         max_write_body: 1000,
         requests: Default::default(),
         delivery,
@@ -124,6 +125,10 @@ impl PushStore for Fake {
 impl Senders for Fake {
     async fn senders(&self, _: TenantId) -> Result<Vec<Sender>, Error> {
         Ok(Vec::new())
+    }
+
+    async fn progress(&self, _: TenantId) -> varve_service::TenantProgress {
+        varve_service::TenantProgress::default()
     }
 
     async fn forget_sender(&self, _: Sender) -> Result<(), Error> {
@@ -244,6 +249,7 @@ fn decorate(query: &Query, value: QueryValue) -> QueryResponse<QueryValue> {
         value,
         warnings: (0..many).map(|i| format!("PromQL warning: {i} (1:1)")).collect(),
         infos: if many > 0 { vec!["PromQL info: \"x\"".to_owned()] } else { Vec::new() },
+        omissions: Omissions::default(),
         coverage: Some("{\"complete\":true}".to_owned()),
         reservation: None,
         stats: (query.stats != Stats::None).then(|| {
@@ -366,7 +372,7 @@ impl Querier for Fake {
             batches,
             budget,
             coverage: "{\"complete\":true}".to_owned(),
-            is_complete: true,
+            omissions: Omissions::default(),
         })
     }
 

@@ -83,7 +83,7 @@ mod tests {
     fn frame(data: Vec<u8>) -> ChunkedReadResponse {
         let chunk = Chunk { data, ..Chunk::default() };
         let series = ChunkedSeries { chunks: vec![chunk], ..ChunkedSeries::default() };
-        ChunkedReadResponse { chunked_series: vec![series], query_index: 0 }
+        ChunkedReadResponse { chunked_series: vec![series], ..ChunkedReadResponse::default() }
     }
 
     proptest! {

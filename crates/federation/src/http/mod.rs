@@ -18,22 +18,27 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::rollup::RollupNeeds;
+use varve_model::{
+    Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omission, TenantId, TimeRange,
+    TimeRanges,
+};
 use varve_promql::engine::Query;
-use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
+use varve_promql::source::{MemoryBudget, ReadStats, Reservation, unlimited_budget};
 use varve_runtime::trace::{self, Span};
 use varve_runtime::watch_files;
 use varve_tls::redirect_policy;
-use varve_wire::OWN_DATA_HEADER;
+use varve_wire::federation::{EXTERNAL_PERIODS_HEADER, OWN_DATA_HEADER, read_periods};
 
 use crate::client::{
     CONNECT_TIMEOUT, ClusterClient, Failure, ListResponse, ReadResult, root_cause, unavailable,
 };
 use crate::lists::{ListQuery, ListResult};
+use crate::origin::TENANT_HEADER;
 use crate::{ClusterConfig, ConfigError, Evaluator, Origin};
 
 const COVERAGE_HEADER: &str = "x-varve-coverage";
-const TENANT_HEADER: &str = "X-Scope-OrgID";
+
 /// Maximum number of bytes read from an error response.
 const MAX_ERROR_BODY: usize = 1024;
 /// The warning for a list that reached the requested limit, which is not missing data.
@@ -53,6 +58,8 @@ pub(crate) struct HttpClient {
     tenant: Option<TenantId>,
     /// The time at which the cluster last declined to evaluate parts.
     declined_at: Mutex<Option<Instant>>,
+    /// See [`ClusterClient::external_periods`].
+    external_periods: Mutex<TimeRanges>,
 }
 
 /// The body of a Prometheus API error response.
@@ -136,6 +143,7 @@ impl HttpClient {
             headers,
             tenant,
             declined_at: Mutex::default(),
+            external_periods: Mutex::default(),
         })
     }
 
@@ -149,10 +157,9 @@ impl HttpClient {
         request: RequestBuilder,
         origin: &Origin,
     ) -> Result<Response, Failure> {
-        let tenant = self.tenant.as_ref().unwrap_or(&origin.tenant);
+        let tenant = self.tenant.as_ref().map_or(&*origin.tenants, TenantId::as_str);
         let request = request.headers(origin.headers(&self.headers));
-        let request =
-            request.header(TENANT_HEADER, tenant.as_str()).header(OWN_DATA_HEADER, "true");
+        let request = request.header(TENANT_HEADER, tenant).header(OWN_DATA_HEADER, "true");
         let span = Span::start_call("federated request");
         span.set_text("varve.cluster", &self.name);
         let mut headers = Vec::new();
@@ -162,6 +169,11 @@ impl HttpClient {
         let response = request.send().await;
         let response = response.inspect_err(|_| span.fail("no response")).map_err(unavailable)?;
         span.set_number("http.response.status_code", response.status().as_u16());
+        if response.status().is_success() {
+            let periods = response.headers().get(EXTERNAL_PERIODS_HEADER);
+            let periods = periods.and_then(|value| value.to_str().ok()).unwrap_or_default();
+            *self.external_periods.lock() = read_periods(periods);
+        }
         Ok(response)
     }
 
@@ -200,8 +212,7 @@ impl HttpClient {
         }
         let request = self.client().get(format!("{}/api/v1/{path}", self.base)).query(&params);
         let mut response = self.send(request, origin).await?;
-        let has_coverage = response.headers().contains_key(COVERAGE_HEADER);
-        let incomplete = incomplete_coverage(&response).map(str::to_owned);
+        let coverage = Coverage::of(&response);
         let (mut body, mut reserved) = (Vec::new(), Reservation::new(budget, 0)?);
         while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
             // Reserve twice the size, because the body is held both as text and as parsed values.
@@ -211,11 +222,15 @@ impl HttpClient {
         let Data { data, mut warnings } = serde_json::from_slice(&body).map_err(unavailable)?;
         warnings.retain(|warning| warning != TRUNCATED);
         // Varve reports missing data in a header. Any other server has only its warnings.
-        let is_complete = if has_coverage { incomplete.is_none() } else { warnings.is_empty() };
+        let kind = match &coverage {
+            Some(coverage) if coverage.complete => Omission::CatalogChanges,
+            _ => Omission::IncompleteCluster,
+        };
         if warnings.is_empty() {
-            warnings.extend(incomplete);
+            warnings.extend(coverage.and_then(Coverage::into_warning));
         }
-        Ok(ListResponse { list: (data, reserved), warnings, is_complete })
+        let omissions = warnings.into_iter().map(|text| (kind.clone(), text)).collect();
+        Ok(ListResponse { list: (data, reserved), omissions })
     }
 
     /// Checks health with an API endpoint that returns 503 until the server is ready for queries.
@@ -235,15 +250,26 @@ impl HttpClient {
     }
 }
 
-/// Returns the `X-Varve-Coverage` header of a remote Varve cluster, if it reports missing data.
-fn incomplete_coverage(response: &Response) -> Option<&str> {
-    #[derive(Deserialize)]
-    struct Coverage {
-        complete: bool,
+/// The `X-Varve-Coverage` header of a remote Varve cluster.
+#[derive(Deserialize)]
+struct Coverage {
+    complete: bool,
+    #[serde(default)]
+    resolutions: Vec<String>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Coverage {
+    fn of(response: &Response) -> Option<Self> {
+        let text = response.headers().get(COVERAGE_HEADER)?.to_str().ok()?;
+        Some(Self { text: text.to_owned(), ..serde_json::from_str(text).ok()? })
     }
-    let header = response.headers().get(COVERAGE_HEADER)?.to_str().ok()?;
-    let Coverage { complete } = serde_json::from_str(header).ok()?;
-    (!complete).then_some(header)
+
+    /// Returns the header if it reports missing data.
+    fn into_warning(self) -> Option<String> {
+        (!self.complete).then_some(self.text)
+    }
 }
 
 /// Formats milliseconds as the decimal seconds that the API expects.
@@ -264,10 +290,10 @@ impl ClusterClient for HttpClient {
         &self,
         origin: &Origin,
         matchers: &[Matcher],
-        range: TimeRange,
+        (range, needs): (TimeRange, RollupNeeds),
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
-        self.read_chunks(origin, matchers, range, accounting).await
+        self.read_chunks(origin, matchers, (range, Some(needs)), accounting).await
     }
 
     async fn series(
@@ -304,6 +330,16 @@ impl ClusterClient for HttpClient {
         metric: Option<&str>,
     ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure> {
         self.list_metadata(origin, metric).await
+    }
+
+    fn external_periods(&self) -> TimeRanges {
+        self.external_periods.lock().clone()
+    }
+
+    async fn progress(&self, origin: &Origin) -> Result<serde_json::Value, Failure> {
+        let budget = unlimited_budget();
+        let response = self.get(origin, "senders/progress", Vec::new(), TimeRange::ALL, &budget);
+        Ok(response.await?.list.0)
     }
 
     fn may_execute(&self) -> bool {

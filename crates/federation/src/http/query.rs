@@ -10,7 +10,7 @@ use varve_promql::engine::{Query, ReadLimits};
 use varve_promql::source::{Reservation, unlimited_budget};
 use varve_promql::value::QueryStats;
 
-use super::{HttpClient, incomplete_coverage, seconds};
+use super::{Coverage, HttpClient, seconds};
 use crate::Origin;
 use crate::client::{Failure, unavailable};
 use crate::lists::ListQuery;
@@ -146,7 +146,7 @@ impl RemoteEngine for HttpClient {
         if !response.status().is_success() {
             return Err(declined(format!("server returned {}", response.status())));
         }
-        if let Some(coverage) = incomplete_coverage(&response) {
+        if let Some(coverage) = Coverage::of(&response).and_then(Coverage::into_warning) {
             return Err(declined(format!("the result is incomplete: {coverage}")));
         }
         let (mut body, mut body_memory) = (Vec::new(), Reservation::new(call.budget, 0)?);
@@ -186,7 +186,7 @@ impl RemoteEngine for HttpClient {
         }
         let query = ListQuery { selectors, range: assumptions.range(), limit: 1 };
         match self.list_series(call.origin, &query, call.budget).await {
-            Ok(found) if found.is_complete && found.list.items.is_empty() => Ok(()),
+            Ok(found) if found.omissions.is_complete() && found.list.items.is_empty() => Ok(()),
             _ => Err(declined("a selected series may store an external label or a replica label")),
         }
     }

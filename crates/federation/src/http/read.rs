@@ -2,27 +2,30 @@
 
 use std::sync::Arc;
 
-use varve_model::{Labels, MatchOp, Matcher, TimeRange};
+use varve_model::rollup::RollupNeeds;
+use varve_model::{Labels, MatchOp, Matcher, Omissions, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_tsdb::{Chunk, Encoding};
+use varve_wire::federation::{ROLLUP_COLUMNS_HEADER, read_omissions, read_windows};
 use varve_wire::prompb::{self, v1};
 
-use super::HttpClient;
 use super::frames::Frames;
+use super::{Coverage, HttpClient};
 use crate::Origin;
-use crate::batches::EncodedSeries;
-use crate::client::{Failure, ReadResult, unavailable};
+use crate::batches::{EncodedSeries, decoded};
+use crate::client::{Failure, ReadResult, missing_data, unavailable};
 
 /// Content type of a streamed remote read response.
 const STREAMED: &str = "application/x-streamed-protobuf";
 
 impl HttpClient {
-    /// Reads the matching series, with the chunks that overlap `range`.
-    pub(super) async fn read_chunks(
+    /// Reads the matching series, with the chunks that overlap `range`. With `columns`, a Varve cluster
+    /// also returns its rollup windows.
+    pub(crate) async fn read_chunks(
         &self,
         origin: &Origin,
         matchers: &[Matcher],
-        range: TimeRange,
+        (range, columns): (TimeRange, Option<RollupNeeds>),
         (budget, reads): (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
         let query = v1::Query {
@@ -40,6 +43,10 @@ impl HttpClient {
             .header("Content-Type", "application/x-protobuf")
             .header("Content-Encoding", "snappy")
             .header("X-Prometheus-Remote-Read-Version", "0.1.0");
+        let columns = columns.and_then(|columns| serde_json::to_string(&columns).ok());
+        let request = columns
+            .into_iter()
+            .fold(request, |request, columns| request.header(ROLLUP_COLUMNS_HEADER, columns));
         reads.record_request();
         let mut response = self.send(request, origin).await?;
         let content_type = response
@@ -51,20 +58,60 @@ impl HttpClient {
                 "the server did not return a streamed remote read response".to_owned(),
             ));
         }
-        let notes = super::incomplete_coverage(&response).map(str::to_owned).into_iter().collect();
+        let (coverage, mut reported) = (Coverage::of(&response), None);
         let (mut frames, mut series) = (Frames::default(), Vec::new());
         let mut reserved = Reservation::new(budget, 0)?;
         while let Some(fragment) = response.chunk().await.map_err(unavailable)? {
             reads.record_bytes(fragment.len());
             reserved.grow(2 * fragment.len())?;
             frames.push(&fragment);
-            while let Some(frame) = frames.next().map_err(unavailable)? {
-                frame.chunked_series.into_iter().try_for_each(|one| add(&mut series, one))?;
+            while let Some(mut frame) = frames.next().map_err(unavailable)? {
+                reported = reported.or(frame.varve_omissions.take());
+                for one in frame.chunked_series {
+                    let (encoded, chunks) = entry(&mut series, one)?;
+                    match frame.varve_windows.take() {
+                        Some(windows) => reserved.grow(add_windows(encoded, windows, chunks)?)?,
+                        None => encoded.chunks.extend(chunks),
+                    }
+                }
             }
         }
         frames.end().map_err(unavailable)?;
-        Ok(ReadResult { series, reserved, notes })
+        let omissions = match reported {
+            Some(reported) => read_omissions(reported),
+            None => header_omissions(coverage),
+        };
+        Ok(ReadResult { series, reserved, omissions })
     }
+}
+
+/// Returns the omissions of a response without Varve's extensions. Release 0.2.0 returns the kept samples
+/// of its rollups as if they were all samples, and omits a series without kept samples in the range.
+fn header_omissions(coverage: Option<Coverage>) -> Omissions {
+    let mut resolutions = coverage.iter().flat_map(|coverage| &coverage.resolutions);
+    let lacks_windows = resolutions.any(|resolution| resolution != "raw");
+    let text = "it has only rollups for part of this time range, and this query needs their \
+                aggregates, which only a Varve cluster of release 0.3.0 or later can send";
+    let lacks_windows = lacks_windows.then(|| text.to_owned());
+    missing_data(
+        lacks_windows.into_iter().chain(coverage.and_then(Coverage::into_warning)).collect(),
+    )
+}
+
+/// Adds the windows of one frame to their series. Returns their memory in bytes.
+fn add_windows(
+    series: &mut EncodedSeries,
+    message: v1::VarveWindows,
+    sums: Vec<Chunk>,
+) -> Result<usize, Failure> {
+    let sums = decoded(&EncodedSeries::new(series.labels.clone(), sums), TimeRange::ALL);
+    let windows =
+        read_windows(message, sums.map_err(unavailable)?.histograms).ok_or_else(|| {
+            Failure::Unavailable(format!("series {} has malformed rollup windows", series.labels))
+        })?;
+    let bytes = windows.memory();
+    series.windows.push(windows);
+    Ok(bytes)
 }
 
 fn matcher(matcher: &Matcher) -> v1::LabelMatcher {
@@ -78,8 +125,12 @@ fn matcher(matcher: &Matcher) -> v1::LabelMatcher {
     v1::LabelMatcher { r#type: kind as i32, name, value }
 }
 
-/// Appends a series from a frame to `all`. A long series can span several frames.
-fn add(all: &mut Vec<EncodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failure> {
+/// Returns the entry of `all` for the series of a frame, and the frame's chunks. A long series can span
+/// several frames.
+fn entry(
+    all: &mut Vec<EncodedSeries>,
+    one: v1::ChunkedSeries,
+) -> Result<(&mut EncodedSeries, Vec<Chunk>), Failure> {
     let pairs = one.labels.iter().map(|label| (&label.name, &label.value));
     let labels = Labels::from_pairs(pairs).map_err(unavailable)?;
     let unknown = |number| {
@@ -91,9 +142,9 @@ fn add(all: &mut Vec<EncodedSeries>, one: v1::ChunkedSeries) -> Result<(), Failu
         Ok::<_, Failure>(Chunk { encoding, min_time, max_time, data })
     };
     let chunks = one.chunks.into_iter().map(chunk).collect::<Result<Vec<_>, _>>()?;
-    match all.last_mut().filter(|last| last.labels == labels) {
-        Some(last) => last.chunks.extend(chunks),
-        None => all.push(EncodedSeries::new(labels, chunks)),
+    if all.last().is_none_or(|last| last.labels != labels) {
+        all.push(EncodedSeries::new(labels, Vec::new()));
     }
-    Ok(())
+    let last = all.len() - 1;
+    Ok((&mut all[last], chunks))
 }

@@ -8,30 +8,23 @@ use varve_model::Error;
 use varve_promql::source::{Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource};
 
 use super::LocalSelectors;
+use crate::Request;
 use crate::overlapping::OverlappingSources;
 
 /// The samples of a federated query.
 #[derive(Clone)]
 pub(crate) struct FederatedSource {
-    selectors: LocalSelectors,
+    pub(crate) request: Arc<Request>,
+    pub(crate) selectors: LocalSelectors,
     /// All clusters, with all local series labeled as the local cluster.
-    plain: Arc<dyn SeriesSource>,
+    pub(crate) plain: Arc<dyn SeriesSource>,
     /// The local rule results, with their stored labels.
-    results: Arc<dyn SeriesSource>,
+    pub(crate) results: Arc<dyn SeriesSource>,
     /// All clusters, without the local rule results.
-    others: Arc<dyn SeriesSource>,
+    pub(crate) others: Arc<dyn SeriesSource>,
 }
 
 impl FederatedSource {
-    pub(crate) fn new(
-        selectors: LocalSelectors,
-        plain: Arc<dyn SeriesSource>,
-        results: Arc<dyn SeriesSource>,
-        others: Arc<dyn SeriesSource>,
-    ) -> Self {
-        Self { selectors, plain, results, others }
-    }
-
     /// Returns whether rule results can affect the series of `selection`.
     fn has_results(&self, selection: &Selection) -> BoxFuture<'static, Result<bool, Error>> {
         let matchers = self.selectors.without_source_labels(&selection.matchers).into();
@@ -52,7 +45,10 @@ impl FederatedSource {
             (0, _) => self.others.select(request),
             (_, 0) => self.results.select(request),
             // A cluster that evaluates the same rule has the same series.
-            _ => OverlappingSources::new(sources.map(Arc::clone).into()).select(request),
+            _ => {
+                let sources = sources.map(Arc::clone).into();
+                OverlappingSources { request: self.request, sources }.select(request)
+            }
         })
     }
 }

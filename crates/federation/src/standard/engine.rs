@@ -45,7 +45,7 @@ impl Assumptions<'_> {
     /// Returns the time range that covers all reads.
     pub(crate) fn range(&self) -> Option<TimeRange> {
         let ranges = self.reads.iter().map(|(_, range)| *range);
-        ranges.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end)))
+        ranges.reduce(TimeRange::hull)
     }
 }
 

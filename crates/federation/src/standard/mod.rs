@@ -19,9 +19,9 @@ use futures::future::try_join;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 use varve_model::{Error, TimeRange};
-use varve_promql::ast::Expr;
+use varve_promql::ast::{AggregateOp, Expr, ExprKind};
 use varve_promql::engine::{Query, ReadLimits};
-use varve_promql::part::Part;
+use varve_promql::part::{Part, weight_averages};
 use varve_promql::source::{Reservation, Selection};
 use varve_promql::value::QueryOutput;
 
@@ -80,11 +80,11 @@ impl StandardQuery<'_> {
         let last = self.cluster().engine.probed.lock().clone().and_then(|(dialect, _)| dialect);
         let Some(last) = last else {
             let Some(dialect) = self.dialect().await? else { return Ok(None) };
-            return self.evaluate_in(&dialect, part, &expr).await;
+            return self.evaluate_part(&dialect, part, &expr).await;
         };
         // An expired dialect is confirmed while the query runs, which saves a round trip.
         let (current, output) =
-            try_join(self.dialect(), self.evaluate_in(&last, part, &expr)).await?;
+            try_join(self.dialect(), self.evaluate_part(&last, part, &expr)).await?;
         Ok(output.filter(|_| current.is_some_and(|current| current == last)))
     }
 
@@ -109,6 +109,33 @@ impl StandardQuery<'_> {
             Ok(dialect)
         };
         self.call(probe).await
+    }
+
+    /// Evaluates `expr`. The sum and the count of an average could come from different reads of the
+    /// cluster, so the cluster computes the average itself.
+    async fn evaluate_part(
+        &self,
+        dialect: &Dialect,
+        part: &Part,
+        expr: &Expr,
+    ) -> Result<Option<(QueryOutput, Reservation)>, Error> {
+        if !part.divides_average {
+            return self.evaluate_in(dialect, part, expr).await;
+        }
+        let mut count = expr.clone();
+        if let ExprKind::Aggregate(aggregation) = &mut count.kind {
+            aggregation.op = AggregateOp::Count;
+        }
+        let [averages, counts] =
+            [expr, &count].map(|expr| Box::pin(self.evaluate_in(dialect, part, expr)));
+        let (Some((averages, mut reserved)), Some((counts, _guard))) =
+            try_join(averages, counts).await?
+        else {
+            return Ok(None);
+        };
+        reserved.grow(counts.value.memory())?;
+        let value = weight_averages(averages.value, counts.value);
+        Ok(value.map(|value| (QueryOutput { value, ..averages }, reserved)))
     }
 
     async fn evaluate_in(

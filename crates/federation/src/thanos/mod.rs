@@ -18,6 +18,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Extensions, Request, Status};
 use tower::service_fn;
+use varve_model::rollup::RollupNeeds;
 use varve_model::{Error, Exemplar, Labels, MatchOp, Matcher, Metadata, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats};
 use varve_runtime::trace::{self, Span};
@@ -188,7 +189,7 @@ impl ClusterClient for StoreClient {
         &self,
         origin: &Origin,
         matchers: &[Matcher],
-        range: TimeRange,
+        (range, _): (TimeRange, RollupNeeds),
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
         self.traced(self.read_chunks(origin, matchers, range, accounting)).await

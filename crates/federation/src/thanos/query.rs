@@ -129,7 +129,11 @@ impl StoreClient {
         let query = ListQuery { selectors: Vec::new(), range: assumptions.range(), limit: 0 };
         let is_allowed = |name: &String| !assumptions.absent_labels.contains(&name.as_str());
         match self.list_strings(call.origin, None, &query, call.budget).await {
-            Ok(names) if names.is_complete && names.list.items.iter().all(is_allowed) => Ok(()),
+            Ok(names)
+                if names.omissions.is_complete() && names.list.items.iter().all(is_allowed) =>
+            {
+                Ok(())
+            }
             _ => Err(declined("a selected series may have a replica label")),
         }
     }

@@ -23,7 +23,7 @@ use varve_wire::thanos::{
 use super::{StoreClient, failure, times};
 use crate::Origin;
 use crate::batches::EncodedSeries;
-use crate::client::{Failure, ReadResult, unavailable};
+use crate::client::{Failure, ReadResult, missing_data, unavailable};
 
 /// The shortest raw retention that Thanos accepts if it downsamples, in milliseconds.
 pub(super) const MIN_RAW_RETENTION: i64 = 40 * 60 * 60 * 1000;
@@ -188,8 +188,8 @@ impl Chunks {
                 let is_hour = chunk.resolution == Resolution::Hour;
                 let is_covered = |window| raw.overlaps(window) || is_hour && fine.overlaps(window);
                 let needed = chunk.extents().filter(|w| w.overlaps(&range) && !is_covered(*w));
-                let span = needed.reduce(hull);
-                hours = hours.into_iter().chain(span.filter(|_| is_hour)).reduce(hull);
+                let span = needed.reduce(TimeRange::hull);
+                hours = hours.into_iter().chain(span.filter(|_| is_hour)).reduce(TimeRange::hull);
                 span.is_some()
             });
         }
@@ -199,13 +199,8 @@ impl Chunks {
 
 impl From<Chunks> for ReadResult {
     fn from(Chunks { series, reserved, notes }: Chunks) -> Self {
-        Self { series: series.into_values().collect(), reserved, notes }
+        Self { series: series.into_values().collect(), reserved, omissions: missing_data(notes) }
     }
-}
-
-/// Returns the shortest range that contains both ranges.
-fn hull(a: TimeRange, b: TimeRange) -> TimeRange {
-    TimeRange::new(a.start.min(b.start), a.end.max(b.end))
 }
 
 fn entry(all: &mut BTreeMap<Labels, EncodedSeries>, labels: Labels) -> &mut EncodedSeries {

@@ -1,16 +1,16 @@
 //! The series, labels, exemplars and metadata of a member, from the stores that serve the requested
 //! times.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{FutureExt, try_join_all};
-use varve_model::{Exemplar, Labels, Matcher, TimeRange, TimeRanges};
+use varve_model::{Labels, Matcher, TimeRange, TimeRanges};
 use varve_promql::source::MemoryBudget;
 
 use super::Timeline;
 use crate::lists::{
-    Exemplars, FamilyMetadata, ListFuture, ListQuery, ListSource, merge_lists, merge_metadata,
+    Exemplars, FamilyMetadata, ListFuture, ListQuery, ListSource, merge_exemplars, merge_lists,
+    merge_metadata,
 };
 
 /// The merged lists of several stores.
@@ -65,14 +65,7 @@ impl ListSource for BoundedLists {
         let lists: Vec<_> =
             reads.map(|(store, range)| store.exemplars(selectors.clone(), range)).collect();
         async move {
-            let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-            for (labels, exemplars) in try_join_all(lists).await?.into_iter().flatten() {
-                all.entry(labels).or_default().extend(exemplars);
-            }
-            for exemplars in all.values_mut() {
-                exemplars.sort_by_key(|exemplar| exemplar.timestamp);
-                exemplars.dedup();
-            }
+            let all = merge_exemplars(try_join_all(lists).await?.into_iter().flatten());
             Ok(all.into_iter().collect())
         }
         .boxed()

@@ -13,7 +13,7 @@ use varve_model::{TimeRange, TimeRanges};
 
 pub(crate) use self::lists::BoundedLists;
 pub(crate) use self::source::BoundedSource;
-pub(crate) use self::steps::BoundedDelegate;
+pub(crate) use self::steps::{BoundedDelegate, next_output};
 pub use self::timestamp::Timestamp;
 
 /// The stores of one member over all time.
@@ -32,33 +32,46 @@ impl Timeline {
     /// Creates the timeline of stores with the given bounds.
     pub(crate) fn new(bounds: &[Option<TimeRange>]) -> Self {
         let bounded: TimeRanges = bounds.iter().flatten().copied().collect();
-        let ranges = bounds.iter().flatten().chain([&TimeRange::ALL]);
+        let remaining = TimeRanges::from(TimeRange::ALL).without(&bounded);
+        let times =
+            |own: &Option<TimeRange>| own.map_or_else(|| remaining.clone(), TimeRanges::from);
+        Self::of_times(&Vec::from_iter(bounds.iter().map(times)))
+    }
+
+    /// Creates the timeline of stores that serve the given times.
+    pub(crate) fn of_times(stores: &[TimeRanges]) -> Self {
+        let ranges = stores.iter().flat_map(TimeRanges::as_slice).chain([&TimeRange::ALL]);
         let mut edges: Vec<i64> = ranges.flat_map(|range| [range.start, range.end]).collect();
         edges.sort_unstable();
         edges.dedup();
         let period = |edges: &[i64]| {
             let range = TimeRange::new(edges[0], edges[1]);
-            let serves = |store: &usize| match bounds[*store] {
-                Some(own) => own.overlaps(&range),
-                None => !bounded.overlaps(range),
-            };
-            Period { range, stores: (0..bounds.len()).filter(serves).collect() }
+            Period {
+                range,
+                stores: (0..stores.len()).filter(|at| stores[*at].overlaps(range)).collect(),
+            }
         };
         Self(edges.windows(2).map(period).collect())
     }
 
-    /// Returns the timeline in which only the first store serves its periods.
-    pub(crate) fn of_first_store(&self) -> Self {
+    /// Returns the timeline in which only the included stores serve their periods.
+    pub(crate) fn restricted(&self, is_included: impl Fn(usize) -> bool) -> Self {
         let period = |one: &Period| Period {
             range: one.range,
-            stores: one.stores.iter().copied().filter(|store| *store == 0).collect(),
+            stores: one.stores.iter().copied().filter(|store| is_included(*store)).collect(),
         };
         Self(self.0.iter().map(period).collect())
     }
 
+    /// Returns the times at which any of the included stores serves samples.
+    pub(crate) fn times_of_any(&self, is_included: impl Fn(usize) -> bool) -> TimeRanges {
+        let is_served = |one: &&Period| one.stores.iter().any(|store| is_included(*store));
+        self.0.iter().filter(is_served).map(|one| one.range).collect()
+    }
+
     /// Returns the times at which a store serves samples.
     pub(crate) fn times_of(&self, store: usize) -> TimeRanges {
-        self.0.iter().filter(|one| one.stores.contains(&store)).map(|one| one.range).collect()
+        self.times_of_any(|other| other == store)
     }
 
     /// Returns the periods that overlap `range`, each limited to `range`.

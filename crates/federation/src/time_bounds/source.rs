@@ -1,32 +1,27 @@
 //! The samples of a member, read from the stores that serve each period.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use varve_model::rollup::Windows;
-use varve_model::{Column, Error, Labels, Series, TimeRange, TimeRanges};
-use varve_promql::source::{
-    DecodedBatch, Estimate, MemoryBudget, Ranges, Reservation, SelectRequest, Selection,
-    SeriesBatch, SeriesSource,
-};
+use varve_model::rollup::{Copies, Rollup};
+use varve_model::{Error, TimeRange, TimeRanges};
+use varve_promql::source::{Estimate, Ranges, SelectRequest, Selection, SeriesBatch, SeriesSource};
 
 use super::Timeline;
+use crate::Request;
+use crate::copies::SeriesCopies;
 use crate::overlapping::OverlappingSources;
 
 /// The series of several stores, with the samples of each store in its own periods.
 pub(crate) struct BoundedSource {
-    timeline: Arc<Timeline>,
-    stores: Vec<Arc<dyn SeriesSource>>,
+    pub(crate) request: Arc<Request>,
+    pub(crate) timeline: Arc<Timeline>,
+    /// One entry for each store of `timeline`.
+    pub(crate) stores: Vec<Arc<dyn SeriesSource>>,
 }
 
 impl BoundedSource {
-    /// Creates the source. `stores` has one entry for each store of `timeline`.
-    pub(crate) fn new(timeline: &Arc<Timeline>, stores: Vec<Arc<dyn SeriesSource>>) -> Self {
-        Self { timeline: Arc::clone(timeline), stores }
-    }
-
     /// Returns the source and the selection for each period that `selection` overlaps.
     fn reads(&self, selection: &Selection) -> Vec<(Arc<dyn SeriesSource>, Selection)> {
         let read = |(range, stores): (TimeRange, &[usize])| {
@@ -34,7 +29,10 @@ impl BoundedSource {
                 stores.iter().map(|at| Arc::clone(&self.stores[*at])).collect();
             let source: Arc<dyn SeriesSource> = match stores.len() {
                 0 | 1 => stores.pop()?,
-                _ => Arc::new(OverlappingSources::new(stores)),
+                _ => Arc::new(OverlappingSources {
+                    request: Arc::clone(&self.request),
+                    sources: stores,
+                }),
             };
             // A rollup window that contains a bound would include the samples of both periods.
             let mut rollups = selection.rollups.clone();
@@ -45,6 +43,8 @@ impl BoundedSource {
                 count: 1,
                 ..Ranges::default()
             }));
+            // The kept samples show whether a window has samples beyond the bound.
+            rollups.needs.samples |= range != selection.range;
             Some((source, Selection { range, rollups, ..selection.clone() }))
         };
         self.timeline.periods(selection.range).filter_map(read).collect()
@@ -67,10 +67,17 @@ impl SeriesSource for BoundedSource {
             let batches = source.select(SelectRequest { selection, ..request.clone() });
             async move { Ok::<_, Error>((period, batches.try_collect().await?)) }
         };
-        let (all, budget) = (reads.into_iter().map(read).collect::<Vec<_>>(), request.budget);
+        let all = try_join_all(reads.into_iter().map(read).collect::<Vec<_>>());
+        let (own, budget) = (Arc::clone(&self.request), request.budget);
         let batch = async move {
-            let all = try_join_all(all).await?;
-            Ok(SeriesBatch::lazy(move || concatenate(all, &budget)))
+            let all = all.await?;
+            Ok(SeriesBatch::lazy(move || {
+                let mut copies = SeriesCopies::new(&budget)?;
+                for (period, batches) in all {
+                    copies.add(batches, |series| limit_to(series, period, &own))?;
+                }
+                Ok(copies.merge(&own, whole, Copies::Distinct))
+            }))
         };
         stream::once(batch).boxed()
     }
@@ -95,36 +102,26 @@ impl SeriesSource for BoundedSource {
     }
 }
 
-/// Joins the samples that each series has in consecutive periods.
-fn concatenate(
-    periods: Vec<(TimeRange, Vec<SeriesBatch>)>,
-    budget: &Arc<dyn MemoryBudget>,
-) -> Result<DecodedBatch, Error> {
-    let mut all: BTreeMap<Labels, (Series, Windows)> = BTreeMap::new();
-    let mut reserved = Reservation::new(budget, 0)?;
-    for (period, batches) in periods {
-        let times = TimeRanges::from(period);
-        for batch in batches {
-            let DecodedBatch { series, windows, reserved: _batch_guard } = batch.decode()?;
-            let mut windows = windows.into_iter();
-            for one in series {
-                let mut own = windows.next().unwrap_or_default();
-                let is_inside =
-                    |window: &&TimeRange| period.start <= window.start && window.end <= period.end;
-                let inside = own.ranges.iter().filter(is_inside).copied().collect();
-                own.keep(&inside);
-                reserved.grow(one.memory() + own.memory())?;
-                let (series, windows) = all.entry(one.labels).or_default();
-                series.floats = std::mem::take(&mut series.floats).merge(one.floats.within(&times));
-                series.histograms =
-                    std::mem::take(&mut series.histograms).merge(one.histograms.within(&times));
-                *windows = Windows::join([std::mem::take(windows), own]);
+/// Removes the samples outside `period`. A window that omits samples and has samples on both sides of a
+/// bound stays whole, which makes the result an estimate.
+fn limit_to(series: &mut Rollup, period: TimeRange, request: &Request) {
+    let mut times = TimeRanges::from(period);
+    for edge in [period.start, period.end] {
+        let Some(window) = series.windows.containing(edge).filter(|at| at.end > edge) else {
+            continue;
+        };
+        let extent = series.extent(window).filter(|extent| extent.overlaps(&period));
+        let is_divided = extent.is_some_and(|at| at.start < edge && edge < at.end);
+        times = match extent {
+            None => times.without(&window.into()),
+            Some(_) if is_divided && series.expand(window) => times,
+            Some(_) => {
+                if is_divided {
+                    request.record_divided_window();
+                }
+                times.union(&window.into())
             }
-        }
+        };
     }
-    let all =
-        all.into_iter().filter(|(_, (series, windows))| !series.is_empty() || !windows.is_empty());
-    let (series, windows) =
-        all.map(|(labels, (one, windows))| (Series { labels, ..one }, windows)).unzip();
-    Ok(DecodedBatch { series, windows, reserved })
+    series.keep(&times);
 }

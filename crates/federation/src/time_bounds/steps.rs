@@ -67,7 +67,9 @@ impl BoundedDelegate {
     /// Divides a part into ranges of steps, each with the store that can evaluate it.
     fn fragments(&self, part: &Query) -> Vec<(Option<usize>, Query)> {
         let store = self.store_for(part);
-        if store.is_some() || self.evaluator.engine.splittable(part).is_none() {
+        // The plans of several whole queries cannot be joined.
+        let has_plan = part.analyze && part.part.is_none();
+        if store.is_some() || has_plan || self.evaluator.engine.splittable(part).is_none() {
             return vec![(store, part.clone())];
         }
         let store_for = |steps: Range<usize>| self.store_for(&part.for_steps(steps));
@@ -99,12 +101,12 @@ impl BoundedDelegate {
         outputs: &mut [PartOutputs],
     ) -> Result<QueryOutput, Error> {
         if let [(only, _)] = route {
-            return next(&mut outputs[*only]).await;
+            return next_output(&mut outputs[*only]).await;
         }
         let mut all = Some(QueryOutput::default());
         let mut reserved = Reservation::new(&self.evaluator.budget, 0)?;
         for (at, fragment) in route {
-            match next(&mut outputs[*at]).await {
+            match next_output(&mut outputs[*at]).await {
                 Ok(output) => {
                     reserved.grow(output.value.memory())?;
                     if let Some(all) = &mut all {
@@ -124,12 +126,13 @@ impl BoundedDelegate {
         };
         match all.filter(has_exact_counts) {
             Some(all) => Ok(all),
-            None => next(&mut self.combined.evaluate(vec![part])).await,
+            None => next_output(&mut self.combined.evaluate(vec![part])).await,
         }
     }
 }
 
-async fn next(outputs: &mut PartOutputs) -> Result<QueryOutput, Error> {
+/// Returns the output of the next part.
+pub(crate) async fn next_output(outputs: &mut PartOutputs) -> Result<QueryOutput, Error> {
     let missing = || Error::new(ErrorKind::Internal, "a time range of the query has no result");
     outputs.next().await.unwrap_or_else(|| Err(missing()))
 }

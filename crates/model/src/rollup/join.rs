@@ -55,11 +55,8 @@ impl Windows {
     /// Of overlapping windows, the first is kept. A column that is missing from any part is
     /// dropped.
     pub fn join(parts: impl IntoIterator<Item = Self>) -> Self {
-        let mut parts = parts.into_iter().filter(|part| !part.is_empty());
-        let mut all = parts.next().unwrap_or_default();
-        for part in parts {
-            all.append(part);
-        }
+        let parts = parts.into_iter().filter(|part| !part.is_empty());
+        let mut all = parts.reduce(Self::appended).unwrap_or_default();
         let is_disjoint = |pair: &[TimeRange]| pair[0].end <= pair[1].start;
         if !all.ranges.windows(2).all(is_disjoint) {
             let mut rows: Vec<usize> = (0..all.len()).collect();
@@ -78,8 +75,27 @@ impl Windows {
         all
     }
 
+    /// Returns a copy of the given rows, with their histogram sums.
+    pub fn rows(&self, rows: Range<usize>) -> Self {
+        fn part<T: Copy>(column: &[T], rows: &Range<usize>) -> Vec<T> {
+            column.get(rows.clone()).unwrap_or_default().to_vec()
+        }
+        let mut some = Self { is_imported: self.is_imported, ..Self::default() };
+        some.ranges = part(&self.ranges, &rows);
+        let counts = [&self.floats, &self.histograms, &self.changes, &self.decreases];
+        [some.floats, some.histograms, some.changes, some.decreases] =
+            counts.map(|column| part(column, &rows));
+        let numbers = some.numbers_mut().into_iter().zip(self.numbers());
+        numbers.for_each(|(to, from)| *to = part(from, &rows));
+        if let Some((first, last)) = some.ranges.first().zip(some.ranges.last()) {
+            let sums = self.histogram_sums.indices(TimeRange::new(first.start, last.end));
+            some.histogram_sums.append(&self.histogram_sums, sums);
+        }
+        some
+    }
+
     /// Appends windows without sorting them.
-    fn append(&mut self, mut other: Self) {
+    pub(super) fn appended(mut self, mut other: Self) -> Self {
         let lengths = (self.len(), other.len());
         let both = self.numbers_mut().into_iter().zip(other.numbers_mut());
         both.for_each(|(to, from)| append(to, from, lengths));
@@ -93,6 +109,7 @@ impl Windows {
         for (i, h) in histogram_sums.values.iter().enumerate() {
             self.histogram_sums.push(histogram_sums.times[i], h.clone(), histogram_sums.start(i));
         }
+        self
     }
 
     /// Keeps only the given rows, in the given order. Histogram sums are not changed.

@@ -31,14 +31,19 @@
 //! Five-minute windows have no second moments (sums of squares and products), and sums of sums
 //! would round differently.
 
+mod combine;
 pub mod ha;
 mod imported;
 mod join;
+mod overlay;
 mod resolution;
 mod summarize;
 mod totals;
 
+use serde::{Deserialize, Serialize};
+
 pub use imported::ImportedRollup;
+pub use overlay::Copies;
 pub use resolution::{Resolution, Resolutions};
 
 use crate::{FloatSamples, HistogramSamples, TimeRange};
@@ -103,7 +108,8 @@ pub struct Windows {
 
 /// The parts of a rollup that a reader requests. Window ranges and sample counts are always
 /// returned.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RollupNeeds {
     /// Requests the kept samples.
     pub samples: bool,

@@ -107,7 +107,7 @@ impl Rollup {
     ) {
         let (markers, window): (Vec<_>, Vec<_>) = samples.partition(Sample::is_stale);
         if window.is_empty() {
-            return markers.iter().for_each(|marker| self.keep(marker));
+            return markers.iter().for_each(|marker| self.keep_sample(marker));
         }
         let (mut times, mut values) = (Vec::new(), Vec::new());
         for sample in &window {
@@ -140,7 +140,7 @@ impl Rollup {
                 && markers_before(&pair[0]) == markers_before(&pair[1])
         });
         let mut kept_markers = markers_before(&window[0]);
-        markers[..kept_markers].iter().for_each(|marker| self.keep(marker));
+        markers[..kept_markers].iter().for_each(|marker| self.keep_sample(marker));
         let (mut changes, mut had_event) = (0, true);
         let mut omitted: Option<(i64, HistogramSum)> = None;
         for (i, sample) in window.iter().enumerate() {
@@ -156,8 +156,8 @@ impl Rollup {
                 if let Some((time, total)) = omitted.take() {
                     self.windows.histogram_sums.push(time, Arc::new(total.into()), 0);
                 }
-                self.keep(sample);
-                following_markers.iter().for_each(|marker| self.keep(marker));
+                self.keep_sample(sample);
+                following_markers.iter().for_each(|marker| self.keep_sample(marker));
             } else if let Value::Histogram(h) = sample.value {
                 let (time, total) = omitted.get_or_insert_with(|| (0, HistogramSum::empty_like(h)));
                 *time = sample.time;
@@ -168,7 +168,7 @@ impl Rollup {
         changes
     }
 
-    fn keep(&mut self, sample: &Sample<'_>) {
+    fn keep_sample(&mut self, sample: &Sample<'_>) {
         match sample.value {
             Value::Float(v) => self.floats.push(sample.time, v, sample.start),
             Value::Histogram(h) => self.histograms.push(sample.time, Arc::clone(h), sample.start),

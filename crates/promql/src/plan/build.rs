@@ -221,7 +221,7 @@ impl Planner<'_> {
                 Op::Matrix(self.range_source(expr, grid, needs, RollupAccess::RAW)?)
             }
             ExprKind::Call(c) => calls::call(self, c, grid, needs)?,
-            ExprKind::Aggregate(a) => self.aggregate(a, grid, needs)?,
+            ExprKind::Aggregate(a) => self.aggregate((a, expr.span), grid, needs)?,
             ExprKind::Binary(_) => return self.chain(expr, grid, needs).map(Planned::Node),
             ExprKind::Paren(e) => return self.plan_stepwise(e, grid, needs).map(Planned::Node),
             ExprKind::Unary(UnaryOp::Plus, e) => {
@@ -336,7 +336,12 @@ impl Planner<'_> {
         Ok(RangeSource { id, scope, lookup, range, extended: None, lookback, from })
     }
 
-    fn aggregate(&self, a: &Aggregate, grid: Grid, needs: HistogramNeeds) -> Result<Op, Error> {
+    fn aggregate(
+        &self,
+        (a, span): (&Aggregate, Span),
+        grid: Grid,
+        needs: HistogramNeeds,
+    ) -> Result<Op, Error> {
         let Aggregate { op, param, expr, without, grouping, names: _ } = a;
         let mut grouping = grouping.clone();
         grouping.sort();
@@ -355,8 +360,10 @@ impl Planner<'_> {
                 return Err(Error::execution(format!("invalid label name {label}")));
             }
         }
-        let (op, without) = (*op, *without);
-        Ok(Op::Aggregate(Box::new(Aggregation { op, arg, param, without, grouping })))
+        let with_counts = *op == AggregateOp::Avg
+            && self.part.is_some_and(|part| part.divides_average && part.span == span);
+        let (op, without) = (if with_counts { AggregateOp::Sum } else { *op }, *without);
+        Ok(Op::Aggregate(Box::new(Aggregation { op, arg, param, without, grouping, with_counts })))
     }
 
     /// Plans a chain of binary operators, such as `a + b + c`, starting from the leftmost operand.

@@ -424,6 +424,8 @@ pub(crate) struct Aggregation {
     pub(crate) without: bool,
     /// The label names in the `by` or `without` clause, sorted.
     pub(crate) grouping: Vec<String>,
+    /// Whether the result also has the count of each group; see [`Part::divides_average`](crate::part::Part).
+    pub(crate) with_counts: bool,
 }
 
 impl Aggregation {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use varve_model::{Labels, Matcher};
 
 /// A label that is added to all series of a source before any other processing. An existing value
-/// is either moved to `original_<name>` or overwritten.
+/// is either moved to `original_<name>` or overwritten. With an empty value, the series lack the label.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceLabel {
     name: Box<str>,
@@ -81,7 +81,7 @@ impl SourceLabel {
             *name != &*self.name && moved.is_none_or(|(moved, _)| *name != moved)
         };
         let mut pairs: Vec<(&str, &str)> = labels.iter().filter(stays).chain(moved).collect();
-        pairs.push((&self.name, &self.value));
+        pairs.extend((!self.value.is_empty()).then_some((&*self.name, &*self.value)));
         pairs.sort_unstable();
         Labels::from_sorted(pairs.into_iter())
     }

@@ -113,6 +113,11 @@ impl SelectResult {
         self.rollups.is_none()
     }
 
+    /// Returns whether a rollup has samples in the selected range. Its kept samples must have been read.
+    pub(crate) fn has_windows(&self) -> bool {
+        self.rollups.as_ref().is_some_and(RollupSeries::has_windows)
+    }
+
     /// Returns the number of series.
     pub(crate) fn series_count(&self) -> usize {
         self.costs.iter().filter(|cost| **cost > 0).count()

@@ -81,6 +81,15 @@ impl RollupSeries {
         self.of(rank).any(|one| one.imported_at.is_some()).then_some(self.raw_range)
     }
 
+    /// See [`SelectResult::has_windows`](super::SelectResult::has_windows).
+    pub(super) fn has_windows(&self) -> bool {
+        let selected = TimeRanges::from(self.selected.0);
+        self.parts.iter().flatten().any(|one| match one.imported_at {
+            Some(_) => !is_outside(one, &selected),
+            None => self.times.iter().any(|used| !is_outside(one, &used.times)),
+        })
+    }
+
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {
         self.locations.get(rank).iter().map(|(part, at)| &self.parts[*part as usize][*at as usize])
     }

@@ -84,7 +84,7 @@ impl ShardedQuery {
                     let earlier = queriers.iter().take_while(|other| **other != querier);
                     earlier.for_each(|other| self.placement.record_failure(other));
                     drop(attempts);
-                    session.add_shard_report(report).await;
+                    session.add_shard_report(report).await?;
                     return Ok(output);
                 }
                 (_, Err(e)) if is_final(e.kind) => {

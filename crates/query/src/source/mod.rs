@@ -21,7 +21,7 @@ use crate::Session;
 use crate::budget::Cap;
 use crate::select::Account;
 use crate::select_result::{ReadOptions, SelectResult};
-use crate::shared_reads::SharedRead;
+use crate::shared_reads::{MAX_JOINED_RANGE_MS, SharedRead};
 
 /// Divisor applied to the query's memory limit to get the memory limit of a prefetch. A prefetch
 /// that needs more memory is aborted, and the read is repeated when its result is needed.
@@ -79,6 +79,16 @@ impl PendingRead {
 }
 
 impl SessionSource {
+    /// Returns a source in which the short selects among `selections` share their reads, if any have
+    /// the same series. A long select is excluded, because a shared read uses no rollups.
+    pub fn sharing(self: &Arc<Self>, mut selections: Vec<Selection>) -> Arc<Self> {
+        selections
+            .retain(|one| one.range.end.saturating_sub(one.range.start) <= MAX_JOINED_RANGE_MS);
+        let source = self.session.source_for(selections);
+        let is_useful = !source.cross_query.lock().is_empty();
+        if is_useful { source } else { Arc::clone(self) }
+    }
+
     /// Returns a new, unshared read for `request`.
     fn read(
         &self,

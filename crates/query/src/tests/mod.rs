@@ -141,7 +141,7 @@ async fn rollups_return_the_same_results_as_raw_samples() {
     }
     // A request for raw samples returns the kept samples within the range.
     let range = TimeRange::new(end - 10 * MINUTE - 1, end + 2 * MINUTE);
-    let sorted = world.session().sorted(&[vec![named("m_total")]], range, None).await;
+    let sorted = world.session().sorted(&[vec![named("m_total")]], (range, None), None).await;
     let batches: Vec<_> = sorted.expect("series").1.collect().await;
     assert_eq!(batches.len(), 3);
     for batch in batches {

@@ -166,7 +166,7 @@ impl ResultsCache {
     /// entry.
     fn can_store(&self, session: &Session, output: &QueryOutput) -> bool {
         let (coverage, limit) = (session.coverage(), self.entries.capacity() / MAX_ENTRY_DIVISOR);
-        coverage.is_complete()
+        coverage.omissions.is_complete()
             && coverage.repins == 0
             && matches!(&output.value, QueryValue::Matrix(series) if matrix_memory(series) <= limit)
     }

@@ -30,6 +30,7 @@ use varve_service::{BackfillProgress, BackfillReport, BackfillRequest, WriteLimi
 
 use self::report::Report;
 use self::run::Run;
+use self::selection::SelectedRule;
 use self::store::Retention;
 use crate::Ruler;
 
@@ -101,6 +102,7 @@ impl Ruler {
 
         let loaded = self.group_definitions(&tenant).await;
         let rules = self.select_rules(&tenant, &request, &loaded, &mut report)?;
+        self.check_visible(&rules, range)?;
         let stages = stages::plan(rules, &mut report)?;
         if request.replace {
             self.check_replaceable(&stages.concat(), &loaded)?;
@@ -116,5 +118,24 @@ impl Ruler {
         };
         let result = result.await;
         run.report.finish(&tenant, result)
+    }
+
+    /// Checks that no time bound would hide the results for the slots in `range`. Later rules could not
+    /// read such results either.
+    fn check_visible(&self, rules: &[Arc<SelectedRule>], range: TimeRange) -> Result<(), Error> {
+        let Some(federation) = &self.deps.federation else { return Ok(()) };
+        let timestamps = rules.iter().map(|rule| rule.sample_range(range));
+        let hidden = federation.hidden_times.intersection(&timestamps.collect());
+        let Some(TimeRange { start, end }) =
+            hidden.as_slice().iter().copied().reduce(TimeRange::hull)
+        else {
+            return Ok(());
+        };
+        let [from, to] = [start, end].map(|ms| CivilTime::from_unix(ms.div_euclid(1_000)));
+        Err(Error::invalid(format!(
+            "results from {from}Z to {to}Z are refused, because queries read that period only from \
+             federated sources (min_time and max_time in the federation settings); choose another time \
+             range, or import the history and remove the bound first"
+        )))
     }
 }

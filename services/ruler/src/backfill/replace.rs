@@ -55,7 +55,7 @@ impl Run<'_> {
             let has_label = |label: &String| Matcher::new(MatchOp::NotEqual, label, "");
             let for_each = rule.for_each.as_ref().map(has_label).transpose();
             let for_each = for_each.map_err(|e| Error::invalid(e.to_string()))?;
-            let TimeRange { start, end } = self.sample_range(rule);
+            let TimeRange { start, end } = rule.sample_range(self.range);
             let selectors = by_range.entry(TimeRange::new(start.max(expired_ms), end)).or_default();
             for selector in rule.rule().metrics().map(|metric| rule.rule().selector(metric)) {
                 selectors.push(selector.into_iter().chain(for_each.clone()).collect());

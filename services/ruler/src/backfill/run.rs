@@ -8,7 +8,7 @@ use varve_service::WriteLimits;
 use super::buffer::Buffer;
 use super::evaluator::Evaluator;
 use super::report::Report;
-use super::selection::SelectedRule;
+
 use super::stages::Stage;
 use crate::Ruler;
 use crate::for_each::LabelKey;
@@ -33,10 +33,8 @@ impl Run<'_> {
         let rule_count = stages.iter().map(Vec::len).sum::<usize>() as f64;
         let mut completed = 0.0;
         for stage in stages {
-            let ranges = stage.iter().map(|rule| self.sample_range(rule));
-            let range =
-                ranges.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end)));
-            let Some(range) = range else { continue };
+            let ranges = stage.iter().map(|rule| rule.sample_range(self.range));
+            let Some(range) = ranges.reduce(TimeRange::hull) else { continue };
             let (mut evaluators, mut start) = (Evaluators::new(), range.start);
             while start < range.end {
                 let end = TimeRange::aligned(start + 1, DAY_MS).end.min(range.end);
@@ -50,11 +48,6 @@ impl Run<'_> {
             tokio::time::sleep(self.ruler.deps.backfiller.catalog.config().max_staleness.0).await;
         }
         Ok(())
-    }
-
-    /// Returns the range of the timestamps that the results of `rule` have.
-    pub(super) fn sample_range(&self, rule: &SelectedRule) -> TimeRange {
-        TimeRange::new(self.range.start - rule.group.offset, self.range.end - rule.group.offset)
     }
 
     /// Returns the evaluators for `day`, which continue with the state of the `previous` day.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{Error, TenantId};
+use varve_model::{Error, TenantId, TimeRange};
 use varve_service::BackfillRequest;
 
 use super::report::Report;
@@ -23,6 +23,11 @@ pub(super) struct SelectedRule {
 impl SelectedRule {
     pub(super) fn rule(&self) -> &Rule {
         &self.group.rules[0]
+    }
+
+    /// Returns the range of the timestamps that the results for `slots` have.
+    pub(super) fn sample_range(&self, slots: TimeRange) -> TimeRange {
+        TimeRange::new(slots.start - self.group.offset, slots.end - self.group.offset)
     }
 }
 

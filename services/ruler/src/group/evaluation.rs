@@ -69,10 +69,18 @@ impl GroupRunner {
     pub(super) async fn evaluate(
         &self,
         evaluation: Evaluation<'_>,
-        mut rules: &[usize],
+        rules: &[usize],
         input: &LateInput<'_>,
     ) -> Duration {
-        let mut query_time = Duration::ZERO;
+        let mut rules = rules.to_vec();
+        rules.retain(|i| {
+            let Some(error) = input.unreachable_source(*i) else { return true };
+            self.with_rule(*i, evaluation.is_live, |at| at.started_ms = self.shared.clock.now_ms());
+            let outcome = Outcome { error: Some(error.clone().into()), replaced_series: None };
+            self.record_outcome(evaluation, *i, outcome);
+            false
+        });
+        let (mut rules, mut query_time) = (&rules[..], Duration::ZERO);
         while !rules.is_empty() {
             let outcomes = self.query_and_write(evaluation, rules, &mut query_time).await;
             let evaluated;

@@ -28,7 +28,7 @@ use varve_model::Labels;
 use varve_ruler_state::StateStore;
 use varve_runtime::memory::MemoryPool;
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog};
-use varve_service::{Progress, TenantRegistry};
+use varve_service::{MemberLabel, Progress, TenantRegistry};
 
 use crate::Config;
 use crate::checkpoint::Checkpoints;
@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) state_cache: Mutex<StateCache>,
     /// The name and this cluster's value of `federation.label`.
-    pub(crate) federation_label: Option<(String, String)>,
+    pub(crate) federation_label: MemberLabel,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
     pub(crate) metadata_features: MetadataFeatures,

@@ -79,7 +79,7 @@ impl LateInput<'_> {
             writers.retain(|writer| {
                 writer.missing_ms <= timestamp
                     && self.may_hold(writer, own_id)
-                    && selectors.iter().any(|selector| self.may_feed(writer, selector))
+                    && selectors.iter().any(|selector| Self::may_feed(writer, selector))
             });
             let mut late = self.find_late(&selectors, &writers, timestamp).await;
             let is_assumed = late.is_empty() && decision.wait.is_none();
@@ -205,7 +205,7 @@ impl LateInput<'_> {
     fn are_all_senders_behind(&self, selectors: &[Selector]) -> bool {
         let recent = || selectors.iter().filter(|selector| selector.offset_ms == Some(0));
         let may_match = |(tenant, sender): &(&TenantId, &SenderProgress)| {
-            !sender.is_auxiliary && recent().any(|at| self.may_send((tenant, sender), at))
+            !sender.is_auxiliary && recent().any(|at| Self::may_send((tenant, sender), at))
         };
         let mut matched = self.senders().filter(may_match).map(|(_, sender)| sender).peekable();
         matched.peek().is_some() && matched.all(|sender| sender.is_overdue && !sender.is_partial)

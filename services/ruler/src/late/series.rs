@@ -1,19 +1,22 @@
 //! Reads from storage which of a rule's series lack a sample, and whether others are on time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::slice;
 use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::time::timeout;
-use varve_model::{Error, Matcher, Series, TenantId, TimeRange, is_stale};
-use varve_promql::value::Value;
-use varve_service::{Caller, SamplesQuery, SenderProgress, TENANT_LABEL};
+use varve_model::{
+    Error, MatchOp, Matcher, Series, TenantId, TimeRange, is_stale, literal_pattern,
+};
 
-use super::writer::{LateInput, LateWriter, WriterKind};
+use varve_service::{Caller, SenderProgress, TENANT_LABEL};
+
+use super::writer::{LateInput, LateWriter, WriterKind, has_labels_of};
+use crate::for_each::CLUSTER_LABEL;
 use crate::rules::{Selector, Strategy};
-use crate::storage::{Scope, SourceReader, Storage};
+use crate::storage::{Scope, SourceReader};
 
 /// Timeout for counting remote series. The other rules of the batch wait meanwhile.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -138,17 +141,18 @@ impl LateInput<'_> {
             let end = timestamp.saturating_sub(offset_ms);
             let mut candidates: Vec<_> = writers.iter().enumerate().collect();
             candidates.retain(|(_, w)| {
-                w.tenant == *tenant && w.missing_ms <= end && self.may_feed(w, selector)
+                w.tenant == *tenant && w.missing_ms <= end && Self::may_feed(w, selector)
             });
             let periods = candidates.iter().map(|(_, writer)| self.evidence(writer));
-            let range =
-                periods.reduce(|a, b| TimeRange::new(a.start.min(b.start), a.end.max(b.end)));
-            let Some(range) = range else { continue };
+            let Some(range) = periods.reduce(TimeRange::hull) else { continue };
             let mut common = candidates[0].1.matchers();
             for (_, writer) in &candidates[1..] {
                 let own = writer.matchers();
                 common.retain(|matcher| own.contains(matcher));
             }
+            common.extend(
+                self.members(candidates.iter().map(|(_, writer)| **writer), MatchOp::Regex),
+            );
             let visit = |series: &Series| {
                 let samples = timestamps(series);
                 for (position, writer) in &candidates {
@@ -178,7 +182,7 @@ impl LateInput<'_> {
         for (selector, tenant) in self.reads(selectors) {
             let writers: Vec<_> = (self.writers.iter())
                 .filter(|w| {
-                    w.tenant == *tenant && w.missing_ms <= timestamp && self.may_feed(w, selector)
+                    w.tenant == *tenant && w.missing_ms <= timestamp && Self::may_feed(w, selector)
                 })
                 .collect();
             let window_ms = selector.range_ms.min(self.shared.max_wait).max(self.lookback_ms());
@@ -190,6 +194,7 @@ impl LateInput<'_> {
                     // The series may also have ended long before the writer fell behind.
                     WriterKind::Sender(at)
                         if (at.is_overdue && at.interval_ms > 0)
+                            && has_labels_of(at, &series.labels)
                             && (!at.is_partial
                                 || samples.last() < Some(&(at.missing_ms, false))) =>
                     {
@@ -213,8 +218,9 @@ impl LateInput<'_> {
             });
             let start = gaps.map(|writer| self.evidence(writer).start).fold(since_ms, i64::min);
             let range = TimeRange::new(start, i64::MAX);
-            if self.find_series(tenant, (selector, Vec::new()), range, is_on_time).await?
-                || self.has_remote_series(tenant, selector, timestamp).await
+            let members = Vec::from_iter(self.members(writers.iter().copied(), MatchOp::Regex));
+            if self.has_unrelated_series(tenant, selector, &writers, timestamp).await
+                || self.find_series(tenant, (selector, members), range, is_on_time).await?
             {
                 return Ok(OtherSeries::SomeOnTime);
             }
@@ -229,20 +235,23 @@ impl LateInput<'_> {
         all.filter(|(selector, tenant)| selector.allows(TENANT_LABEL, tenant.as_str())).collect()
     }
 
-    /// Returns the matchers for stored series. Queries add the tenant label and this cluster's
-    /// federation label, which only rule results store.
-    fn stored_matchers<'s>(&self, selector: &'s Selector) -> impl Iterator<Item = &'s Matcher> {
-        let added = self
-            .shared
-            .federation_label
-            .as_ref()
-            .filter(|(name, value)| selector.allows(name, value));
-        selector.matchers.iter().filter(move |matcher| {
-            matcher.name() != TENANT_LABEL && added.is_none_or(|(name, _)| matcher.name() != name)
-        })
+    /// Returns a matcher for the federation label of the local cluster and of the clusters of `writers`.
+    /// Returns `None` without that label, or if a writer is a rule, whose results can have any value.
+    fn members<'w>(
+        &self,
+        writers: impl Iterator<Item = &'w LateWriter>,
+        op: MatchOp,
+    ) -> Option<Matcher> {
+        let (name, local) = self.shared.federation_label.as_ref()?;
+        let mut values = BTreeSet::from([local.as_str()]);
+        for writer in writers {
+            let WriterKind::Sender(sender) = &writer.kind else { return None };
+            values.extend(sender.location.label.iter().map(|(_, value)| value.as_str()));
+        }
+        Matcher::new(op, name, &literal_pattern(values)).ok()
     }
 
-    /// Reads the local series that match the selector and further matchers, until `is_found` returns
+    /// Reads the series that match the selector and further matchers, until `is_found` returns
     /// `true`. Returns whether a series was found.
     async fn find_series(
         &self,
@@ -251,14 +260,11 @@ impl LateInput<'_> {
         range: TimeRange,
         mut is_found: impl FnMut(&Series) -> bool,
     ) -> Result<bool, Error> {
-        let query = SamplesQuery::new(
-            self.stored_matchers(selector).cloned().chain(further).collect(),
-            range,
-        );
+        let matchers = of_one_tenant(selector).cloned().chain(further).collect();
         let caller = Caller { is_rule: true, is_builtin: true, ..Caller::default() };
         let SourceReader { querier, tenant } =
             self.shared.storage.reader(&self.group.key.tenant, slice::from_ref(tenant), caller)?;
-        let mut batches = querier.read(tenant, query).await?.batches;
+        let mut batches = querier.read_federated(tenant, matchers, range).await?.batches;
         while let Some(batch) = batches.next().await {
             let is_selected =
                 |s: &&Series| !selector.is_converted || !s.histograms.times.is_empty();
@@ -270,33 +276,46 @@ impl LateInput<'_> {
         Ok(false)
     }
 
-    /// Returns whether a federated cluster has series for the selector, or responds slowly. Remote series
-    /// count as on time.
-    async fn has_remote_series(&self, tenant: &TenantId, selector: &Selector, at: i64) -> bool {
-        let all = &self.shared.storage;
-        let Some(querier) = all.querier.local_querier().filter(|_| !selector.is_converted) else {
+    /// Returns whether federated clusters have series for the selector that cannot belong to `writers`,
+    /// or respond slowly. The clusters only count these series, which are usually the majority.
+    async fn has_unrelated_series(
+        &self,
+        tenant: &TenantId,
+        selector: &Selector,
+        writers: &[&LateWriter],
+        at: i64,
+    ) -> bool {
+        let Some(other_members) = self
+            .members(writers.iter().copied(), MatchOp::NotRegex)
+            .filter(|_| !selector.is_converted)
+        else {
             return false;
         };
+        let late_clusters = writers.iter().filter_map(|writer| match &writer.kind {
+            WriterKind::Sender(sender) => Some(sender.cluster.as_str()),
+            WriterKind::Rule(..) => None,
+        });
+        let other_clusters = Matcher::new(
+            MatchOp::NotRegex,
+            CLUSTER_LABEL,
+            &literal_pattern(late_clusters.chain([""])),
+        );
+        let count = |further: Matcher| {
+            let matchers = of_one_tenant(selector).chain([&further]).map(Matcher::to_string);
+            format!("count({{{}}})", Vec::from_iter(matchers).join(","))
+        };
+        let expr = Vec::from_iter([other_members].into_iter().chain(other_clusters).map(count))
+            .join(" or ");
         let sources = slice::from_ref(tenant);
         let scope = Scope { sources, strategy: Strategy::Warn, ..self.group.scope() };
-        let count = async |storage: &Storage, matchers: Vec<&Matcher>| {
-            let matchers: Vec<_> = matchers.into_iter().map(Matcher::to_string).collect();
-            let expr = format!("count({{{}}})", matchers.join(","));
-            let result = storage.query(scope, &expr, at).await.unwrap_or_default();
-            match result.samples.first().map(|sample| &sample.value) {
-                Some(Value::Float(count)) => *count,
-                _ => 0.0,
-            }
-        };
-        let matchers = selector.matchers.iter().filter(|matcher| matcher.name() != TENANT_LABEL);
-        let Ok(total) = timeout(REMOTE_TIMEOUT, count(all, matchers.collect())).await else {
-            return true;
-        };
-        // The local series are counted last, because more of them may arrive in between.
-        total
-            > count(&Storage { querier, ..all.clone() }, self.stored_matchers(selector).collect())
-                .await
+        let result = timeout(REMOTE_TIMEOUT, self.shared.storage.query(scope, &expr, at)).await;
+        result.map_or(true, |result| result.is_ok_and(|result| !result.samples.is_empty()))
     }
+}
+
+/// Returns the matchers for a read of one tenant, whose series have no tenant label.
+fn of_one_tenant(selector: &Selector) -> impl Iterator<Item = &Matcher> {
+    selector.matchers.iter().filter(|matcher| matcher.name() != TENANT_LABEL)
 }
 
 #[cfg(test)]

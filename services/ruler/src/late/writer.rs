@@ -1,21 +1,22 @@
 //! The senders and rules that are behind, and from which one group can read.
 
 use std::collections::BTreeMap;
+use std::iter::repeat;
 use std::ops::Range;
 use std::sync::Arc;
 
-use varve_model::{Labels, Matcher, TenantId};
-use varve_service::{Progress, SenderProgress, TENANT_LABEL};
+use varve_model::{Error, Labels, MatchOp, Matcher, TenantId, literal_pattern};
+use varve_service::{Location, Progress, SenderProgress, TENANT_LABEL};
 use xxhash_rust::xxh64::xxh64;
 
 use super::Completeness;
 use crate::checkpoint::{Backlog, IncompleteResults, Position};
 use crate::for_each::CLUSTER_LABEL;
 use crate::group::Shared;
-use crate::rules::{Dependency, Group, RuleGraph, Selector};
+use crate::rules::{Dependency, Group, RuleGraph, Selector, Strategy};
 
 /// The label that distinguishes the senders of one cluster.
-const PROMETHEUS_LABEL: &str = "prometheus";
+pub(super) const PROMETHEUS_LABEL: &str = "prometheus";
 /// Time for which the groups of a forgotten cluster are not evaluated. They are removed in this time.
 const REMOVAL_MS: i64 = 120_000;
 
@@ -31,6 +32,17 @@ pub(super) fn rule_id(group: &Group, index: usize) -> u64 {
 fn cluster_of(group: &Group) -> Option<&str> {
     let each = group.key.each.as_ref().filter(|each| each.label == CLUSTER_LABEL);
     each.map(|each| each.value.as_str())
+}
+
+/// Returns whether `series` has the two labels that identify `sender`.
+pub(super) fn has_labels_of(sender: &SenderProgress, series: &Labels) -> bool {
+    series.get(CLUSTER_LABEL) == sender.cluster && series.get(PROMETHEUS_LABEL) == sender.prometheus
+}
+
+/// Returns whether `selector` can match a series that `tenant` reads from `location`.
+fn may_read(selector: &Selector, tenant: &TenantId, location: &Location) -> bool {
+    selector.allows(TENANT_LABEL, if location.is_shared { "" } else { tenant.as_str() })
+        && location.label.iter().all(|(name, value)| selector.allows(name, value))
 }
 
 /// A sender or a rule that is behind.
@@ -52,14 +64,19 @@ pub(super) enum WriterKind {
 impl LateWriter {
     /// Returns whether the writer can have written a series whose last sample is at `last_ms`. A sender
     /// and a rule can write the same metric, but only the rule writes at the times of its schedule.
+    ///
+    /// A remote sender also stands for the rules of its cluster, which wait for the sender and may remove its labels.
     pub(super) fn may_write(&self, series: &Labels, last_ms: i64, graph: &RuleGraph) -> bool {
         let is_recorded = |(group, index): &(Arc<Group>, usize)| {
             group.has_timestamp(last_ms) && group.may_write(*index, series)
         };
         match &self.kind {
             WriterKind::Sender(sender) => {
-                series.get(CLUSTER_LABEL) == sender.cluster
-                    && series.get(PROMETHEUS_LABEL) == sender.prometheus
+                let is_recorded_remotely = self.is_remote()
+                    && series.get(PROMETHEUS_LABEL).is_empty()
+                    && ["", &sender.cluster].contains(&series.get(CLUSTER_LABEL));
+                (has_labels_of(sender, series) || is_recorded_remotely)
+                    && sender.location.label.iter().all(|(name, value)| series.get(name) == value)
                     && !graph.writers(&self.tenant, series.metric_name()).iter().any(is_recorded)
             }
             WriterKind::Rule(group, backlog) => group.may_write(backlog.index, series),
@@ -69,15 +86,24 @@ impl LateWriter {
     /// Returns matchers that all series of the writer satisfy.
     pub(super) fn matchers(&self) -> Vec<Matcher> {
         match &self.kind {
-            WriterKind::Sender(sender) => vec![
-                Matcher::equal(CLUSTER_LABEL, &sender.cluster),
-                Matcher::equal(PROMETHEUS_LABEL, &sender.prometheus),
-            ],
+            WriterKind::Sender(sender) => {
+                let labels =
+                    [(CLUSTER_LABEL, &sender.cluster), (PROMETHEUS_LABEL, &sender.prometheus)];
+                let matcher = |(name, value): (&str, &String)| match self.is_remote() {
+                    true => Matcher::new(MatchOp::Regex, name, &literal_pattern([value, ""])).ok(),
+                    false => Some(Matcher::equal(name, value)),
+                };
+                labels.into_iter().filter_map(matcher).collect()
+            }
             WriterKind::Rule(group, backlog) => {
                 let rule = &group.rules[backlog.index];
                 if rule.is_recording() { rule.selector(&rule.name) } else { Vec::new() }
             }
         }
+    }
+
+    pub(super) fn is_remote(&self) -> bool {
+        matches!(&self.kind, WriterKind::Sender(sender) if sender.location.remote.is_some())
     }
 
     pub(super) fn is_partial_sender(&self) -> bool {
@@ -171,24 +197,18 @@ impl<'a> LateInput<'a> {
 
     /// Returns whether `selector` can match a series of the sender.
     pub(super) fn may_send(
-        &self,
         (tenant, sender): (&TenantId, &SenderProgress),
         selector: &Selector,
     ) -> bool {
-        selector.allows(TENANT_LABEL, tenant.as_str())
-            && self
-                .shared
-                .federation_label
-                .as_ref()
-                .is_none_or(|(name, value)| selector.allows(name, value))
+        may_read(selector, tenant, &sender.location)
             && selector.allows(CLUSTER_LABEL, &sender.cluster)
             && selector.allows(PROMETHEUS_LABEL, &sender.prometheus)
     }
 
     /// Returns whether `selector` can match a series of the writer.
-    pub(super) fn may_feed(&self, writer: &LateWriter, selector: &Selector) -> bool {
+    pub(super) fn may_feed(writer: &LateWriter, selector: &Selector) -> bool {
         match &writer.kind {
-            WriterKind::Sender(sender) => self.may_send((&writer.tenant, sender), selector),
+            WriterKind::Sender(sender) => Self::may_send((&writer.tenant, sender), selector),
             WriterKind::Rule(group, backlog) => group.may_feed(backlog.index, selector),
         }
     }
@@ -306,6 +326,25 @@ impl<'a> LateInput<'a> {
         clusters
     }
 
+    /// Returns the error of an unreachable cluster that rule `index` needs. The rule must not run until
+    /// the progress is known, because the cluster may just have returned without its backlog.
+    pub(crate) fn unreachable_source(&self, index: usize) -> Option<&Error> {
+        let is_strict = self.group.scope().strategy != Strategy::Warn;
+        let tenants =
+            self.group.sources.iter().filter_map(|t| self.progress.tenants.get_key_value(t));
+        let mut all =
+            tenants.flat_map(|(tenant, progress)| repeat(tenant).zip(&progress.unreachable));
+        let is_read = |(tenant, (location, _)): &(&TenantId, &(Location, Error))| {
+            self.group.rules[index].inputs().selectors.iter().any(|selector| {
+                selector.offset_ms.is_some() && may_read(selector, tenant, location)
+            })
+        };
+        let found = all
+            .find(is_read)
+            .filter(|_| is_strict && self.shared.storage.access.allows(self.group));
+        found.map(|(_, (_, error))| error)
+    }
+
     /// Returns the name of a recording rule that rule `index` reads, and whose samples were refused.
     pub(crate) fn refused_input(&self, index: usize) -> Option<&str> {
         let inputs = (!self.refused.is_empty()).then(|| self.group.rules[index].inputs())?;
@@ -334,6 +373,6 @@ impl<'a> LateInput<'a> {
         [first]
             .into_iter()
             .chain(earlier)
-            .any(|writer| selectors.iter().any(|s| self.may_feed(writer, s)))
+            .any(|writer| selectors.iter().any(|s| Self::may_feed(writer, s)))
     }
 }

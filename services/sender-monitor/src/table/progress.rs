@@ -1,6 +1,6 @@
 //! Derives the progress that rules follow from the senders of one tenant.
 
-use varve_service::{SenderProgress, TenantProgress};
+use varve_service::{Location, SenderProgress, TenantProgress};
 
 use super::outage::{self, PollTimes};
 use super::{Entry, Sender, Timing, delivery};
@@ -77,6 +77,7 @@ fn add_cluster(
             };
             let is_partial = backlog_ms < on_time_ms && advanced_ms > Some(backlog_ms);
             progress.senders.push(SenderProgress {
+                location: Location::default(),
                 cluster: id.cluster.clone(),
                 prometheus: id.prometheus.clone(),
                 name: if is_partial { id.describe() } else { id.describe_server() },

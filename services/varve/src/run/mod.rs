@@ -180,6 +180,7 @@ pub(crate) async fn serve(
         },
         process: process_info()?,
         federation_label: config.federation.local_label(),
+        external_periods: config.federation.external_periods(),
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
         requests: requests.clone(),
         delivery: delivery.clone(),

@@ -92,7 +92,7 @@ impl RulerServices {
         };
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
-        let features = &shared.config.querier.features;
+        let (features, federation) = (&shared.config.querier.features, &shared.config.federation);
         let cluster = shared.cluster.clone();
         let deps = varve_ruler::Deps {
             has_rulers: Box::new(move || cluster.has_node_with(Role::Ruler.name())),
@@ -104,13 +104,16 @@ impl RulerServices {
             rulers,
             pool: Arc::clone(&shared.pool),
             clock: Arc::clone(&shared.clock),
-            progress: sender_monitor.progress(),
+            progress: sender_monitor.subscribe(),
             tenants: Arc::clone(&shared.tenants),
             limits: rule_limits(shared),
             source_grants: source_grants(shared),
             builtin_group: Box::new(SenderAlerts(Arc::clone(&sender_monitor))),
             backfiller: super::backfill::backfiller(shared),
-            federation_label: shared.config.federation.local_label(),
+            federation: (!federation.clusters.is_empty()).then(|| varve_ruler::Federation {
+                label: federation.local_label(),
+                hidden_times: federation.hidden_times(),
+            }),
             metadata_features: varve_ruler::MetadataFeatures {
                 inference: features.is_enabled("auto-recording-metadata"),
                 labels: features.is_enabled("type-and-unit-labels"),
@@ -226,6 +229,15 @@ impl v1::ruler_server::Ruler for RulerServices {
         _: Request<v1::SendersRequest>,
     ) -> Result<Response<v1::SendersResponse>, Status> {
         Ok(Response::new(self.sender_monitor.local_senders().await))
+    }
+
+    async fn progress(
+        &self,
+        request: Request<v1::GroupsRequest>,
+    ) -> Result<Response<v1::ProgressResponse>, Status> {
+        let progress = self.sender_monitor.local_progress(&tenant(request)?).await;
+        let json = serde_json::to_string(&progress).unwrap_or_default();
+        Ok(Response::new(v1::ProgressResponse { json }))
     }
 
     async fn state(

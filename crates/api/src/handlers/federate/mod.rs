@@ -68,8 +68,7 @@ async fn respond(
     // Unlike a selector's lookback window, this range includes its start.
     let (now, lookback) = (state.clock.now_ms(), state.querier.engine_options().lookback_ms);
     let range = TimeRange::new(now.saturating_sub(lookback).saturating_sub(1), now);
-    let mut series =
-        state.querier.read(tenant, SamplesQuery { selectors, range, label_rewriter: None }).await?;
+    let mut series = state.querier.read(tenant, SamplesQuery::any_of(selectors, range)).await?;
     let coverage = std::mem::take(&mut series.coverage);
     let mut response = streaming::response(Arc::clone(&series.budget), |sender| {
         expose(series, Families::new(format), sender)

@@ -15,7 +15,7 @@ use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue};
 use varve_model::RequestMemory;
 use varve_tsdb::StartTimestamps;
-use varve_wire::OWN_DATA_HEADER;
+use varve_wire::federation::{OWN_DATA_HEADER, ROLLUP_COLUMNS_HEADER};
 use varve_wire::prompb::v1::read_request::ResponseType;
 use varve_wire::remote_read::ReadRequest;
 use varve_wire::remote_write::{DecodeError, decompress, decompressed_len};
@@ -55,10 +55,14 @@ async fn respond(
         true => StartTimestamps::Kept,
         false => StartTimestamps::Dropped,
     };
+    let columns = parts.headers.get(ROLLUP_COLUMNS_HEADER);
+    let columns = columns.map(|value| serde_json::from_slice(value.as_bytes())).transpose();
+    let columns = columns
+        .map_err(|e| ApiError::bad_data(format!("invalid header {ROLLUP_COLUMNS_HEADER}: {e}")))?;
     match decoded.response {
         ResponseType::Samples => samples::respond(&state, tenant, decoded.queries).await,
         ResponseType::StreamedXorChunks => {
-            chunks::respond(&state, tenant, decoded.queries, starts).await
+            chunks::respond(&state, tenant, decoded.queries, (starts, columns)).await
         }
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn respond(
         // The response has one coverage header: the first that reports missing data, or else the last.
         if is_complete {
             coverage = Some(std::mem::take(&mut series.coverage));
-            is_complete = series.is_complete;
+            is_complete = series.omissions.is_complete();
         }
         let budget = Arc::clone(&series.budget);
         let result = offload(&CpuShare::of(tenant.as_str()), result(series, limit)).await?;

@@ -19,6 +19,7 @@ use self::select::Keep;
 use super::context::{Context, MemoryGuard};
 use super::row::{Batch, Row};
 use crate::ast::AggregateOp;
+use crate::part::count_labels;
 use crate::plan::{Aggregation, KeyNames, Node};
 use crate::source::SeriesLabels;
 
@@ -104,6 +105,8 @@ struct Accumulation<'a, F: Fold> {
     arg: &'a Node,
     groups: Groups<'a>,
     folds: Folds<'a, F>,
+    /// The number of series in each group, if [`Aggregation::with_counts`] is set.
+    counts: Option<Folds<'a, fold::Count>>,
     min_labels: Option<MinLabels>,
     guard: MemoryGuard,
 }
@@ -123,6 +126,7 @@ impl<'a, F: Fold> Accumulation<'a, F> {
             arg: &a.arg,
             groups: Groups::new(a),
             folds: Folds::new(ctx, fold, node, a),
+            counts: a.with_counts.then(|| Folds::new(ctx, &fold::Count, node, a)),
             min_labels: is_unordered.then(MinLabels::default),
             guard: ctx.reserve(0, 0)?,
         })
@@ -134,6 +138,7 @@ impl<'a, F: Fold> Accumulation<'a, F> {
         let mut add = |row: &Row| {
             let (group, is_new) = self.groups.of(row);
             self.record(group, is_new, row.origin())?;
+            self.counts.as_mut().map_or(Ok(()), |counts| counts.add(group, row))?;
             self.folds.add(group, row)
         };
         super::for_each_batch(ctx, arg, &mut |batch| batch.rows.iter().try_for_each(&mut add)).await
@@ -143,7 +148,8 @@ impl<'a, F: Fold> Accumulation<'a, F> {
     fn record(&mut self, group: usize, is_new: bool, series: &SeriesLabels) -> Result<(), Error> {
         self.ctx.check()?;
         if is_new {
-            let bytes = F::memory(self.node.grid.steps) + series.memory();
+            let states = 1 + usize::from(self.counts.is_some());
+            let bytes = states * (F::memory(self.node.grid.steps) + series.memory());
             self.guard.merge(self.ctx.reserve(bytes, 0)?);
             self.guard.assign(self.node.id);
         }
@@ -153,13 +159,18 @@ impl<'a, F: Fold> Accumulation<'a, F> {
         Ok(())
     }
 
-    /// Returns one row per group.
+    /// Returns one row per group, followed by the rows of their counts.
     async fn finish(self) -> Result<Batch, Error> {
-        let Self { ctx, groups, folds, min_labels, guard: _guard, .. } = self;
-        let rows = folds.finish(groups.into_labels())?;
-        match min_labels {
-            Some(min_labels) => ctx.batch(min_labels.sort(ctx, rows).await?),
-            None => ctx.batch(rows),
+        let Self { ctx, groups, folds, counts, min_labels, guard: _guard, .. } = self;
+        let labels = groups.into_labels();
+        let counts = counts.map(|counts| {
+            counts.finish(labels.iter().map(|(one, drop)| (count_labels(one), *drop)).collect())
+        });
+        let mut rows = folds.finish(labels)?;
+        if let Some(min_labels) = min_labels {
+            rows = min_labels.sort(ctx, rows).await?;
         }
+        rows.extend(counts.transpose()?.unwrap_or_default());
+        ctx.batch(rows)
     }
 }

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use varve_model::{Error, Labels};
 
-use super::fold::{Count, Extreme, Mergeable, Present};
+use super::fold::{Count, Extreme, Folds, Mergeable, Present};
 use super::groups::Group;
 use super::select::{self, Keep};
 use super::{Accumulation, sum};
@@ -73,11 +73,13 @@ async fn encode_groups<F: Mergeable>(
     let mut out = Vec::new();
     all.groups.len().encode(&mut out);
     let firsts = all.min_labels.unwrap_or_default().into_labels();
+    let mut counts = all.counts.map(Folds::into_states).unwrap_or_default().into_iter();
     for ((group, first), state) in all.groups.iter().zip(firsts).zip(all.folds.into_states()) {
         ctx.check()?;
         group.encode(&mut out);
         first.encode(&mut out);
         fold.encode(state, &mut out);
+        counts.next().into_iter().for_each(|count| Count.encode(count, &mut out));
     }
     Ok(out)
 }
@@ -99,6 +101,9 @@ async fn merge_groups<F: Mergeable>(
             all.record(index, is_new, &first.into())?;
             if !fold.merge(all.folds.state(index), &mut input)? {
                 return Err(ctx.restart(Restart::Unsharded(None)));
+            }
+            if let Some(counts) = &mut all.counts {
+                Count.merge(counts.state(index), &mut input)?;
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::eval::aggregate::aggregate_results;
 use crate::eval::context::{Context, MemoryGuard};
 use crate::eval::result;
 use crate::eval::row::{Batch, Row, is_absent};
-use crate::part::DROP_NAME_LABEL;
+use crate::part::{COUNT_LABEL, DROP_NAME_LABEL};
 use crate::plan::{Aggregation, Node, PlannedPart};
 use crate::value::{QueryOutput, QueryValue};
 
@@ -45,10 +45,7 @@ impl Received {
         is_operand: bool,
     ) -> Result<(), Error> {
         let value = std::mem::take(&mut output.value);
-        // The count of an average reads the same series as its sum.
-        if !slot.is_divisor {
-            self.effects.insert(slot, output);
-        }
+        self.effects.insert(slot, output);
         if !is_operand {
             let mut guard = ctx.reserve(value.memory(), value.samples())?;
             guard.assign(node.id);
@@ -99,11 +96,10 @@ impl Received {
         part: &PlannedPart<'_>,
         effects: &[QueryOutput],
     ) -> Result<Option<Batch>, Error> {
-        let (mut all, mut divisors) = (ctx.batch(Vec::new())?, ctx.batch(Vec::new())?);
-        for (slot, Batch { rows, guard }) in self.operands {
-            let into = if slot.is_divisor { &mut divisors } else { &mut all };
-            into.rows.extend(rows);
-            into.guard.merge(guard);
+        let mut all = ctx.batch(Vec::new())?;
+        for Batch { rows, guard } in self.operands.into_values() {
+            all.rows.extend(rows);
+            all.guard.merge(guard);
         }
         let (Some(a), node) = (part.merged_by, part.node) else { return Ok(Some(all)) };
         if !matches!(a.op, AggregateOp::Sum | AggregateOp::Avg) {
@@ -117,11 +113,17 @@ impl Received {
         if effects.iter().any(|one| reports_conflict(&one.annotations)) {
             return Ok(None);
         }
+        let is_count =
+            |row: &mut Row| a.op == AggregateOp::Avg && !row.labels.get(COUNT_LABEL).is_empty();
+        let mut counts: Vec<Row> = all.rows.extract_if(.., is_count).collect();
+        for row in &mut counts {
+            row.labels = row.labels.filter(|name| name != COUNT_LABEL).into();
+        }
         let Some(sums) = sum(ctx, node, a, all.rows).await? else { return Ok(None) };
         if a.op == AggregateOp::Sum {
             return Ok(Some(sums));
         }
-        let counts = aggregate_results(ctx, node, (a, AggregateOp::Count), divisors.rows).await?;
+        let counts = aggregate_results(ctx, node, (a, AggregateOp::Count), counts).await?;
         Ok(divide(sums, &counts))
     }
 }
@@ -197,8 +199,7 @@ fn divide(mut sums: Batch, counts: &Batch) -> Option<Batch> {
         let count = counts.get(&*row.labels).filter(|_| !row.has_histograms())?;
         let steps = row.floats.iter_mut().zip(&count.floats);
         for (sum, count) in steps.filter(|(sum, _)| !is_absent(**sum)) {
-            // The two requests can see different samples if a write arrives between them.
-            if sum.is_infinite() || is_absent(*count) {
+            if sum.is_infinite() {
                 return None;
             }
             *sum /= count;

@@ -28,8 +28,6 @@ pub(super) struct Requests<'a> {
 pub(super) struct Slot {
     /// The index of the part.
     pub(super) part: usize,
-    /// Whether the request counts the series of an average.
-    pub(super) is_divisor: bool,
     /// The index of the member.
     pub(super) member: usize,
 }
@@ -62,19 +60,11 @@ impl<'a> Requests<'a> {
     pub(super) fn send(&self, parts: &[PlannedPart<'_>]) -> Outputs {
         let mut by_member = vec![(Vec::new(), Vec::new()); self.members.len()];
         for (index, part) in parts.iter().enumerate() {
-            let is_average = part.merged_by.is_some_and(|a| a.op == AggregateOp::Avg);
-            let operators = match is_average && !self.estimates_only {
-                true => &[Some(AggregateOp::Sum), Some(AggregateOp::Count)][..],
-                false => &[None],
-            };
-            for &op in operators {
-                let is_divisor = op == Some(AggregateOp::Count);
-                let syntax = SyntaxTree(part::extract(self.expr, part.node.span, op).ok());
-                for &member in &part.members {
-                    let query = self.query_for(part, &self.members[member], op, syntax.clone());
-                    by_member[member].0.push(Slot { part: index, is_divisor, member });
-                    by_member[member].1.push(query);
-                }
+            let syntax = SyntaxTree(part::extract(self.expr, part.node.span).ok());
+            for &member in &part.members {
+                let query = self.query_for(part, &self.members[member], syntax.clone());
+                by_member[member].0.push(Slot { part: index, member });
+                by_member[member].1.push(query);
             }
         }
         let used = self.members.iter().zip(by_member).filter(|(_, (slots, _))| !slots.is_empty());
@@ -92,18 +82,12 @@ impl<'a> Requests<'a> {
         stream::select_all(outputs).boxed()
     }
 
-    fn query_for(
-        &self,
-        planned: &PlannedPart<'_>,
-        member: &Member,
-        aggregation: Option<AggregateOp>,
-        syntax: SyntaxTree,
-    ) -> Query {
+    fn query_for(&self, planned: &PlannedPart<'_>, member: &Member, syntax: SyntaxTree) -> Query {
         let (node, query) = (planned.node, self.query);
         let guests = member.guests.as_ref().filter(|_| self.rejects_guests);
         let part = Part {
             span: node.span,
-            aggregation,
+            divides_average: planned.merged_by.is_some_and(|a| a.op == AggregateOp::Avg),
             labels: member.labels.clone(),
             is_shared: planned.members.len() > 1,
             estimates_only: self.estimates_only,

@@ -59,10 +59,11 @@ fn aggregations_across_clusters_merge_partial_results() {
         "max(avg_over_time(rate(m[2m])[5m:1m]))",
         "count_values(\"value\", m)",
         "topk(2, m)",
+        "avg(m)",
     ] {
         assert_parts(text, &[text]);
     }
-    assert_parts("avg(m)", &["sum(m)", "count(m)"]);
+
     assert_parts("max_over_time(sum(m)[5m:1m])", &["sum(m)"]);
     assert_parts(
         "sum(m @ end()) / scalar(count(m)) + sum(owner)",
