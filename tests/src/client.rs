@@ -69,8 +69,22 @@ impl Client {
         if response.status == 200 { Ok(response.json()["data"].take()) } else { Err(response) }
     }
 
+    /// Starts a GET request for [`Self::exchange`].
+    pub fn request(&self, url: &str) -> reqwest::RequestBuilder {
+        self.client.get(url)
+    }
+
+    /// Starts a POST request for [`Self::exchange`].
+    pub fn post(&self, url: &str) -> reqwest::RequestBuilder {
+        self.client.post(url)
+    }
+
+    /// Sends a request without adding the tenant.
+    pub fn exchange(&self, request: reqwest::RequestBuilder) -> Response {
+        self.runtime.block_on(http::exchange(request.timeout(self.timeout)))
+    }
+
     fn send(&self, request: reqwest::RequestBuilder) -> Response {
-        let request = request.header("X-Scope-OrgID", &self.tenant).timeout(self.timeout);
-        self.runtime.block_on(http::exchange(request))
+        self.exchange(request.header("X-Scope-OrgID", &self.tenant))
     }
 }

@@ -19,6 +19,8 @@ pub struct RawResponse {
     pub status: u16,
     /// The value of the `Content-Type` header.
     pub content_type: String,
+    /// The parsed `X-Varve-Coverage` header, or `null`.
+    pub coverage: serde_json::Value,
     /// The undecoded body.
     pub body: Vec<u8>,
 }
@@ -71,12 +73,16 @@ pub fn exchange(request: reqwest::RequestBuilder) -> RawResponse {
         let status = response.status().as_u16();
         let content_type = response.headers().get("content-type");
         let content_type = content_type.and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
+        let coverage = response.headers().get("x-varve-coverage");
+        let coverage =
+            coverage.and_then(|v| serde_json::from_slice(v.as_bytes()).ok()).unwrap_or_default();
         let body = response.bytes().await?.to_vec();
-        Ok::<_, reqwest::Error>(RawResponse { status, content_type, body })
+        Ok::<_, reqwest::Error>(RawResponse { status, content_type, coverage, body })
     };
     runtime.expect("build a runtime").block_on(exchange).unwrap_or_else(|e| RawResponse {
         status: 0,
         content_type: String::new(),
+        coverage: serde_json::Value::Null,
         body: format!("{e:?}").into_bytes(),
     })
 }

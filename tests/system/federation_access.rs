@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{self, Response};
 use varve_tests::process::wait_for;
 use varve_tests::prometheus::Prometheus;
@@ -202,5 +203,32 @@ fn request_without_an_added_label_cannot_avoid_the_matchers_on_it() {
             let response = http::send(request(&eu, user, path).header("X-Scope-OrgID", "a"));
             assert_eq!(response.status, status, "{user} {path}: {}", response.body);
         }
+    }
+}
+
+#[test]
+fn progress_lists_the_senders_of_readable_series() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let users = [
+        ("writer", "tenants: ['*'], allow: [write]"),
+        ("api", &*reader(r#"{job="api"}"#)),
+        ("elm", &reader(r#"{cluster="elm"}"#)),
+    ];
+    let varve =
+        Varve::new(BINARY, "varve", dir.path()).config(&auth_config(dir.path(), &users)).started();
+    for (cluster, job) in [("oak", "api"), ("elm", "payroll")] {
+        let up = series(
+            &[("__name__", "up"), ("cluster", cluster), ("job", job)],
+            &[(SystemClock.now_ms(), 1.0)],
+        );
+        let request = http::client().post(varve.write_url()).bearer_auth(token("writer"));
+        assert_eq!(http::send(request.body(body(vec![up]))).status, 204);
+    }
+    for (user, visible, hidden) in [("elm", "elm", "oak"), ("api", "oak", "elm")] {
+        let progress = wait_for("the sender is listed", Duration::from_secs(30), || {
+            Some(http::send(request(&varve, user, "senders/progress")).body)
+                .filter(|body| body.contains(visible))
+        });
+        assert!(!progress.contains(hidden), "{user}: {progress}");
     }
 }

@@ -149,3 +149,49 @@ fn bounds_apply_to_rule_results() {
     let listed = http::get(&new.url("/api/v1/series"), &[("match[]", "job:up"), ("end", &switch)]);
     assert_eq!(listed.json()["data"], json!([]), "{}", listed.body);
 }
+
+#[test]
+fn history_that_a_remote_cluster_federates_is_reported_as_missing() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let start = |name: &str, federation| {
+        Varve::new(BINARY, name, dir.path())
+            .config(&json!({"federation": federation}).to_string())
+            .started()
+    };
+    let old = start("old", json!({}));
+    let mut history = json!({"url": old.url(""), "max_time": "2026-03-01T00:00:00Z"});
+    let us = start("us", json!({"clusters": [history]}));
+    write(&old.write_url(), "a", -59..1, 0.0);
+    write(&us.write_url(), "a", 1..61, 0.0);
+    history["label_value"] = "us".into();
+    let current = json!({"label_value": "us", "url": us.url("")});
+    let [without, with] = [("without", json!([current])), ("with", json!([current, history]))].map(
+        |(name, clusters)| {
+            start(name, json!({"label": "region", "label_value": "eu", "clusters": clusters}))
+        },
+    );
+
+    let [first, end] = [SWITCH - 3600, SWITCH + 3600].map(|time| time.to_string());
+    let get = |varve: &Varve, path: &str, query: &str| {
+        let params = [
+            ("query", query),
+            ("match[]", "jobs_total"),
+            ("time", &end),
+            ("start", &first),
+            ("end", &end),
+        ];
+        http::get(&varve.url(&format!("/api/v1/{path}")), &params)
+    };
+    let count = "sum(count_over_time(jobs_total[2h]))";
+    for (path, query) in
+        [("query", count), ("query", "jobs_total[2h]"), ("series", ""), ("labels", "")]
+    {
+        let response = get(&without, path, query);
+        let warning = response.json()["warnings"][0].to_string();
+        assert!(warning.contains("to 2026-03-01T00:00:00Z"), "{path} {query}: {}", response.body);
+        assert_eq!(response.coverage()["complete"], false, "{path} {query}");
+        assert_eq!(get(&with, path, query).coverage()["complete"], true, "{path} {query}");
+    }
+    assert_eq!(get(&with, "query", count).json()["data"]["result"][0]["value"][1], "120");
+    assert_eq!(get(&without, "query", "jobs_total").coverage()["complete"], true);
+}

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use ulid::Ulid;
-use varve_model::varint::put_varint;
+
 use varve_model::{Labels, Series};
 use varve_testkit::blocks::sample_blocks;
 use varve_testkit::dependency;
 use varve_tests::http::{get, post};
 use varve_tests::remote_write::{body, send, series};
+use varve_tests::thanos;
 use varve_tests::varve::Varve;
-use varve_tsdb::block::{BlockMeta, BlockWriter};
-use varve_tsdb::{Chunk, Encoding, StartTimestamps, chunks};
 
 use crate::import_export::{Fixture, block_id, copy, kind_dir, read};
 
@@ -58,40 +57,22 @@ fn count_at(varve: &Varve, tenant: &str, second: i64) -> Option<i64> {
 }
 
 /// Writes a one-hour block for a server that has scraped the value 1 in each of the given minutes.
-fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) {
-    write_downsampled_block(bucket, replica, HOUR, &Vec::from_iter(minutes.map(|m| m * 60)));
+fn write_hourly_block(bucket: &Path, replica: &str, minutes: Range<i64>) -> PathBuf {
+    write_downsampled_block(bucket, replica, HOUR, &Vec::from_iter(minutes.map(|m| m * 60)))
 }
 
 /// Writes a block with windows of `window` seconds for a server that has scraped the value 1 at the
 /// given seconds after `T0`. The block has one chunk, which holds at most 118 windows.
-fn write_downsampled_block(bucket: &Path, replica: &str, window: i64, scrapes: &[i64]) {
-    let end = |second: i64| (T0 + (second / window + 1) * window) * 1000 - 1;
-    let windows = || scrapes.chunk_by(|a, b| end(*a) == end(*b));
-    let counts = Vec::from_iter(windows().map(|times| (end(times[0]), times.len() as f64)));
-    let ones = Vec::from_iter(windows().map(|times| (end(times[0]), 1.0)));
-    let (min_time, max_time) = ((T0 + scrapes[0]) * 1000, end(scrapes[scrapes.len() - 1]));
-    let counter = [&[(min_time, 1.0)], &ones[..], &[(max_time + 1, 1.0)]].concat();
-    let mut data = Vec::new();
-    for aggregate in [&counts, &counts, &ones, &ones, &counter] {
-        let mut series = Series::default();
-        aggregate.iter().for_each(|(time, value)| series.floats.push(*time, *value, 0));
-        let chunk = chunks(&series.floats, &series.histograms, StartTimestamps::Dropped).next();
-        let chunk = chunk.expect("a chunk").expect("valid samples");
-        put_varint(&mut data, chunk.data.len() as u64);
-        data.push(chunk.encoding as u8);
-        data.extend(chunk.data);
-    }
-    let ulid = format!("01MA{replica:0>22}");
-    std::fs::create_dir_all(bucket.join(&ulid)).expect("create a directory");
-    let mut writer = BlockWriter::create(&bucket.join(&ulid)).expect("create a block");
-    let chunk = Chunk { encoding: Encoding::Aggregates, min_time, max_time, data };
-    writer
-        .push(&Labels::from_pairs([("__name__", "up")]).expect("labels"), &[chunk])
-        .expect("write");
-    let thanos = json!({"labels": {"prometheus_replica": replica}, "downsample": {"resolution": window * 1000}});
-    let thanos = serde_json::from_value(thanos).expect("valid metadata");
-    let meta = BlockMeta { ulid, min_time, max_time: max_time + 1, thanos, ..BlockMeta::default() };
-    writer.finish(meta).expect("finish the block");
+fn write_downsampled_block(bucket: &Path, replica: &str, window: i64, scrapes: &[i64]) -> PathBuf {
+    let labels = Labels::from_pairs([("__name__", "up")]).expect("labels");
+    let mut up = Series { labels, ..Series::default() };
+    scrapes.iter().for_each(|second| up.floats.push((T0 + second) * 1000, 1.0, 0));
+    thanos::write_downsampled_block(
+        bucket,
+        &[("prometheus_replica", replica)],
+        window * 1000,
+        &[up],
+    )
 }
 
 fn import_id(output: &str) -> &str {
@@ -619,8 +600,7 @@ fn raw_block_replaces_a_downsampled_block_only_where_no_expired_source_can_overl
             });
         };
         let sample = |kind| source(kind).join(block_id(&sample_blocks(), kind));
-        write_hourly_block(fixture.dir.path(), "0", 0..96 * 60);
-        let hourly = fixture.dir.path().join(format!("01MA{:022}", 0));
+        let hourly = write_hourly_block(fixture.dir.path(), "0", 0..96 * 60);
         add(&sample("thanos-raw"), 0, 48, &[id(49)]);
         add(&sample("thanos-5m"), 1, 72, &[id(49), id(73)]);
         add(&hourly, 2, 96, &[id(49), id(created_hour)]);

@@ -43,6 +43,7 @@ mod federation_labels;
 mod federation_pushdown;
 mod federation_sources;
 mod federation_time_bounds;
+mod federation_topologies;
 mod global_endpoint;
 mod grafana;
 mod ha_pairs;

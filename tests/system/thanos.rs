@@ -243,3 +243,38 @@ fn thanos_ruler_stores_results_and_alert_state_in_varve() {
         since = active_at;
     }
 }
+
+#[test]
+fn distributed_thanos_querier_reads_varve_only_through_another_querier() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (dir, address) = (dir.path(), format!("127.0.0.1:{}", free_port()));
+    let config = format!(
+        "federation: {{label: region, label_value: eu, store_api: {{listen: '{address}'}}}}"
+    );
+    let varve = Varve::new(BINARY, "eu", dir).config(&config).started();
+    write(&varve.write_url(), 1, &[]);
+    let start = |name: &str, mode: &str, endpoint: &str| {
+        let flags = [
+            &*format!("--query.mode={mode}"),
+            "--query.promql-engine=thanos",
+            &format!("--endpoint={endpoint}"),
+        ];
+        let querier = Thanos::start(name, dir, "query", &flags)?;
+        wait_for("the querier has found its endpoint", Duration::from_secs(60), || {
+            http::get(&format!("{}/api/v1/stores", querier.url()), &[])
+                .body
+                .contains("region")
+                .then_some(())
+        });
+        Some(querier)
+    };
+    let Some(leaf) = start("leaf", "local", &address) else { return };
+    for (name, endpoint, series) in [("direct", address, 0), ("root", leaf.address(), 1)] {
+        let querier = start(name, "distributed", &endpoint).expect("Thanos is installed");
+        let params = [("query", "count(up)"), ("time", &time_param(END))];
+        let response = http::get(&format!("{}/api/v1/query", querier.url()), &params).json();
+        let result =
+            (response["data"]["result"].as_array().map(Vec::len), response.get("warnings"));
+        assert_eq!(result, (Some(series), None), "{name}: {response}");
+    }
+}

@@ -16,6 +16,7 @@ mod metadata;
 mod prometheus_rules;
 mod queue;
 mod quotas;
+mod remote_senders;
 mod removal;
 mod restarts;
 mod setup;

@@ -11,7 +11,9 @@ const SCRAPE_INTERVAL_MS: i64 = 1_000;
 
 /// A queue with one series, which has the value 1 once a second.
 pub(super) struct Queue {
-    labels: [(&'static str, &'static str); 4],
+    pub(super) labels: [(&'static str, &'static str); 4],
+    /// The value of the `prometheus` label, which is empty by default.
+    pub(super) prometheus: &'static str,
     /// The timestamp of the last delivered sample.
     pub(super) sent_ms: i64,
 }
@@ -21,7 +23,7 @@ impl Queue {
     pub(super) fn new(metric: &'static str, cluster: &'static str, instance: &'static str) -> Self {
         let labels =
             [("__name__", metric), ("cluster", cluster), ("job", "api"), ("instance", instance)];
-        Self { labels, sent_ms: SystemClock.now_ms() - 300_000 }
+        Self { labels, prometheus: "", sent_ms: SystemClock.now_ms() - 300_000 }
     }
 
     /// Delivers all samples up to `end_ms` in one request.
@@ -29,14 +31,19 @@ impl Queue {
         let times = (1..).map(|i| self.sent_ms + i * SCRAPE_INTERVAL_MS);
         let samples: Vec<_> = times.take_while(|time| *time <= end_ms).map(|t| (t, 1.0)).collect();
         if let Some((last_ms, _)) = samples.last() {
-            write(varve, &self.labels, &samples);
+            self.write(varve, &samples);
             self.sent_ms = *last_ms;
         }
     }
 
     /// Ends the series with a stale marker, as Prometheus does when a target is removed.
     pub(super) fn end(self, varve: &Varve) {
-        write(varve, &self.labels, &[(self.sent_ms + SCRAPE_INTERVAL_MS, stale_nan())]);
+        self.write(varve, &[(self.sent_ms + SCRAPE_INTERVAL_MS, stale_nan())]);
+    }
+
+    fn write(&self, varve: &Varve, samples: &[(i64, f64)]) {
+        let prometheus = (!self.prometheus.is_empty()).then_some(("prometheus", self.prometheus));
+        write(varve, &Vec::from_iter(self.labels.into_iter().chain(prometheus)), samples);
     }
 }
 
