@@ -1,9 +1,9 @@
 //! Tests generated combinations of federated sources, data, readers, consumers and faults.
 //!
 //! Each seed gives a topology and a list of requests. The requests run against healthy stores, and
-//! again after one store has become unreachable or incomplete. [`judge`] has the rules for a response.
+//! again after one store has become unreachable or incomplete. [`checker`] has the rules for a response.
 
-mod judge;
+mod checker;
 mod queries;
 mod reads;
 mod requests;
@@ -23,7 +23,7 @@ use varve_testkit::{cases, dependency};
 use varve_tests::client::Client;
 use varve_tests::remote_write::{body, series};
 
-use self::judge::Judge;
+use self::checker::Checker;
 use self::requests::{Audience, LIST_PARAMETERS, PARAMETERS, Request};
 use self::samples::TENANTS;
 use self::servers::{ADMIN, Servers, TIMEOUT};
@@ -51,7 +51,7 @@ struct Run<'a> {
     /// The URL of the endpoint.
     url: String,
     client: &'a Client,
-    judge: Judge<'a>,
+    checker: Checker<'a>,
     random: StdRng,
 }
 
@@ -90,11 +90,11 @@ fn write_live(client: &Client, urls: &[String], time_ms: i64, number: usize) {
 fn check(seed: u64, earlier: &str) -> Option<Vec<String>> {
     let (dir, (topology, [healthy, faulty])) =
         (tempfile::tempdir().expect("create a directory"), draw(seed));
-    let judge = Judge::new(&topology, dir.path(), dependency::ORACLE.require()?);
+    let checker = Checker::new(&topology, dir.path(), dependency::ORACLE.require()?);
     let (mut servers, client) =
         (Servers::start(dir.path(), &topology, earlier)?, Client::new("", TIMEOUT));
     let mut run =
-        Run { url: servers.url(0), client: &client, judge, random: StdRng::seed_from_u64(!seed) };
+        Run { url: servers.url(0), client: &client, checker, random: StdRng::seed_from_u64(!seed) };
     let mut failures = Vec::new();
     let mut send = |run: &mut Run<'_>, requests: &[(usize, Request)]| {
         for (consumer, request) in requests {
@@ -103,7 +103,7 @@ fn check(seed: u64, earlier: &str) -> Option<Vec<String>> {
                 let Request { reader, parameters } = request;
                 let context = format!(
                     "{:?}, {name} of {} {:?} {parameters:?}",
-                    run.judge.fault, reader.user, reader.tenants
+                    run.checker.fault, reader.user, reader.tenants
                 );
                 failures.push(format!("VARVE_SEED={seed}, {context}: {error:.900}"));
             }
@@ -130,7 +130,7 @@ fn check(seed: u64, earlier: &str) -> Option<Vec<String>> {
     servers.inject(topology.fault, &topology);
     // The restart of a store has closed its connections.
     let client = Client::new("", TIMEOUT);
-    (run.client, run.judge.fault) = (&client, Some(topology.fault));
+    (run.client, run.checker.fault) = (&client, Some(topology.fault));
     send(&mut run, &faulty);
     if !failures.is_empty() {
         failures.insert(0, format!("VARVE_SEED={seed}: {topology:?}"));

@@ -27,7 +27,7 @@ impl Detail {
     }
 }
 
-/// Expressions over one selector. `{}` stands for its matchers and `~` for its modifiers.
+/// Expressions over one selector. `{}` represents its matchers and `~` its modifiers.
 const LEAVES: [(&str, Detail); 19] = [
     ("count_over_time(load{}[1h]~)", Detail::Aggregates),
     ("count_over_time(load{}[6h]~)", Detail::Aggregates),

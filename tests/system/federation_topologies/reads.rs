@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use varve_tests::http::{self, Response};
 use varve_tests::remote_read::{self, RawResponse, SAMPLES, STREAMED};
 
-use super::judge::{Claim, Outcome};
+use super::checker::{Claim, Outcome};
 use super::queries::{Detail, Expression, draw_hour, draw_matchers};
 use super::requests::Request;
 use super::samples::{ALL_SERIES, Scope, View};
@@ -42,8 +42,8 @@ impl Run<'_> {
     ) -> Result<(), String> {
         let (response, client) = (self.get(request, path, params), self.client);
         // The statistics count windows instead of samples, and concurrent writes change them.
-        let counts_samples =
-            !self.judge.lacks(Detail::Raw) && !params.iter().any(|(_, text)| text.contains("live"));
+        let counts_samples = !self.checker.lacks(Detail::Raw)
+            && !params.iter().any(|(_, text)| text.contains("live"));
         let mut forwarded = request.parameters.clone();
         forwarded
             .retain(|(name, _)| *name == "lookback_delta" || (*name == "stats" && counts_samples));
@@ -51,14 +51,14 @@ impl Run<'_> {
             let request = client.request(&format!("{url}/api/v1/{path}")).query(params);
             data(&client.exchange(request.query(&forwarded)))
         };
-        let result = self.judge.check_response(request, &response, may_estimate, &expected);
+        let result = self.checker.check_response(request, &response, may_estimate, &expected);
         result.map_err(|error| format!("{path} {params:?}: {error}"))
     }
 
     pub(super) fn query(&mut self, request: &Request) -> Result<(), String> {
-        let (topology, random) = (self.judge.topology, &mut self.random);
+        let (topology, random) = (self.checker.topology, &mut self.random);
         let Expression { text, mut needs } = match random.random_range(0..20) {
-            0..3 if topology.has_writes && self.judge.fault.is_none() => {
+            0..3 if topology.has_writes && self.checker.fault.is_none() => {
                 Expression::draw_live(random, topology)
             }
             _ => Expression::draw(random, topology, &request.reader, false),
@@ -86,7 +86,7 @@ impl Run<'_> {
         }
         let is_coarse = request.get("max_source_resolution").is_some_and(|limit| limit != "0s")
             && needs == Detail::Raw;
-        self.compare(request, path, &params, is_coarse || self.judge.lacks(needs))
+        self.compare(request, path, &params, is_coarse || self.checker.lacks(needs))
     }
 
     /// Checks the response to a request for a query plan.
@@ -94,7 +94,7 @@ impl Run<'_> {
         match response.status {
             403 if request.reader.needs_cluster_label() => Ok(()),
             503 if self
-                .judge
+                .checker
                 .explains(response.json()["error"].as_str().unwrap_or_default(), false) =>
             {
                 Ok(())
@@ -105,7 +105,7 @@ impl Run<'_> {
     }
 
     fn range(&self) -> Params {
-        let range = self.judge.topology.range;
+        let range = self.checker.topology.range;
         vec![("start", (range.start / 1000).to_string()), ("end", (range.end / 1000).to_string())]
     }
 
@@ -134,7 +134,7 @@ impl Run<'_> {
     }
 
     pub(super) fn remote_read(&mut self, request: &Request) -> Result<(), String> {
-        let range = self.judge.topology.range;
+        let range = self.checker.topology.range;
         let matchers = vec![remote_read::matcher(
             "__name__",
             choose(&mut self.random, &["load", "requests_total"]),
@@ -165,14 +165,14 @@ impl Run<'_> {
         request.reader.check_hidden(&data.to_string())?;
         if coverage["downsampled"] == true
             && coverage["complete"] == false
-            && !self.judge.topology.stores[0].data.is_raw()
+            && !self.checker.topology.stores[0].data.is_raw()
         {
             return Ok(());
         }
         let view = View { scope: Scope::Stored, ..request.view() };
         let claim = Claim { data, coverage, warnings: None, is_estimate: false };
         let result =
-            self.judge.check(&view, &claim, &|url| Ok(list(&remote_read::exchange(post(url)))));
+            self.checker.check(&view, &claim, &|url| Ok(list(&remote_read::exchange(post(url)))));
         result.map_err(|error| format!("remote read: {error:.400}"))
     }
 }

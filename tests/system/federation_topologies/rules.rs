@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use varve_tests::http::{self, Response};
 use varve_tests::process::wait_for;
 
-use super::judge::{NEEDS_UPGRADE, Outcome, compare};
+use super::checker::{NEEDS_UPGRADE, Outcome, compare};
 use super::queries::Expression;
 use super::reads::data;
 use super::requests::{READERS, Reader, Request};
@@ -49,7 +49,7 @@ impl Group {
 
 impl Run<'_> {
     fn draw_group(&mut self) -> Group {
-        let draw = |_| Expression::draw(&mut self.random, self.judge.topology, &READERS[0], true);
+        let draw = |_| Expression::draw(&mut self.random, self.checker.topology, &READERS[0], true);
         let expressions = (0..RULES_PER_GROUP).map(draw).collect();
         Group {
             name: format!("group{}", self.random.random::<u32>()),
@@ -112,7 +112,7 @@ impl Run<'_> {
     }
 
     pub(super) fn backfill(&mut self, request: &Request) -> Result<(), String> {
-        let (group, topology) = (self.draw_group(), self.judge.topology);
+        let (group, topology) = (self.draw_group(), self.checker.topology);
         let end_ms = choose(
             &mut self.random,
             &[topology.range.start + HOUR_MS, topology.range.end, topology.live_ms - HOUR_MS],
@@ -169,25 +169,25 @@ impl Run<'_> {
                 .query(&[("query", group.metric(at))]);
             let recorded =
                 values(data(&self.admin(query.query(time.map(|time| ("time", time)).as_slice())))?);
-            let partial = self.judge.fault.filter(|_| group.allows_partial);
+            let partial = self.checker.fault.filter(|_| group.allows_partial);
             let expected =
                 [None, partial].map(|fault| self.evaluate(&View { fault, ..request.view() }, text));
             let result = if error.is_empty() {
                 let equals = |oracle: &Outcome| compare(&recorded, oracle.as_ref()?);
-                let is_inexact = self.judge.lacks(*needs)
-                    || (group.allows_partial && self.judge.blames_earlier_build(NEEDS_UPGRADE));
+                let is_inexact = self.checker.lacks(*needs)
+                    || (group.allows_partial && self.checker.blames_earlier_build(NEEDS_UPGRADE));
                 if is_inexact {
                     Ok(())
                 } else {
                     equals(&expected[0]).or_else(|_| equals(&expected[1]))
                 }
             } else {
-                let is_incomplete = matches!(self.judge.fault, Some(Fault::Incomplete(_)))
+                let is_incomplete = matches!(self.checker.fault, Some(Fault::Incomplete(_)))
                     && error.contains("quarantined");
                 let is_expected = expected.iter().any(Result::is_err)
-                    || self.judge.explains(error, group.allows_partial)
+                    || self.checker.explains(error, group.allows_partial)
                     || (!group.allows_partial
-                        && (is_incomplete || self.judge.blames_earlier_build(error)));
+                        && (is_incomplete || self.checker.blames_earlier_build(error)));
                 if is_expected && recorded["result"] == json!([]) {
                     Ok(())
                 } else {
@@ -204,8 +204,11 @@ impl Run<'_> {
     /// Returns the oracle's result of a rule, with the label that the endpoint adds to its own series.
     fn evaluate(&mut self, view: &View, expression: &str) -> Outcome {
         let query = format!("label_replace({expression}, 'region', 'r0', 'region', '')");
-        data(&http::get(&format!("{}/api/v1/query", self.judge.oracle(view)), &[("query", &query)]))
-            .map(values)
+        data(&http::get(
+            &format!("{}/api/v1/query", self.checker.oracle(view)),
+            &[("query", &query)],
+        ))
+        .map(values)
     }
 }
 

@@ -65,7 +65,7 @@ impl LateWriter {
     /// Returns whether the writer can have written a series whose last sample is at `last_ms`. A sender
     /// and a rule can write the same metric, but only the rule writes at the times of its schedule.
     ///
-    /// A remote sender also stands for the rules of its cluster, which wait for the sender and may remove its labels.
+    /// A remote sender also represents the rules of its cluster, which wait for the sender and may remove its labels.
     pub(super) fn may_write(&self, series: &Labels, last_ms: i64, graph: &RuleGraph) -> bool {
         let is_recorded = |(group, index): &(Arc<Group>, usize)| {
             group.has_timestamp(last_ms) && group.may_write(*index, series)

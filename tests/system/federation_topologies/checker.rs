@@ -21,7 +21,7 @@ use super::topology::{Fault, Kind, Topology};
 /// A part of the warning that an earlier release cannot send the aggregates of its rollups.
 pub(super) const NEEDS_UPGRADE: &str = "release 0.3.0 or later";
 
-pub(super) struct Judge<'a> {
+pub(super) struct Checker<'a> {
     pub(super) topology: &'a Topology,
     /// The fault that is in effect.
     pub(super) fault: Option<Fault>,
@@ -43,7 +43,7 @@ pub(super) struct Claim {
     pub(super) is_estimate: bool,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     pub(super) fn new(topology: &'a Topology, dir: &'a Path, program: &'a Program) -> Self {
         Self { topology, fault: None, dir, program, oracles: BTreeMap::new() }
     }
