@@ -279,7 +279,7 @@ fn deletion_removes_only_the_selected_windows_of_an_imported_rollup() {
     let fixture = Fixture::new();
     fixture.import(&source("thanos-1h"), &[]);
     let varve = fixture.varve();
-    let start = (T0 + 24 * HOUR + 1).to_string();
+    let start = (T0 + 24 * HOUR).to_string();
     let params = [("match[]", "node_load1"), ("start", &start)];
     assert_eq!(post(&varve.url("/api/v1/admin/tsdb/delete_series"), &params).status, 204);
     for _ in 0..2 {

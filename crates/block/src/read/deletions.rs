@@ -95,8 +95,8 @@ impl Deletions {
 impl BlockReader {
     /// Returns a reader for the same block that omits deleted data.
     ///
-    /// A deletion applies only if the block predates it. In a rollup block, every window that
-    /// overlaps a deleted time range is dropped.
+    /// A deletion applies only if the block predates it. In a rollup block, a window is dropped
+    /// if a deleted time range overlaps the period from its first to its last sample.
     #[must_use]
     pub fn with_deletions<'a>(&self, deletions: impl IntoIterator<Item = &'a Deletion>) -> Self {
         let deletions = Arc::new(Deletions::for_block(self.entry(), deletions));

@@ -78,8 +78,14 @@ impl BlockReader {
                 let (rollups, deletions) = (rollups.clone(), Arc::clone(&deletions));
                 let table = Arc::clone(&table);
                 async move {
-                    let mut read = rollups.read(matched?, Some(&table), range, needs).await?;
-                    read.iter_mut().for_each(|one| deletions.apply_to_rollup(one));
+                    // The kept samples show whether a deletion affects a window.
+                    let columns =
+                        RollupNeeds { samples: needs.samples || !deletions.is_empty(), ..needs };
+                    let mut read = rollups.read(matched?, Some(&table), range, columns).await?;
+                    for one in &mut read {
+                        one.needs = needs;
+                        deletions.apply_to_rollup(one);
+                    }
                     Ok(read)
                 }
             };

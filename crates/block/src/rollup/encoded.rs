@@ -23,11 +23,11 @@ pub struct EncodedRollup {
     /// The raw samples that the rollup stores unchanged (*kept samples*), in time order.
     ///
     /// These chunks are read if the caller requested kept samples, or if they are needed to compute
-    /// a requested column such as the minimum.
+    /// a requested column such as the minimum or to apply a deletion.
     pub chunks: Vec<EncodedChunk>,
     /// The encoded per-window aggregates, with one entry per Parquet row, in time order.
     pub windows: Vec<EncodedWindows>,
-    /// The deleted time ranges. Decoding drops the windows that overlap them.
+    /// The deleted time ranges. Decoding drops the windows that may have a sample in them.
     pub deleted: TimeRanges,
     /// The start of the import in milliseconds since the epoch, if the block is an
     /// [imported rollup](crate::BlockEntry::is_imported_rollup).
@@ -49,6 +49,7 @@ impl EncodedRollup {
         for row in &self.windows {
             row.decode(self.resolution, self.needs, &out.floats, &mut out.windows)?;
         }
+        let undeleted = self.undeleted(&[&out.floats.times, &out.histograms.times]);
         if !self.needs.samples {
             out.floats = FloatSamples::default();
         }
@@ -56,8 +57,7 @@ impl EncodedRollup {
             out.histograms = HistogramSamples::default();
         }
         let mut out = cut(out, self.resolution, range);
-        if !self.deleted.is_empty() {
-            let undeleted = self.undeleted();
+        if let Some(undeleted) = undeleted {
             out.floats = out.floats.within(&undeleted);
             out.histograms = out.histograms.within(&undeleted);
             out.windows.keep(&undeleted);
@@ -65,15 +65,35 @@ impl EncodedRollup {
         Ok(out)
     }
 
-    /// Returns the time ranges that remain after removing every window that overlaps a deleted
-    /// range.
-    fn undeleted(&self) -> TimeRanges {
-        let window = |time: i64| self.resolution.window(time);
-        let windows = |deleted: &TimeRange| {
-            TimeRange::new(window(deleted.start.saturating_add(1)).start, window(deleted.end).end)
+    /// Returns the time ranges that remain after removing every window that may have a deleted sample,
+    /// or `None` if nothing is deleted. `kept` has the timestamps of the kept samples, which include the
+    /// first and the last sample of each window.
+    fn undeleted(&self, kept: &[&[i64]]) -> Option<TimeRanges> {
+        if self.deleted.is_empty() {
+            return None;
+        }
+        let occupied = |window: TimeRange| {
+            // The timestamps of an imported window are estimates. Its source excludes the window's end.
+            if self.imported_at.is_some() {
+                return TimeRange::new(window.start, window.end - 1);
+            }
+            let times =
+                || kept.iter().copied().flatten().copied().filter(|time| window.contains(*time));
+            times()
+                .min()
+                .zip(times().max())
+                .map_or(window, |(first, last)| TimeRange::between(first, last))
         };
-        let deleted: TimeRanges = self.deleted.as_slice().iter().map(windows).collect();
-        TimeRanges::from(TimeRange::ALL).without(&deleted)
+        let windows = |deleted: &TimeRange| {
+            let [first, last] = [deleted.start.saturating_add(1), deleted.end]
+                .map(|time| self.resolution.window(time));
+            TimeRange::new(
+                if occupied(first).overlaps(deleted) { first.start } else { first.end },
+                if occupied(last).overlaps(deleted) { last.end } else { last.start },
+            )
+        };
+        let deleted = self.deleted.as_slice().iter().map(windows).filter(|range| !range.is_empty());
+        Some(TimeRanges::from(TimeRange::ALL).without(&deleted.collect()))
     }
 
     /// Appends the timestamps of the raw samples that the rollup was built from to `out`.
@@ -83,8 +103,8 @@ impl EncodedRollup {
     pub(crate) fn all_times(&self, out: &mut Vec<i64>) -> Result<()> {
         let first = out.len();
         self.chunks.iter().try_for_each(|chunk| chunk.view().decode_all_times(out))?;
-        if !self.deleted.is_empty() {
-            let (undeleted, all) = (self.undeleted(), out.split_off(first));
+        if let Some(undeleted) = self.undeleted(&[&out[first..]]) {
+            let all = out.split_off(first);
             out.extend(all.into_iter().filter(|time| undeleted.contains(*time)));
         }
         Ok(())

@@ -121,7 +121,9 @@ proptest! {
         let mut expected = BTreeMap::new();
         for (labels, (floats, histograms)) in read(&raw).samples {
             let undeleted = undeleted(&deletions, &labels);
-            let is_whole = |t: i64| TimeRanges::from(resolution.window(t)).without(&undeleted).is_empty();
+            let all = Rollup { floats: floats.clone(), histograms: histograms.clone(), ..Rollup::default() };
+            let extent = |t: i64| TimeRanges::from_iter(all.extent(resolution.window(t)));
+            let is_whole = |t: i64| extent(t).without(&undeleted).is_empty();
             let mut rollup = Rollup::default();
             rollup.extend(resolution, &floats.filter_times(is_whole), &histograms.filter_times(is_whole));
             expected.insert(labels, normalize(rollup));
