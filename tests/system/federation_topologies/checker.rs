@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use varve_model::TimeRange;
 use varve_testkit::dependency::Program;
 use varve_tests::compare::compare_data;
 use varve_tests::http::Response;
@@ -16,7 +17,7 @@ use varve_tests::remote_write::{body, send};
 use super::queries::Detail;
 use super::requests::Request;
 use super::samples::View;
-use super::topology::{Fault, Kind, Topology};
+use super::topology::{Data, Fault, HOUR_MS, Kind, Topology};
 
 /// A part of the warning that an earlier release cannot send the aggregates of its rollups.
 pub(super) const NEEDS_UPGRADE: &str = "release 0.3.0 or later";
@@ -69,7 +70,14 @@ impl<'a> Checker<'a> {
 
     /// Returns whether a store lacks the detail that a result `needs`.
     pub(super) fn lacks(&self, needs: Detail) -> bool {
-        self.topology.stores.iter().any(|store| Detail::of(store.data) < needs)
+        let Topology { stores, switch_ms, .. } = self.topology;
+        // An imported window does not record on which side of a bound its samples lie.
+        let is_divided = |at: usize| {
+            stores[at].data == Data::ImportedRollups
+                && self.topology.served(at) != TimeRange::ALL
+                && switch_ms % HOUR_MS != 0
+        };
+        (0..stores.len()).any(|at| Detail::of(stores[at].data) < needs || is_divided(at))
     }
 
     /// Returns whether `error` is the correct response to the fault.

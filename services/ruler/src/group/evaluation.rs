@@ -75,8 +75,8 @@ impl GroupRunner {
         let mut rules = rules.to_vec();
         rules.retain(|i| {
             let Some(error) = input.unreachable_source(*i) else { return true };
-            self.with_rule(*i, evaluation.is_live, |at| at.started_ms = self.shared.clock.now_ms());
-            let outcome = Outcome { error: Some(error.clone().into()), replaced_series: None };
+            let (started_ms, error) = (self.shared.clock.now_ms(), Some(error.clone().into()));
+            let outcome = Outcome { started_ms, error, replaced_series: None };
             self.record_outcome(evaluation, *i, outcome);
             false
         });
@@ -143,18 +143,19 @@ impl GroupRunner {
                     reserved.extend(memory.filter(|_| rule.is_recording()));
                     let failure = (!rule.is_recording()).then_some(Failure::AlertLimit);
                     let error = refusal.map(|error| RuleError { error, failure });
-                    Outcome { error, replaced_series: Some(before) }
+                    Outcome { started_ms, error, replaced_series: Some(before) }
                 }
                 // As in Prometheus, a query that has timed out is not repeated.
                 Err(error) if error.kind == ErrorKind::Timeout => Outcome {
+                    started_ms,
                     error: Some(RuleError { error, failure: None }),
                     replaced_series: None,
                 },
-                Err(error) => Outcome { error: Some(error.into()), replaced_series: None },
+                Err(error) => {
+                    Outcome { started_ms, error: Some(error.into()), replaced_series: None }
+                }
             });
-            self.with_rule(i, is_live, |at| {
-                (at.started_ms, at.duration) = (started_ms, started.elapsed());
-            });
+            self.with_rule(i, is_live, |at| at.duration = started.elapsed());
         }
         share.measure(self.write(evaluation, output, &mut outcomes)).await;
         drop(reserved);

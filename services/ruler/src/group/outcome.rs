@@ -17,6 +17,8 @@ const REPORTED_RETRY_MS: i64 = 120_000;
 
 /// The outcome of evaluating one rule.
 pub(super) struct Outcome {
+    /// The start of the evaluation, in milliseconds since the epoch.
+    pub(super) started_ms: i64,
     pub(super) error: Option<RuleError>,
     /// The series of the previous evaluation, or `None` if the query has produced no result.
     pub(super) replaced_series: Option<Arc<LabelSet>>,
@@ -125,6 +127,7 @@ impl GroupRunner {
         }
         state.mark_incomplete(i, slot, late_clusters, self.shared.max_wait);
         let (rule, error) = (&mut state.rules[i], outcome.error);
+        rule.started_ms = outcome.started_ms;
         let since_ms = rule.failing_since_ms.unwrap_or(rule.started_ms);
         rule.failing_since_ms = error.is_some().then_some(since_ms);
         rule.failure = error.as_ref().and_then(|error| error.failure);
