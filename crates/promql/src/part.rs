@@ -79,6 +79,12 @@ pub(crate) fn count_labels(labels: &Labels) -> Labels {
     labels.builder().set(COUNT_LABEL, "1").build()
 }
 
+/// Returns the sum of `count` values with the given average. A sum of integers gets no rounding error.
+fn sum_of(average: f64, count: f64) -> f64 {
+    let sum = average * count;
+    if (sum.round() / count).to_bits() == average.to_bits() { sum.round() } else { sum }
+}
+
 /// Converts the float result of an `avg` to a result for [`Part::divides_average`]. `counts` is the
 /// result of the corresponding `count`, and may come from another read, because it only weights the
 /// averages. Returns `None` if the two results have different series or steps.
@@ -92,7 +98,7 @@ pub fn weight_averages(averages: QueryValue, counts: QueryValue) -> Option<Query
             for (one, count) in all.iter_mut().zip(&mut counts) {
                 match (&mut one.value, &count.value) {
                     (Value::Float(value), Value::Float(weight)) if one.labels == count.labels => {
-                        *value *= weight;
+                        *value = sum_of(*value, *weight);
                     }
                     _ => return None,
                 }
@@ -114,7 +120,7 @@ pub fn weight_averages(averages: QueryValue, counts: QueryValue) -> Option<Query
                     .values
                     .iter_mut()
                     .zip(&count.floats.values)
-                    .for_each(|(value, weight)| *value *= weight);
+                    .for_each(|(value, weight)| *value = sum_of(*value, *weight));
                 count.labels = count_labels(&count.labels);
             }
             all.extend(counts);

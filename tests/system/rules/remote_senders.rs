@@ -9,8 +9,12 @@ use varve_tests::process::free_port;
 use varve_tests::varve::Varve;
 
 use super::queue::{Queue, deliver_until};
-use super::setup::{config, groups, notified, value, write_rules};
+use super::setup::{config, groups, notified, value, write, write_rules};
 use crate::BINARY;
+
+/// With this setting, the gap of a test exceeds the normal delay of remote write. That is the case for
+/// every gap that rules notice with the default query offset.
+const SETTINGS: &str = "sender_down_after: 50s";
 
 /// Starts a remote cluster with the recording rule `remote:up`. Also returns an endpoint whose rules read
 /// `metric` and have the given `rule_files` options.
@@ -25,10 +29,11 @@ fn start(dir: &Path, receiver: &Receiver, metric: &str, options: &str) -> [Varve
     std::fs::create_dir(&remote_dir).expect("create a directory");
     write_rules(&remote_dir, "one", &[("g", &["{record: 'remote:up', expr: sum(up)}"])]);
     let remote = Varve::new(BINARY, "remote", dir)
-        .config(&config(&remote_dir, receiver, "for_each: cluster", ""))
+        .config(&config(&remote_dir, receiver, "for_each: cluster", SETTINGS))
         .started();
     let federation = json!({"label": "region", "label_value": "home", "clusters": [{"label_value": "far", "url": remote.url("")}]});
-    let ruler = config(dir, receiver, options, "").replace("query_offset: 0s", "query_offset: 3s");
+    let ruler =
+        config(dir, receiver, options, SETTINGS).replace("query_offset: 0s", "query_offset: 3s");
     [remote, Varve::new(BINARY, "global", dir).config(&format!("{ruler}federation: {federation}"))]
 }
 
@@ -105,4 +110,21 @@ fn unreachable_cluster_stops_no_group_of_another_cluster() {
         global.start();
     }
     assert_eq!(notified(&receiver, "resolved", "cluster"), [""; 0]);
+}
+
+#[test]
+fn silent_remote_sender_delays_no_rule_over_a_pushed_series() {
+    let (dir, receiver) = (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let [remote, mut global] = start(dir.path(), &receiver, "up", "");
+    write_rules(dir.path(), "two", &[("pushed", &["{alert: Failed, expr: job_failed, for: 3s}"])]);
+    let mut queues = [Queue { prometheus: "k8s", ..Queue::new("up", "oak", "a") }];
+    global.start();
+    let has_fired =
+        |name: &str| notified(&receiver, "firing", "alertname").contains(&name.to_owned());
+    deliver_until("the alert fires", &remote, &mut queues, || has_fired("Scraped"));
+    deliver_until("a rule waits for the sender", &remote, &mut [], || {
+        groups(&global).iter().any(|group| group["waiting"].is_object())
+    });
+    write(&remote, &[("__name__", "job_failed")], &[(SystemClock.now_ms(), 1.0)]);
+    deliver_until("the pushed series pages", &remote, &mut [], || has_fired("Failed"));
 }

@@ -152,18 +152,10 @@ fn add(all: &mut TenantProgress, progress: &TenantProgress, location: &Location)
 
 /// Corrects the senders with one `cluster` label, which each location has compared only with its own.
 ///
-/// A sender that also writes to another store of the same member counts where it is furthest. A sender is
-/// not stalled if another one is on time, or is ahead by more than `down_after` milliseconds.
+/// A sender is not stalled if another one is on time, or is ahead by more than `down_after` milliseconds.
+/// If both have the same labels, they are copies or shards, so only the stored series show what is late.
 fn reconcile(cluster: &[SenderProgress], down_after: i64) -> impl Iterator<Item = SenderProgress> {
-    cluster.iter().filter_map(move |own| {
-        let has_same_series = |other: &SenderProgress| {
-            (&other.location.label, &other.prometheus) == (&own.location.label, &own.prometheus)
-        };
-        let elsewhere =
-            cluster.iter().filter(|other| has_same_series(other) && other.location != own.location);
-        if elsewhere.map(|other| other.missing_ms).min() > Some(own.missing_ms) {
-            return None;
-        }
+    cluster.iter().map(move |own| {
         let is_ahead = |other: &&SenderProgress| {
             let lead_ms = other.reached_ms.saturating_sub(own.reached_ms);
             !other.is_auxiliary && lead_ms > if other.is_overdue { down_after } else { 0 }
@@ -171,9 +163,10 @@ fn reconcile(cluster: &[SenderProgress], down_after: i64) -> impl Iterator<Item 
         let mut sender = own.clone();
         for other in cluster.iter().filter(is_ahead).filter(|_| own.is_stalled) {
             (sender.is_stalled, sender.stalled_ms) = (false, 0);
-            sender.is_partial |= has_same_series(other);
+            sender.is_partial |= (&other.location.label, &other.prometheus)
+                == (&own.location.label, &own.prometheus);
         }
-        Some(sender)
+        sender
     })
 }
 
@@ -200,15 +193,18 @@ mod tests {
 
     #[test]
     fn cluster_is_stalled_only_if_no_location_is_ahead() {
-        for (other, expected) in [
-            (sender("b", "us", 1_000), &[(500, false), (1_000, false)][..]),
-            (sender("b", "us", 700), &[(500, false), (700, true)]),
-            (sender("b", "us", 550), &[(500, true), (550, true)]),
-            (sender("b", "eu", 550), &[(550, true)]),
+        for (other, is_stalled, is_partial) in [
+            (sender("b", "us", 1_000), false, false),
+            (sender("b", "us", 700), false, false),
+            (sender("b", "us", 550), true, false),
+            (sender("b", "eu", 1_000), false, true),
         ] {
             let cluster = [sender("a", "eu", 500), other];
-            let actual: Vec<_> =
-                reconcile(&cluster, 100).map(|one| (one.reached_ms, one.is_stalled)).collect();
+            let actual: Vec<_> = reconcile(&cluster, 100).collect();
+            let expected = [
+                SenderProgress { is_stalled, is_partial, ..cluster[0].clone() },
+                cluster[1].clone(),
+            ];
             assert_eq!(actual, expected, "{cluster:?}");
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::timeout;
 use varve_model::{
-    Error, MatchOp, Matcher, Series, TenantId, TimeRange, is_stale, literal_pattern,
+    Error, Labels, MatchOp, Matcher, Series, TenantId, TimeRange, is_stale, literal_pattern,
 };
 
 use varve_service::{Caller, SenderProgress, TENANT_LABEL};
@@ -68,7 +68,7 @@ impl LateInput<'_> {
     fn first_missing(
         &self,
         writer: &LateWriter,
-        samples: &[(i64, bool)],
+        (labels, samples): (&Labels, &[(i64, bool)]),
         (end, range_ms): (i64, i64),
     ) -> Option<i64> {
         let due = match &writer.kind {
@@ -79,7 +79,12 @@ impl LateInput<'_> {
                 let is_own =
                     |gap: &Range<i64>| gap.start <= sender.reached_ms || gap.end > recent_ms;
                 let gap = first_gap(samples, writer.missing_ms).filter(is_own);
-                gap.map(|gap| gap.start).or_else(|| self.missing_end(samples, sender))?
+                // A remote rule that waits for the sender has written regularly, and has stopped with it.
+                let may_continue = has_labels_of(sender, labels)
+                    || (samples.len() > 1
+                        && last_time(samples) <= sender.reached_ms + sender.interval_ms);
+                gap.map(|gap| gap.start)
+                    .or_else(|| self.missing_end(samples, sender).filter(|_| may_continue))?
             }
             WriterKind::Rule(group, backlog) => {
                 let slot = |timestamp: i64| timestamp + group.offset;
@@ -157,8 +162,11 @@ impl LateInput<'_> {
                 let samples = timestamps(series);
                 for (position, writer) in &candidates {
                     if writer.may_write(&series.labels, last_time(&samples), &self.graph)
-                        && let Some(due) =
-                            self.first_missing(writer, &samples, (end, selector.range_ms))
+                        && let Some(due) = self.first_missing(
+                            writer,
+                            (&series.labels, &samples),
+                            (end, selector.range_ms),
+                        )
                     {
                         let first = late.entry(*position).or_insert(i64::MAX);
                         *first = (due + offset_ms).min(*first);
@@ -201,7 +209,11 @@ impl LateInput<'_> {
                         true
                     }
                     _ => self
-                        .first_missing(writer, &samples, (timestamp, selector.range_ms))
+                        .first_missing(
+                            writer,
+                            (&series.labels, &samples),
+                            (timestamp, selector.range_ms),
+                        )
                         .is_some(),
                 };
                 let is_live =
@@ -218,9 +230,17 @@ impl LateInput<'_> {
             });
             let start = gaps.map(|writer| self.evidence(writer).start).fold(since_ms, i64::min);
             let range = TimeRange::new(start, i64::MAX);
-            let members = Vec::from_iter(self.members(writers.iter().copied(), MatchOp::Regex));
-            if self.has_unrelated_series(tenant, selector, &writers, timestamp).await
-                || self.find_series(tenant, (selector, members), range, is_on_time).await?
+            // A count cannot tell whether a series is a native histogram.
+            let members = self
+                .members(writers.iter().copied(), MatchOp::Regex)
+                .filter(|_| !selector.is_converted);
+            if (members.is_some()
+                && self
+                    .has_unrelated_series(tenant, selector, &writers, (timestamp, window_ms))
+                    .await?)
+                || self
+                    .find_series(tenant, (selector, Vec::from_iter(members)), range, is_on_time)
+                    .await?
             {
                 return Ok(OtherSeries::SomeOnTime);
             }
@@ -283,14 +303,9 @@ impl LateInput<'_> {
         tenant: &TenantId,
         selector: &Selector,
         writers: &[&LateWriter],
-        at: i64,
-    ) -> bool {
-        let Some(other_members) = self
-            .members(writers.iter().copied(), MatchOp::NotRegex)
-            .filter(|_| !selector.is_converted)
-        else {
-            return false;
-        };
+        (at, window_ms): (i64, i64),
+    ) -> Result<bool, Error> {
+        let other_members = self.members(writers.iter().copied(), MatchOp::NotRegex);
         let late_clusters = writers.iter().filter_map(|writer| match &writer.kind {
             WriterKind::Sender(sender) => Some(sender.cluster.as_str()),
             WriterKind::Rule(..) => None,
@@ -302,14 +317,18 @@ impl LateInput<'_> {
         );
         let count = |further: Matcher| {
             let matchers = of_one_tenant(selector).chain([&further]).map(Matcher::to_string);
-            format!("count({{{}}})", Vec::from_iter(matchers).join(","))
+            let series = format!("{{{}}}", Vec::from_iter(matchers).join(","));
+            match window_ms > self.lookback_ms() {
+                true => format!("count(last_over_time({series}[{window_ms}ms]))"),
+                false => format!("count({series})"),
+            }
         };
-        let expr = Vec::from_iter([other_members].into_iter().chain(other_clusters).map(count))
-            .join(" or ");
+        let expr =
+            Vec::from_iter(other_members.into_iter().chain(other_clusters).map(count)).join(" or ");
         let sources = slice::from_ref(tenant);
         let scope = Scope { sources, strategy: Strategy::Warn, ..self.group.scope() };
         let result = timeout(REMOTE_TIMEOUT, self.shared.storage.query(scope, &expr, at)).await;
-        result.map_or(true, |result| result.is_ok_and(|result| !result.samples.is_empty()))
+        result.map_or(Ok(true), |result| Ok(!result?.samples.is_empty()))
     }
 }
 
