@@ -24,4 +24,5 @@ mod source_tenants;
 mod tenant_alertmanagers;
 mod tenant_label;
 mod tenant_lists;
+mod upgrade;
 mod uploads;
