@@ -26,7 +26,7 @@ pub struct Part {
     /// Position of the subexpression in the query. The subexpression is an instant vector.
     pub span: Span,
     /// Whether the subexpression is an `avg` that the coordinator finishes. The result then has the sum
-    /// of each group, and its count in a series with [`COUNT_LABEL`]. Both come from the same read.
+    /// of each group, and its count in a series with the label `__count__`. Both come from one read.
     pub divides_average: bool,
     /// The labels that every stored series gets before matchers and operators see it.
     pub labels: Vec<SourceLabel>,
