@@ -14,10 +14,12 @@ use crate::BINARY;
 use crate::tenants::TIMEOUT;
 
 /// Starts Varve with a federated cluster that never responds, so that queries of series hang.
+/// With a Varve cluster, rules would notice the missing progress and fail without a query.
 fn with_hanging_cluster(dir: &std::path::Path, settings: &str) -> (Varve, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind a free port");
     let address = listener.local_addr().expect("get the address");
-    let cluster = format!("{{label_value: far, url: 'http://{address}', timeout: 10m}}");
+    let cluster =
+        format!("{{label_value: far, url: 'http://{address}', kind: prometheus, timeout: 10m}}");
     let config = format!(
         "federation: {{label: site, label_value: near, clusters: [{cluster}]}}\n{settings}"
     );
