@@ -361,3 +361,17 @@ groups:
           summary: "Stored metrics of batch jobs cannot be read."
           description: "{{ $labels.job }} cannot read {{ $value }} objects with pushed metrics, so these metrics are missing."
           runbook_url: docs/operations/runbooks.md#varvepushedmetricsunreadable
+      # This alert needs kube-state-metrics. The chart sets the selectors and the maximum age, and
+      # makes the alert also fire if the metrics are missing.
+      - alert: VarveBackupTooOld
+        expr: |
+          time() - (
+            max by (namespace, cronjob) (kube_cronjob_status_last_successful_time{cronjob=~".*varve.*-backup"})
+            or max by (namespace, cronjob) (kube_cronjob_created{cronjob=~".*varve.*-backup"})
+          ) > 13 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Varve has no recent backup."
+          description: "The CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} has not succeeded recently, or kube-state-metrics does not report it."
+          runbook_url: docs/operations/runbooks.md#varvebackuptooold

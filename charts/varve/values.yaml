@@ -3,7 +3,7 @@ enabled: true
 
 # Number of stateful pods. With three or more, each sample is stored on three pods until it is in
 # the bucket, and one pod may be unavailable. Before you scale down, drain the node that will be
-# removed (docs/operations/kubernetes.md).
+# removed (docs/operations/kubernetes.md). 0 stops all pods, including workers, and keeps the volumes.
 replicas: 3
 
 # Whether the stateful pods read their zone from their Kubernetes node, which needs a ClusterRole.
@@ -204,6 +204,7 @@ topologySpreadConstraints:
 workers: {}
   # queriers:
   #   roles: [querier, store-gateway]
+  #   # 0 stops these workers, also with autoscaling.
   #   replicas: 2
   #   resources: {requests: {cpu: "2"}, limits: {memory: 8Gi}}
   #   # Scale between replicas and maxReplicas, based on CPU usage relative to the request.
@@ -215,7 +216,7 @@ workers: {}
   #   nodeSelector: {capacity: spot}
   #   tolerations: [{key: spot, operator: Exists}]
 
-# A Job that runs `varve tools import` with the configuration and credentials of the other pods. It
+# A Job that runs `varve tools import` with the limits and bucket credentials of the other pods. It
 # also accepts pod settings, such as nodeSelector (docs/operations/kubernetes.md).
 import:
   # Disable this when the import is complete. Otherwise, an upgrade can start the import again.
@@ -239,6 +240,76 @@ import:
     storageClass: ""
   # Maximum number of retries after a failure. Evictions do not count.
   backoffLimit: 6
+
+# A CronJob that runs `varve backup`. It also accepts pod settings, such as env, envFrom, extraVolumes
+# and nodeSelector (docs/operations/kubernetes.md).
+backup:
+  enabled: false
+  # Cron schedule, in the time zone of the Kubernetes control plane. The CronJob is suspended while
+  # restore.enabled is true or replicas is 0.
+  schedule: "0 */6 * * *"
+  # URL of the backup bucket, which is accessed with the same credentials and client options as
+  # Varve's bucket. Can also be a directory in backup.extraVolumeMounts.
+  destination: ""
+  # Secret with a Thanos objstore.yml that describes the backup bucket and its own credentials, as an
+  # alternative to destination. All its keys are mounted in /etc/varve-backup.
+  objstoreSecret:
+    name: ""
+    key: objstore.yml
+  # Number of snapshots to keep, and period in which to keep all snapshots, such as 30d. Each backup
+  # prunes the other snapshots. If neither value is set, all snapshots are kept.
+  keepLast: 0
+  keepWithin: ""
+  # Maximum time without a successful backup, in m, h or d. VarveBackupTooOld then fires. The alert
+  # needs kube-state-metrics.
+  maxAge: 13h
+  # Secret that replaces bucket.existingSecret in the Job. The backup only reads Varve's bucket.
+  bucketSecret: ""
+  # A separate cloud identity for the Job. By default, the Job uses the service account of the
+  # servers, without its Kubernetes API token.
+  serviceAccount:
+    create: false
+    # Name of the account. If create is true, it defaults to the name of the CronJob.
+    name: ""
+    annotations: {}
+  # The memory request and limit default to 1Gi.
+  resources: {}
+  # Maximum number of retries after a failure. Evictions do not count.
+  backoffLimit: 6
+
+# The template of a Job that runs `varve restore`. Helm never starts the Job; follow the procedure in
+# docs/operations/kubernetes.md. It accepts the same pod settings as backup, but does not inherit them.
+restore:
+  # Disable this when the restore is complete, because it suspends backups.
+  enabled: false
+  # Flags of the restore. Without --dry-run or --tenant, replicas must be 0.
+  args: []
+  # Location of the backup, as a URL or as a Secret whose keys are mounted in /etc/varve-restore.
+  # Defaults to the destination of the backup.
+  source: ""
+  objstoreSecret:
+    name: ""
+    key: objstore.yml
+  # Credentials, as for backup. The restore only reads the backup, and writes to Varve's bucket.
+  bucketSecret: ""
+  serviceAccount:
+    create: false
+    name: ""
+    annotations: {}
+  # The memory request and limit default to 4Gi.
+  resources: {}
+  # Scratch volume of a restore with --tenant. It is deleted with the pod.
+  volume:
+    size: 100Gi
+    # Defaults to the storage class of the stateful pods.
+    storageClass: ""
+  # Maximum number of retries after a failure. Evictions do not count.
+  backoffLimit: 6
+
+# Whether the import, the backup and the restore get a Secret from the top-level access.secrets, env,
+# envFrom or extraVolumes, such as {bucket-ca: true, alertmanager-login: false}. By default, they get
+# only the Secrets that they may need (docs/operations/kubernetes.md).
+jobSecrets: {}
 
 # Time that a pod may take to stop: 5 s for removal from the Service, then up to
 # config.server.shutdown_timeout (60 s by default).

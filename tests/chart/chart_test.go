@@ -85,6 +85,7 @@ func decode(t *testing.T, file, document string) (string, any) {
 		"ClusterRole":             &rbac.ClusterRole{},
 		"ClusterRoleBinding":      &rbac.ClusterRoleBinding{},
 		"ConfigMap":               &core.ConfigMap{},
+		"CronJob":                 &batch.CronJob{},
 		"Deployment":              &apps.Deployment{},
 		"HTTPRoute":               &gateway.HTTPRoute{},
 		"HorizontalPodAutoscaler": &autoscaling.HorizontalPodAutoscaler{},

@@ -54,6 +54,13 @@ func TestUpgradeChecksTheNewConfigurationInCopiesOfTheConfigMaps(t *testing.T) {
 	}
 }
 
+func TestCheckGetsNoClientTokenAndNoAPIToken(t *testing.T) {
+	objects := installed(t, shared+ruleSources+"env: [{name: VARVE_TOKEN, valueFrom: {secretKeyRef: {name: operator, key: a}}}]")
+	pod := objects["Job varve-check"].(*batch.Job).Spec.Template
+	expect(t, "Secrets", secrets(pod), "")
+	expect(t, "API token", *pod.Spec.AutomountServiceAccountToken, false)
+}
+
 func TestConflictingValuesAndMalformedRulesAreRejected(t *testing.T) {
 	group := func(fields string) string { return "rules: {files: {a: {groups: [{name: g, " + fields + "}]}}}\n" }
 	for _, test := range [][2]string{

@@ -80,6 +80,7 @@ func TestMissingNewValuesEqualTheirDefaults(t *testing.T) {
 	const values = withWorkers + "defaultRules: {create: true}\n"
 	expect(t, "objects", installed(t, values+`---
 {enabled: null, zoneFromNode: null, configCheck: null, readinessCheck: null, import: null,
+ backup: null, restore: null, jobSecrets: null,
  envFrom: null, readinessProbe: null, livenessProbe: null, startupProbe: null,
  podDisruptionBudget: null, extraObjects: null, service: {trafficDistribution: null},
  defaultRules: {disabled: null, additionalRuleLabels: null, additionalRuleAnnotations: null}}

@@ -61,7 +61,8 @@ class Prometheus(ChartTestCase):
 
     def wait_for_chart_alerts(self, url):
         alerts = (REPOSITORY / "charts/varve/alerts.yaml").read_text()
-        chart_alerts = set(re.findall(r"alert: (\w+)", alerts))
+        # The chart omits this alert unless backups are enabled.
+        chart_alerts = set(re.findall(r"alert: (\w+)", alerts)) - {"VarveBackupTooOld"}
 
         def healthy_rules():
             groups = request("GET", f"{url}/api/v1/rules").json()["data"]["groups"]

@@ -41,17 +41,25 @@ class Writer:
         self._thread.join()
 
     def verify(self):
-        """Asserts that exactly the acknowledged samples are stored, and returns their count."""
+        """Stops after some more writes, verifies the stored samples and returns their count."""
         self.wait_for_progress()
         self.stop()
+        return self.verify_stored()
+
+    def verify_stored(self, allow_warnings=False):
+        """Asserts that exactly the acknowledged samples are stored, and returns their count."""
         for tenant, times in self._acknowledged.items():
-            result = self._query(tenant, "written[1d]")
+            result = self._query(tenant, "written[1d]", allow_warnings)
             assert len(result) == SERIES, f"{tenant} has {len(result)} series"
             for series in result:
                 samples = [(round(t * 1000), int(value)) for t, value in series["values"]]
                 differing = set(samples) ^ set(zip(times, times))
                 assert len(samples) == len(times) and not differing, (tenant, sorted(differing))
         return SERIES * sum(map(len, self._acknowledged.values()))
+
+    def warnings(self):
+        """Returns the warnings of a query for the samples of one tenant."""
+        return self._send_query(TENANTS[0], "written[1d]").get("warnings")
 
     def _loop(self):
         while not self._stopping.wait(0.2):
@@ -68,10 +76,13 @@ class Writer:
                 if [series["value"][1] for series in result] != [str(SERIES * len(times))]:
                     self._mismatches.append(f"{tenant} wrote {SERIES * len(times)}, got {result}")
 
-    def _query(self, tenant, query):
-        response = self._post(f"{self._read_url}/api/v1/query", tenant, {"query": query}, {}).json()
-        assert not response.get("warnings"), response["warnings"]
+    def _query(self, tenant, query, allow_warnings=False):
+        response = self._send_query(tenant, query)
+        assert allow_warnings or not response.get("warnings"), response["warnings"]
         return response["data"]["result"]
+
+    def _send_query(self, tenant, query):
+        return self._post(f"{self._read_url}/api/v1/query", tenant, {"query": query}, {}).json()
 
     def _post(self, url, tenant, body, headers):
         """Sends a POST request. Like Prometheus, retries network errors and 5xx responses."""

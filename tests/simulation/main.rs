@@ -109,7 +109,7 @@ fn cluster_simulation_loses_no_acknowledged_sample() {
     if !require_determinism() {
         return;
     }
-    let first = seed::from_env().unwrap_or(0);
+    let first = varve_testkit::seed().unwrap_or(0);
     let seeds = first..first + varve_testkit::cases(10, 1000);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {

@@ -47,7 +47,7 @@ fn round(seed: u64, storage: Storage, features: bool, queries: u64) -> Option<Re
 
 #[test]
 fn random_queries_match_prometheus() {
-    let first = varve_tests::seed::from_env().unwrap_or(SEED);
+    let first = varve_testkit::seed().unwrap_or(SEED);
     let mut total = Report::default();
     for (i, (storage, features, queries)) in [
         (Storage::Heads, true, 2000),

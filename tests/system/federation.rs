@@ -19,7 +19,6 @@ use varve_tests::http::{self, Response};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::seed;
 use varve_tests::varve::Varve;
 use varve_wire::prompb::{self, v1};
 
@@ -292,7 +291,7 @@ fn queries_over_three_clusters_match_a_single_server() {
 fn random_queries_over_five_clusters_match_a_single_server() {
     const LABEL: &str = "a";
     const VALUES: [&str; 5] = ["0", "1", "2", "3", "3"];
-    let seed = seed::from_env().unwrap_or(77);
+    let seed = varve_testkit::seed().unwrap_or(77);
     let dir = tempfile::tempdir().expect("create a directory");
     let data = Data::new(seed).with_label(LABEL);
     let Some(pair) = ServerPair::start(BINARY, dir.path(), &data, false) else { return };

@@ -19,7 +19,6 @@ use varve_tests::differ::servers::{ServerPair, Targets, client};
 use varve_tests::http::{self, Response};
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::seed;
 use varve_tests::varve::Varve;
 use varve_wire::prompb::v1::TimeSeries;
 
@@ -328,7 +327,7 @@ fn error_in_uncached_steps_is_the_error_of_the_whole_query() {
 /// its start to the middle of its range.
 #[test]
 fn partially_cached_random_queries_match_prometheus() {
-    let seed = seed::from_env().unwrap_or(19);
+    let seed = varve_testkit::seed().unwrap_or(19);
     let (dir, data) = (tempfile::tempdir().expect("create a directory"), Data::new(seed));
     let Some(pair) = ServerPair::start(BINARY, dir.path(), &data, false) else { return };
     for server in [pair.ours(), pair.oracle()] {

@@ -12,7 +12,8 @@ annotations:
 {{- end -}}
 
 {{/* The pod spec of the configuration check. It has the image, flags, variables and mounts of the
-other pods, but its own ConfigMaps. Arguments: root, name (the prefix of these ConfigMaps). */}}
+other pods, because it validates every file that the configuration names. It has its own ConfigMaps.
+Arguments: root, name (the prefix of these ConfigMaps). */}}
 {{- define "varve.checkPod" -}}
 {{- $root := .root }}
 {{- $pod := dict "root" $root "resources" $root.Values.resources | include "varve.jobPod" | fromYaml }}
@@ -23,6 +24,14 @@ other pods, but its own ConfigMaps. Arguments: root, name (the prefix of these C
 
 {{- $container := first $pod.containers }}
 {{- $_ := set $container "command" (list "varve" "config" "check") }}
+{{- $env := list }}
+{{- $text := list $root.Values.config $root.Values.limits $container.args $container.env | toJson }}
+{{- range $container.env }}
+{{- if or (not (include "varve.isClientVariable" .name)) (regexMatch (printf "\\$[{(]%s" .name) $text) }}
+{{- $env = append $env . }}
+{{- end }}
+{{- end }}
+{{- $_ = set $container "env" $env }}
 {{- /* Keep the limits, because default settings are derived from them. */}}
 {{- $_ = set $container.resources "requests" (dict "cpu" "10m" "memory" "64Mi") }}
 

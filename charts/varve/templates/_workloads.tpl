@@ -1,8 +1,8 @@
-{{/* The chart's values, with the pod settings of a workers entry or of the import applied.
+{{/* The chart's values, with the pod settings of a workers entry or of a tool applied.
 Arguments: root, own (the workload's values). */}}
 {{- define "varve.workloadValues" -}}
 {{- $values := deepCopy .root.Values }}
-{{- range $key, $value := pick .own "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+{{- range $key, $value := pick .own "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "extraContainers" "initContainers" }}
 {{- $_ := set $values $key $value }}
 {{- end }}
 {{- range $key, $value := pick .own "podLabels" "podAnnotations" "readinessProbe" "livenessProbe" "startupProbe" }}
@@ -21,9 +21,10 @@ a variable can refer only to earlier variables. */}}
 {{- end -}}
 
 {{/* The pod spec of a Job, without its command and data volume. It ignores the constraints that
-spread the servers, which could leave no machine for the Job. Arguments: root, resources. */}}
+spread the servers, which could leave no machine for the Job. Arguments: root, resources,
+defaultMemory (optional). */}}
 {{- define "varve.jobPod" -}}
-{{- $arguments := dict "root" .root "roles" list "resources" .resources "defaultMemory" "4Gi" "selector" "{}" "isStateful" false }}
+{{- $arguments := dict "root" .root "roles" list "resources" .resources "defaultMemory" (.defaultMemory | default "4Gi") "selector" "{}" "isStateful" false }}
 {{- $pod := omit (include "varve.pod" $arguments | fromYaml) "topologySpreadConstraints" }}
 {{- $_ := set $pod "restartPolicy" "Never" }}
 {{- $_ = set $pod "automountServiceAccountToken" false }}

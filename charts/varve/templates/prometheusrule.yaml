@@ -16,7 +16,12 @@ spec:
   {{- range $group.rules }}
   {{- $_ := mergeOverwrite .labels ($options.additionalRuleLabels | default dict) }}
   {{- $_ = mergeOverwrite .annotations ($options.additionalRuleAnnotations | default dict) }}
-  {{- if not (get ($options.disabled | default dict) .alert) }}
+  {{- $applies := true }}
+  {{- if eq .alert "VarveBackupTooOld" }}
+  {{- $applies = ($.Values.backup).enabled }}
+  {{- if $applies }}{{ $_ = dict "root" $ "rule" . | include "varve.adaptBackupAlert" }}{{ end }}
+  {{- end }}
+  {{- if and $applies (not (get ($options.disabled | default dict) .alert)) }}
   {{- $rules = append $rules . }}
   {{- end }}
   {{- end }}

@@ -54,11 +54,40 @@
 {{- fail "enabled is false, but takes effect only if a parent chart names it in the condition of its dependency" }}
 {{- end }}
 
-{{- if (.Values.import).enabled }}
-{{- if not (include "varve.hasBucket" .) }}
-{{- fail "import.enabled requires bucket.url, because the Job cannot write to the volume of another pod" }}
+{{- range $name := list "import" "backup" "restore" }}
+{{- $own := get $.Values $name | default dict }}
+{{- if $own.enabled }}
+{{- if not (include "varve.hasBucket" $) }}
+{{- fail (printf "%s.enabled requires bucket.url, because the Job cannot use the volume of another pod" $name) }}
 {{- end }}
+{{- if and (or $own.destination $own.source) ($own.objstoreSecret).name }}
+{{- fail (printf "set only one of %s.%s and %s.objstoreSecret.name" $name (eq $name "backup" | ternary "destination" "source") $name) }}
+{{- end }}
+{{- if and ($own.serviceAccount).annotations (not $own.serviceAccount.create) }}
+{{- fail (printf "%s.serviceAccount.annotations has no effect unless %s.serviceAccount.create is true" $name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if (.Values.import).enabled }}
 {{- if not (or .Values.import.args (.Values.import.objstoreSecret).name) }}
 {{- fail "the import has no source: set import.objstoreSecret.name, or add the URL of the source to import.args" }}
+{{- end }}
+{{- end }}
+
+{{- if and (.Values.backup).enabled (not (or .Values.backup.destination (.Values.backup.objstoreSecret).name)) }}
+{{- fail "the backup has no destination: set backup.destination or backup.objstoreSecret.name" }}
+{{- end }}
+
+{{- if and (.Values.restore).enabled (not (include "varve.restoreHasFlag" (list . "--dry-run"))) }}
+{{- $isStopped := eq (int .Values.replicas) 0 }}
+{{- if include "varve.restoreHasFlag" (list . "--tenant") }}
+{{- if $isStopped }}
+{{- fail "a restore with --tenant requires running pods, but replicas is 0" }}
+{{- end }}
+{{- else if not $isStopped }}
+{{- fail "a restore of the whole bucket requires replicas: 0; if the restore is complete, set restore.enabled to false" }}
+{{- else if (.Values.import).enabled }}
+{{- fail "an import must not write to the bucket while the whole bucket is restored; set import.enabled to false" }}
 {{- end }}
 {{- end }}

@@ -3,6 +3,9 @@
 {{- with dict "Values" $values "Release" $.Release "Chart" $.Chart }}
 {{- $full := printf "%s-%s" (include "varve.name" .) $name }}
 {{- $selector := include "varve.workerSelector" (list . $name) }}
+{{- /* Stopped workers have no Deployment, because Helm cannot set the replicas that an autoscaler owns. */}}
+{{- $isRunning := and (int .Values.replicas) (dig "replicas" 1 $worker | int) }}
+{{- if $isRunning }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -37,6 +40,7 @@ spec:
 {{ . }}
 {{- end }}
 ---
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -57,7 +61,7 @@ spec:
     {{- if has "querier" $worker.roles }}
     {{- include "varve.storePort" . | nindent 4 }}
     {{- end }}
-{{- with $worker.autoscaling }}
+{{- with and $isRunning $worker.autoscaling }}
 {{- if not (or (dig "resources" "requests" "cpu" "" $worker) (dig "resources" "limits" "cpu" "" $worker)) }}
 {{- fail (printf "set workers.%s.resources.requests.cpu: autoscaling is based on CPU usage relative to the request" $name) }}
 {{- end }}

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -81,6 +82,8 @@ pub(crate) struct Inner {
     pub(crate) remote: Option<Arc<Remote>>,
     /// Whether the modification times of objects come from a clock outside this process.
     pub(crate) has_clock: bool,
+    /// Number of missing periods that were recorded through this handle.
+    pub(crate) recorded_missing: Arc<AtomicU64>,
 }
 
 /// The state that only a bucket on a server needs.
@@ -128,6 +131,7 @@ impl Bucket {
             url,
             remote,
             has_clock,
+            recorded_missing: Arc::default(),
         })))
     }
 
@@ -156,7 +160,17 @@ impl Bucket {
         let url = plain.to_string();
         let health = Arc::default();
         let (remote, has_clock) = (None, false);
-        Self(Arc::new(Inner { plain, retrying, config, metrics, health, url, remote, has_clock }))
+        Self(Arc::new(Inner {
+            plain,
+            retrying,
+            config,
+            metrics,
+            health,
+            url,
+            remote,
+            has_clock,
+            recorded_missing: Arc::default(),
+        }))
     }
 
     /// Returns the URL that the bucket was opened with.
@@ -377,8 +391,8 @@ impl Bucket {
         })
     }
 
-    /// Deletes an object like [`Bucket::delete`], even if the store is unsuitable.
-    pub(crate) async fn delete_unchecked(&self, path: &ObjectPath) -> Result<()> {
+    /// Deletes an object like [`Bucket::delete`], even if the store is unsuitable for catalogs.
+    pub async fn delete_unchecked(&self, path: &ObjectPath) -> Result<()> {
         let store = &self.0.plain;
         let delete = |_| async {
             match store.delete(path.inner()).await {

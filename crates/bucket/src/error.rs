@@ -59,6 +59,16 @@ pub enum BucketError {
         /// Number of bytes received.
         got: u64,
     },
+    /// The object does not have the expected checksum.
+    #[error("{path} has checksum {got:08x}, expected {expected:08x}")]
+    Checksum {
+        /// The object path.
+        path: String,
+        /// The expected CRC-32C.
+        expected: u32,
+        /// The CRC-32C of the object.
+        got: u32,
+    },
     /// The object is larger than the caller's limit.
     #[error("failed to read {path}: the object is {size} bytes, the limit is {limit}")]
     TooLarge {
@@ -117,7 +127,9 @@ impl BucketError {
         match self {
             Self::Config { .. } | Self::Path { .. } => ErrorKind::Invalid,
             Self::NotFound { .. } => ErrorKind::NotFound,
-            Self::Length { .. } | Self::TooLarge { .. } => ErrorKind::Corrupt,
+            Self::Length { .. } | Self::Checksum { .. } | Self::TooLarge { .. } => {
+                ErrorKind::Corrupt
+            }
             Self::Timeout { .. } => ErrorKind::Timeout,
             Self::Local { .. } | Self::Unsuitable { .. } => ErrorKind::Unavailable,
             Self::Store { cause, .. } => match cause {

@@ -19,7 +19,7 @@ use crate::probe::Probe;
 use crate::{Bucket, BucketConfig, BucketError};
 
 /// Interval between health probes.
-const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// The timeout of a probe's requests, as a multiple of `bucket.client.first_byte_timeout`.
 const PROBE_TIMEOUT_FACTOR: u32 = 5;
 /// Minimum interval between log lines about retries.

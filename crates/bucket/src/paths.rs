@@ -13,7 +13,7 @@
 //! <tenant>/deletions/<ulid>-erased-<v>-<ms>     no block holds the samples since version v
 //! <tenant>/deletions/<ulid>-gone-<ms>           no file holds the samples since this time
 //! <tenant>/raw-horizon/<ms>                     raw samples up to this time have expired
-//! <tenant>/undone-imports/<start>_<end>_<v>     marker: an import into this range was undone
+//! <tenant>/undone-imports/<start>_<end>_<v>     the IDs of undone imports into this range
 //! <tenant>/import-origins/<hash>_<hash>_<ulid>  the external labels that an import gave a block
 //! __varve/written                               written by the health probe
 //! __varve/clock                                 written to read the store's clock
@@ -25,6 +25,7 @@
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
+//! __varve/missing/<start>_<end>_<tenant>        marker: a restore could not recover this period
 //! __varve/queried/<tenant>/<id>.json            selectors that queries have used
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
@@ -53,6 +54,21 @@ impl ObjectPath {
     /// Creates a path from `parts`, percent-encoding characters that object stores do not accept.
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = &'a str>) -> Self {
         Self(Path::from_iter(parts))
+    }
+
+    /// Parses the result of [`ObjectPath::as_str`]. Returns `None` if `text` is not a valid path.
+    pub fn parse(text: &str) -> Option<Self> {
+        Path::parse(text).ok().map(Self)
+    }
+
+    /// Returns the directory that contains this path, or `None` for a path with one segment.
+    pub fn parent(&self) -> Option<Self> {
+        Self::parse(self.as_str().rsplit_once('/')?.0)
+    }
+
+    /// Returns whether this path is inside the directory `dir`.
+    pub fn is_in(&self, dir: &Self) -> bool {
+        self.0.prefix_matches(&dir.0)
     }
 
     /// Wraps a path returned by a listing, which is already encoded.
@@ -103,6 +119,36 @@ pub fn probe() -> ObjectPath {
     ObjectPath::from_parts(["__varve"])
 }
 
+/// Returns the path of the object that the health probes of all processes share.
+pub(crate) fn written() -> ObjectPath {
+    probe().join("written")
+}
+
+/// Returns the directory of the periods that a restore could not recover.
+pub(crate) fn missing() -> ObjectPath {
+    probe().join("missing")
+}
+
+/// Returns the directories that hold the rules, alert state and other durable state of all tenants.
+/// The other directories under `__varve` describe running processes.
+pub fn shared_state() -> [ObjectPath; 7] {
+    let kubernetes_rules = probe().join("kube-rules");
+    [
+        rules(),
+        rules_state(),
+        kubernetes_rules,
+        push_groups(),
+        queried_tenants(),
+        retention(),
+        tenant_deletions(),
+    ]
+}
+
+/// Returns the directories of a tenant that hold the records of its deletions and imports.
+pub fn tenant_records(tenant: &TenantId) -> [ObjectPath; 3] {
+    [deletions(tenant), undone_imports(tenant), import_origins(tenant)]
+}
+
 /// Returns the directory in which the check of the object store creates its objects.
 pub(crate) fn checks() -> ObjectPath {
     probe().join("check")
@@ -125,7 +171,7 @@ pub fn queried(tenant: &TenantId) -> ObjectPath {
 }
 
 /// Returns the directory that has a subdirectory for each tenant that has been queried.
-pub(crate) fn queried_tenants() -> ObjectPath {
+pub fn queried_tenants() -> ObjectPath {
     probe().join("queried")
 }
 
@@ -311,7 +357,7 @@ pub(crate) fn raw_horizon(tenant: &TenantId, horizon: i64) -> ObjectPath {
 }
 
 /// Returns the directory of a tenant's deletion records.
-pub(crate) fn deletions(tenant: &TenantId) -> ObjectPath {
+pub fn deletions(tenant: &TenantId) -> ObjectPath {
     self::tenant(tenant).join("deletions")
 }
 

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use varve_runtime::random_bytes;
 
-use crate::{Bucket, paths};
+use crate::health::PROBE_INTERVAL;
+use crate::{Bucket, Result, paths};
 
 /// Interval between probes that test all permissions of this process's own credentials.
 const FULL_PROBE_INTERVAL: Duration = Duration::from_secs(30 * 60);
@@ -32,7 +33,7 @@ pub(crate) struct Probe {
 impl Probe {
     /// Runs one probe, whose requests update the health of `bucket`. Writes only if `writes` is set.
     pub(crate) async fn run(&mut self, bucket: &Bucket, writes: bool) {
-        let path = paths::probe().join("written");
+        let path = paths::written();
         let is_full = bucket.problem().is_some()
             || self.last_full_probe.is_none_or(|at| at.elapsed() >= FULL_PROBE_INTERVAL);
         let value = if is_full { None } else { bucket.get(&path, MAX_BYTES).await.ok() };
@@ -52,6 +53,44 @@ impl Probe {
     }
 }
 
+impl Bucket {
+    /// Returns whether an ingester or a compactor has probed the bucket within the time that their
+    /// probes can leave it unchanged. `now_ms` is the current time in milliseconds since the epoch.
+    pub async fn was_probed_recently(&self, now_ms: i64) -> Result<bool> {
+        Ok(self.probed_ms().await?.is_some_and(|probed_ms| is_recent(probed_ms, now_ms)))
+    }
+
+    /// Returns whether an ingester or a compactor is using the bucket. Contacts no process, and waits
+    /// for about one probe interval unless the last probe is old.
+    pub async fn is_in_use(&self) -> Result<bool> {
+        let is_idle = match (self.probed_ms().await?, self.now_ms().await?) {
+            (Some(probed_ms), Some(now_ms)) => !is_recent(probed_ms, now_ms),
+            _ => false,
+        };
+        // The next probe of a running process writes the object again.
+        self.delete_unchecked(&paths::written()).await?;
+        let deadline = Instant::now() + PROBE_INTERVAL + PROBE_INTERVAL / 6;
+        while !is_idle && Instant::now() < deadline && self.probed_ms().await?.is_none() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Ok(self.probed_ms().await?.is_some())
+    }
+
+    /// Returns the time of the last write of a probe, according to the store's clock.
+    pub async fn probed_ms(&self) -> Result<Option<i64>> {
+        match self.head(&paths::written()).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found?.modified_ms)),
+        }
+    }
+}
+
+/// Returns whether a running process may have left the shared object unchanged since `probed_ms`.
+fn is_recent(probed_ms: i64, now_ms: i64) -> bool {
+    let limit = PROBE_INTERVAL * 2 * (MAX_UNCHANGED_PROBES + 1);
+    i128::from(now_ms.saturating_sub(probed_ms)) < limit.as_millis().cast_signed()
+}
+
 #[cfg(test)]
 mod tests {
     use prometheus::Registry;
@@ -61,7 +100,7 @@ mod tests {
 
     /// Runs ten rounds of probes, and returns the number of writes.
     async fn count_writes(bucket: &Bucket, probes: &mut [Probe]) -> usize {
-        let (path, mut writes) = (paths::probe().join("written"), 0);
+        let (path, mut writes) = (paths::written(), 0);
         for _ in 0..10 {
             for probe in &mut *probes {
                 let before = bucket.get(&path, MAX_BYTES).await.ok();

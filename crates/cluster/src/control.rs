@@ -10,6 +10,7 @@ use crate::member::{Member, Phase, bucket_poll_delay, new_id};
 use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
 use crate::upgrade::UNSUPPORTED_FORMAT;
+use crate::versions::with_timeout;
 use crate::{ClusterError, Table};
 
 /// The start of the object name of a join request. The ID of the data directory follows.
@@ -66,7 +67,7 @@ impl Member {
             }
         }
         let Some(number) = number else { return self.enter(&table).await };
-        if self.guard_table(&table).await? {
+        if self.guard_table(&table).await? || self.adopt_pending_losses().await? {
             return Ok(true);
         }
         if table.nodes.len() == 1 {
@@ -85,7 +86,9 @@ impl Member {
             None if !self.may_found_cluster().await? => return Ok(false),
             None => {
                 let (info, now) = (self.info.clone(), self.clock.now_ms());
-                let table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
+                let mut table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
+                // Even the first query of a restored bucket must report its missing periods.
+                table.add_losses(&with_timeout(self.store.pending_losses()).await?);
                 if !self.store.publish(&table).await? {
                     return Ok(true);
                 }

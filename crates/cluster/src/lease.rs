@@ -15,6 +15,7 @@ use crate::control::RoundError;
 use crate::member::Member;
 use crate::reports::oldest_since;
 use crate::table::{INGESTER, Node};
+use crate::unshipped::read_record;
 use crate::{ClusterError, Table};
 
 /// Object name of the lease, which is stored next to the table versions.
@@ -174,7 +175,7 @@ impl Member {
             return Ok(false);
         }
         // The record also covers the late samples that arrived after the last renewal.
-        let oldest = match (read, self.read_record(only).await?) {
+        let oldest = match (read, read_record(&*self.store, only).await?) {
             _ if stopped => None,
             (Some(lease), Some(record)) => Some(record.lower(lease.oldest(), lease.written_ms)),
             (Some(lease), None) => Some(lease.oldest()),

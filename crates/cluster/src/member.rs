@@ -124,6 +124,8 @@ pub(crate) struct State {
     pub(crate) join_requested_at: Option<Instant>,
     /// The time when this node last renewed its lease. Used only in a single-node cluster.
     pub(crate) lease_renewed_at: Option<Instant>,
+    /// The value of [`TableStore::recorded_losses`] at the last adoption of the pending losses.
+    pub(crate) adopted_losses: Option<u64>,
     /// The last observed state of the lease, while this process waits to replace the node of a
     /// single-node cluster.
     pub(crate) lease_watch: Option<LeaseWatch>,
@@ -161,6 +163,7 @@ impl State {
             bucket_retry_at: now,
             join_requested_at: None,
             lease_renewed_at: None,
+            adopted_losses: None,
             lease_watch: None,
             controller_probes: 0,
             incompatible_peer: None,

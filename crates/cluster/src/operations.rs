@@ -61,18 +61,13 @@ impl Member {
     pub(crate) async fn record_bucket_rollback(&self, from_ms: i64) -> Result<(), Error> {
         let to_ms = self.clock.now_ms();
         let record = |table: &mut Table| {
-            let is_same =
-                |loss: &&mut Loss| loss.node == 0 && loss.to_ms > to_ms - SAME_ROLLBACK_MS;
+            let is_same = |loss: &&mut Loss| {
+                loss.node == 0 && loss.tenant.is_none() && loss.to_ms > to_ms - SAME_ROLLBACK_MS
+            };
             match table.losses.iter_mut().find(is_same) {
                 Some(loss) if loss.from_ms <= from_ms => return Ok(false),
                 Some(loss) => loss.from_ms = from_ms,
-                None => table.losses.push(Loss {
-                    node: 0,
-                    name: String::new(),
-                    from_ms,
-                    to_ms,
-                    partitions: None,
-                }),
+                None => table.losses.push(Loss::of_bucket(None, from_ms, to_ms)),
             }
             Ok(true)
         };

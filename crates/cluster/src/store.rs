@@ -4,6 +4,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use varve_model::Error;
 
+use crate::Loss;
+
 /// The bucket directory that stores the cluster table. Object names are plain file names.
 #[async_trait]
 pub trait TableStore: Send + Sync {
@@ -36,6 +38,16 @@ pub trait TableStore: Send + Sync {
 
     /// Returns whether the marker exists.
     async fn has_marker(&self) -> Result<bool, Error>;
+
+    /// Returns the periods that a restore or a catalog rebuild could not recover, and that are not in
+    /// the table yet.
+    async fn pending_losses(&self) -> Result<Vec<Loss>, Error>;
+
+    /// Returns the number of pending losses that this process has recorded. Makes no request.
+    fn recorded_losses(&self) -> u64;
+
+    /// Removes an entry of [`TableStore::pending_losses`].
+    async fn clear_pending_loss(&self, loss: &Loss) -> Result<(), Error>;
 
     /// Returns whether the store lacks an atomic [`TableStore::create`], so that only one process
     /// may use it.

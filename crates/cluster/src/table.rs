@@ -84,12 +84,22 @@ pub struct Loss {
     pub name: String,
     /// Start of the range, in milliseconds since the epoch; `i64::MIN` if unknown.
     pub from_ms: i64,
-    /// End of the range: the time when the loss was recorded.
+    /// End of the range, in milliseconds since the epoch.
     pub to_ms: i64,
     /// The partitions that held the samples. Only tenants that reach one of them are affected.
     /// `None` if any tenant may be affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<BTreeSet<u32>>,
+    /// The only affected tenant, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+}
+
+impl Loss {
+    /// Creates the record of samples that the bucket has lost.
+    pub fn of_bucket(tenant: Option<String>, from_ms: i64, to_ms: i64) -> Self {
+        Self { node: 0, name: String::new(), from_ms, to_ms, partitions: None, tenant }
+    }
 }
 
 impl fmt::Display for Loss {
@@ -98,7 +108,9 @@ impl fmt::Display for Loss {
         let utc = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)));
         let from = Some(self.from_ms).filter(|from| *from > i64::MIN).map(utc);
         let from = from.as_deref().unwrap_or("an unknown time");
-        write!(f, "samples from {from} to {} may be missing: ", utc(self.to_ms))?;
+        let tenant =
+            self.tenant.as_ref().map(|tenant| format!("of tenant {tenant} ")).unwrap_or_default();
+        write!(f, "samples {tenant}from {from} to {} may be missing: ", utc(self.to_ms))?;
         match self.node {
             0 => write!(f, "the bucket was rolled back, for example by a restore from a backup"),
             node => write!(f, "the disk of {} was lost", node_label(node, &self.name)),
@@ -442,7 +454,7 @@ impl Table {
         }
         let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
         let partitions = (!has_any_tenant).then_some(partitions);
-        self.losses.push(Loss { node, name, from_ms, to_ms, partitions });
+        self.losses.push(Loss { node, name, from_ms, to_ms, partitions, tenant: None });
     }
 
     /// Removes the replicas of a node that was restored from a backup, because they have lost their

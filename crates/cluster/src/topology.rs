@@ -237,7 +237,11 @@ impl Topology {
             let used = first_partitions(tenant, self.partitions(), self.reach(tenant) as usize);
             used.iter().any(|partition| lost.contains(partition))
         };
-        self.losses.iter().filter(|loss| loss.partitions.as_ref().is_none_or(is_in_reach)).collect()
+        let of_tenant = self
+            .losses
+            .iter()
+            .filter(|loss| loss.tenant.as_ref().is_none_or(|only| only == tenant));
+        of_tenant.filter(|loss| loss.partitions.as_ref().is_none_or(is_in_reach)).collect()
     }
 
     /// Returns the group that accepts a partition's appends, or `None` if the partition does not

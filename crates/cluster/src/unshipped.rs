@@ -13,7 +13,7 @@ use varve_model::{Error, ErrorKind};
 use crate::member::{Member, REPORT_INTERVAL, State, bucket_poll_delay};
 use crate::reports::oldest_since;
 use crate::table::Node;
-use crate::{ClusterError, Table};
+use crate::{ClusterError, Table, TableStore};
 
 /// The start of the object name of a record. The ID of the data directory follows.
 pub(crate) const RECORD_PREFIX: &str = "unshipped-";
@@ -36,6 +36,13 @@ pub(crate) struct UnshippedRecord {
 impl UnshippedRecord {
     fn bound(&self) -> i64 {
         oldest_since(self.oldest_ms, self.written_ms)
+    }
+
+    /// Returns the time up to which the node has shipped all samples at `now_ms`, if it is known. A
+    /// running node may have just accepted samples that the record does not cover yet.
+    pub(crate) fn shipped_until(&self, now_ms: i64) -> Option<i64> {
+        let bound = if self.stopped_empty { now_ms } else { oldest_since(self.oldest_ms, now_ms) };
+        (bound > i64::MIN).then_some(bound)
     }
 
     /// Lowers `bound`, which was known at `known_ms`, if this record is newer and has older samples.
@@ -100,22 +107,13 @@ impl Member {
         self.store.write_note(&record_name(&self.info.data_dir_id), bytes.into()).await
     }
 
-    /// Returns a node's record, or `None` if it is missing or damaged.
-    ///
-    /// # Errors
-    /// Fails if the bucket is unavailable.
-    pub(crate) async fn read_record(&self, node: &Node) -> Result<Option<UnshippedRecord>, Error> {
-        let record = self.store.note(&record_name(&node.info.data_dir_id)).await?;
-        Ok(record.and_then(|record| serde_json::from_slice(&record).ok()))
-    }
-
     /// Returns a lower bound on the timestamps of the unshipped samples of a node that is down:
     /// `None` if it has none, and `i64::MIN` if nothing is known.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable.
     pub(crate) async fn oldest_unshipped(&self, node: &Node) -> Result<Option<i64>, Error> {
-        let record = self.read_record(node).await?;
+        let record = read_record(&*self.store, node).await?;
         let status = self.status().await.nodes.into_iter().find(|other| other.node == node.number);
         let (reported, last_seen_ms) =
             status.map_or((i64::MIN, 0), |s| (s.oldest_ms, s.down_since_ms));
@@ -155,4 +153,16 @@ impl Member {
         }
         *oldest = bounds;
     }
+}
+
+/// Returns a node's record, or `None` if it is missing or damaged.
+///
+/// # Errors
+/// Fails if the bucket is unavailable.
+pub(crate) async fn read_record(
+    store: &(dyn TableStore + 'static),
+    node: &Node,
+) -> Result<Option<UnshippedRecord>, Error> {
+    let record = store.note(&record_name(&node.info.data_dir_id)).await?;
+    Ok(record.and_then(|record| serde_json::from_slice(&record).ok()))
 }

@@ -114,7 +114,9 @@ pub(crate) fn version(name: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-async fn with_timeout<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) async fn with_timeout<T>(
+    request: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     let late = |_| Error::new(ErrorKind::Timeout, format!("no response within {BUCKET_TIMEOUT:?}"));
     timeout(BUCKET_TIMEOUT, request).await.map_err(late)?
 }

@@ -60,7 +60,7 @@ pub enum MigrateError {
         /// The human-readable cause.
         cause: String,
     },
-    /// The destination tenant of an import is deleted, or its state is unknown.
+    /// The destination tenant of an import is deleted, or the state of the tenant is unknown.
     #[error(transparent)]
     Tenant(varve_model::Error),
     /// An export cannot read all samples that the ingesters have acknowledged.

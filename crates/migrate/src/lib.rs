@@ -4,12 +4,14 @@
 //! and [`export`] writes Prometheus blocks. The two formats order series differently, so both use
 //! an external sort on the local disk (`sorter`). [`parquet_export`] writes plain Parquet files for
 //! analytics tools. [`commands`] implements `varve tools` on top of these modules, and adds query
-//! comparison and catalog rebuilds.
+//! comparison and catalog rebuilds. It also implements `varve backup` and `varve restore` with
+//! `varve-backup`, and [`restore`] imports from a backup into a running cluster.
 
 pub mod commands;
 pub mod export;
 pub mod import;
 pub mod parquet_export;
+pub mod restore;
 
 mod compare;
 mod endpoint;

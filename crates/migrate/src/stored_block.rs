@@ -7,8 +7,9 @@ use futures::stream::{BoxStream, Fuse};
 use futures::{StreamExt, TryStreamExt};
 use varve_block::{BlockEntry, BlockFiles, BlockReader, EncodedRollup, block_order};
 use varve_bucket::Snapshot;
+use varve_bucket::catalog::ListedDeletion;
 use varve_model::rollup::RollupNeeds;
-use varve_model::{Labels, Matcher, TenantId, TimeRange};
+use varve_model::{Labels, Matcher, TenantId, TimeRange, TimeRanges};
 
 use crate::MigrateError;
 use crate::error::Result;
@@ -26,9 +27,24 @@ impl StoredBlock {
         block: &BlockEntry,
         files: impl BlockFiles + 'static,
     ) -> Self {
-        let deletions = snapshot.deletions().iter().map(|listed| &listed.deletion);
+        Self::with_deletions(snapshot.tenant(), block, files, snapshot.deletions())
+    }
+
+    /// Creates a reader for any block of `tenant`, without doing any I/O.
+    pub(crate) fn with_deletions(
+        tenant: &TenantId,
+        block: &BlockEntry,
+        files: impl BlockFiles + 'static,
+        deletions: &[ListedDeletion],
+    ) -> Self {
+        let deletions = deletions.iter().map(|listed| &listed.deletion);
         let reader = BlockReader::new(block.clone(), Arc::new(files)).with_deletions(deletions);
-        Self { tenant: snapshot.tenant().clone(), reader }
+        Self { tenant: tenant.clone(), reader }
+    }
+
+    /// Returns the underlying reader, whose errors do not name the block.
+    pub(crate) fn reader(&self) -> &BlockReader {
+        &self.reader
     }
 
     /// Returns the stream that `read` opens.
@@ -83,4 +99,19 @@ impl RollupCursor {
         }
         Ok(self.batch.pop_front_if(|rollup| rollup.labels == *labels))
     }
+}
+
+/// Returns the times for which `rollups` have windows of one series. Series must be requested in
+/// block order.
+pub(crate) async fn stored_times(
+    rollups: &mut [RollupCursor],
+    labels: &Labels,
+) -> Result<TimeRanges> {
+    let mut windows = Vec::new();
+    for cursor in rollups {
+        if let Some(rollup) = cursor.seek(labels).await? {
+            windows.extend(rollup.decode(cursor.range)?.windows.ranges);
+        }
+    }
+    Ok(windows.into_iter().collect())
 }

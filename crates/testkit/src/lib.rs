@@ -37,7 +37,7 @@ pub use panics::PanicWatch;
 pub use port::free_port;
 pub use process_stats::ProcessStats;
 pub use proxy::Proxy;
-pub use tier::{by_tier, cases};
+pub use tier::{by_tier, cases, seed};
 
 /// The roles that serve writes and queries. A compactor or a ruler would add background work.
 pub const SERVING_ROLES: &str = "distributor,ingester,querier,store-gateway";

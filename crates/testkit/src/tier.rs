@@ -43,3 +43,8 @@ pub fn cases(quick: u64, long: u64) -> u64 {
         None => by_tier(quick, long),
     }
 }
+
+/// Returns the first seed of a randomized test, if `VARVE_SEED` is set to a number.
+pub fn seed() -> Option<u64> {
+    env("VARVE_SEED")?.parse().ok()
+}

@@ -46,7 +46,9 @@ mod weeks;
 #[cfg(test)]
 mod tests;
 
-pub use agreement::{PublishedRetention, SkippedDelay, published_retentions, skip_retention_delay};
+pub use agreement::{
+    PublishedRetention, SkippedDelay, latest_retention, published_retentions, skip_retention_delay,
+};
 pub use compactor::{CompactionSummary, Compactor, Deps, ShipFn, StartError, start};
 pub use config::Config;
 pub use damage::QuarantinedBlock;

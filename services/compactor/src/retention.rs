@@ -2,7 +2,7 @@
 
 use varve_block::BlockEntry;
 use varve_model::rollup::Resolution;
-use varve_model::{Matcher, SeriesFilter, TenantId};
+use varve_model::{Labels, Matcher, SeriesFilter, TenantId};
 
 /// The retention and rollup settings of one tenant. All durations are in milliseconds.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +41,21 @@ pub trait RetentionSource: Send + Sync {
 }
 
 impl Retention {
+    /// Returns the name of the limit that removes a series from a day that ended `age` ago, if there
+    /// is one. Expired raw samples do not count as removed while their rollups are kept.
+    pub fn exceeded_limit(&self, labels: &Labels, age: i64, is_raw: bool) -> Option<&'static str> {
+        let is_past = |keep: i64| (1..=age).contains(&keep);
+        let rule = self
+            .rules
+            .iter()
+            .find(|(matchers, _)| matchers.iter().all(|m| m.matches(labels.get(m.name()))));
+        let (keep, limit) =
+            rule.map_or((self.others, "retention"), |(_, keep)| (*keep, "retention_rules"));
+        let has_no_rollups =
+            is_past(self.hour) && (!is_raw || (is_past(self.raw) && is_past(self.five_minutes)));
+        is_past(keep).then_some(limit).or(has_no_rollups.then_some("rollup_1h_retention"))
+    }
+
     /// Returns the longest retention period of any series, or `None` if some are kept forever.
     pub(crate) fn longest(&self) -> Option<i64> {
         let all = || self.rules.iter().map(|(_, keep)| *keep).chain([self.others]);

@@ -45,4 +45,4 @@ pub use listing::BuiltinGroup;
 pub use ruler::{Deps, Federation, Ruler, start};
 pub use rules::MetadataFeatures;
 pub use source_access::SourceGrantsFn;
-pub use state::state_objects;
+pub use state::{is_state_of, state_objects};

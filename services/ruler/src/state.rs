@@ -130,6 +130,12 @@ pub(crate) fn is_group_state(name: &str) -> bool {
     name.strip_suffix(".json").is_some_and(|hash| u64::from_str_radix(hash, 16).is_ok())
 }
 
+/// Returns whether an object of the state store holds the state of one of a tenant's groups.
+pub fn is_state_of(json: &[u8], tenant: &TenantId) -> bool {
+    serde_json::from_slice(json)
+        .is_ok_and(|saved: SavedState| saved.group.starts_with(&format!("{tenant}\n")))
+}
+
 /// Returns the paths of the objects in the bucket that hold the state of a tenant's groups.
 ///
 /// # Errors
@@ -138,14 +144,12 @@ pub async fn state_objects(bucket: &Bucket, tenant: &TenantId) -> Result<Vec<Obj
     let mut all: Vec<_> =
         bucket.list(&paths::rules_state()).await?.into_iter().map(|object| object.path).collect();
     all.retain(|path| is_group_state(path.file_name()));
-    let prefix = &format!("{tenant}\n");
     let reads = stream::iter(all).map(|path| async move {
-        let saved = match bucket.get(&path, MAX_BYTES).await {
-            Ok(json) => serde_json::from_slice::<SavedState>(&json).ok(),
-            Err(error) if error.is_not_found() => None,
+        let is_owned = match bucket.get(&path, MAX_BYTES).await {
+            Ok(json) => is_state_of(&json, tenant),
+            Err(error) if error.is_not_found() => false,
             Err(error) => return Err(error.into()),
         };
-        let is_owned = saved.is_some_and(|saved| saved.group.starts_with(prefix));
         Ok::<_, Error>(is_owned.then_some(path))
     });
     let owned: Vec<_> = reads.buffer_unordered(READ_CONCURRENCY).try_collect().await?;

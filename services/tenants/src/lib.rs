@@ -22,4 +22,4 @@ mod wipe;
 
 pub use config::Config;
 pub use manager::{Deps, Roles, StoredSize, TenantManager};
-pub use records::check_not_deleted;
+pub use records::{check_not_deleted, recorded_state};

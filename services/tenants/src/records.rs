@@ -61,6 +61,11 @@ pub async fn check_not_deleted(bucket: &Bucket, tenant: &TenantId) -> Result<(),
     Err(Error::new(ErrorKind::Forbidden, message))
 }
 
+/// Returns the state in an encoded record, or `None` if the record has no deletion or is corrupt.
+pub fn recorded_state(json: &[u8]) -> Option<DeletionState> {
+    Some(serde_json::from_slice::<RecordObject>(json).ok()?.deletion?.state)
+}
+
 /// Updates `records` from the bucket, reading only the objects that are new.
 ///
 /// # Errors

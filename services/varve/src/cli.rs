@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use futures::FutureExt;
 use varve_config::{Config, ConfigFile, Role};
 use varve_runtime::config::{HumanDuration, ListenAddress, Settings, Variables};
 use varve_runtime::memory::with_roles;
@@ -57,6 +58,12 @@ enum Command {
         #[command(subcommand)]
         command: RulesCommand,
     },
+    /// Copy a consistent snapshot of the bucket to a backup, while Varve is running. An interrupted
+    /// backup resumes when it is run again.
+    Backup(Box<tools::backup::BackupFlags>),
+    /// Restore the bucket from a snapshot or from a plain copy, or restore one tenant's samples into
+    /// the running cluster.
+    Restore(Box<tools::restore::RestoreFlags>),
     /// Import, export, compare and repair stored data.
     Tools {
         #[command(subcommand)]
@@ -142,6 +149,12 @@ impl Cli {
             Some(Command::Cluster { command }) => command.execute(),
             Some(Command::Tenants { command }) => command.execute(),
             Some(Command::Rules { command }) => command.execute(),
+            Some(Command::Backup(flags)) => {
+                tools::block_on(tools::backup::run(*flags).boxed_local())
+            }
+            Some(Command::Restore(flags)) => {
+                tools::block_on(tools::restore::run(*flags).boxed_local())
+            }
             Some(Command::Tools { command }) => command.execute(),
             Some(Command::Completions { shell }) => {
                 // Use a buffer, because the generator panics if its output is a closed pipe.

@@ -3,6 +3,7 @@
 A pod can reach them only if DNS resolution and its CA certificates work.
 """
 
+import re
 import sys
 
 import requests
@@ -72,9 +73,21 @@ def reset_buckets():
     _request("PUT", f"{AZURE}/metrics?restype=container")
 
 
+def create_bucket(bucket):
+    _request("PUT", f"{S3}/{bucket}")
+
+
+def empty_bucket(bucket):
+    """Deletes all objects of an S3 bucket."""
+    listing = f"{S3}/{bucket}?list-type=2"
+    while keys := re.findall("<Key>.*?</Key>", _request("GET", listing).text):
+        objects = "".join(f"<Object>{key}</Object>" for key in keys)
+        _request("POST", f"{S3}/{bucket}?delete", f"<Delete>{objects}</Delete>")
+
+
 def upload(bucket, directory):
     """Creates an S3 bucket with the files below `directory`."""
-    _request("PUT", f"{S3}/{bucket}")
+    create_bucket(bucket)
     for path in directory.rglob("*"):
         if path.is_file():
             _request("PUT", f"{S3}/{bucket}/{path.relative_to(directory)}", path.read_bytes())

@@ -151,7 +151,7 @@ fn run_schedules(entry: &str, cases: u64, regressions: &[u64], checks: &[&str]) 
     if !require_determinism() {
         return;
     }
-    let first = seed::from_env().unwrap_or(0);
+    let first = varve_testkit::seed().unwrap_or(0);
     let regressions = regressions.iter().copied().filter(|seed| first == 0 && *seed >= cases);
     let seeds = Mutex::new((first..first + cases).chain(regressions));
     let summary = Mutex::new(Summary::default());

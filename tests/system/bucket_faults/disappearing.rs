@@ -62,9 +62,8 @@ fn restored_bucket_gets_unreleased_blocks_again_and_the_rest_is_reported() {
         assert!(count == 10 && warnings.contains("rolled back"), "{count} {warnings}");
         wait_for_problem(&varve, "the bucket was rolled back");
         wait_for("the held block is shipped again", TIMEOUT, || {
-            tool(dir.path(), "varve", &["verify"])
-                .ok()
-                .filter(|out| out.contains("verified 2 blocks"))
+            let error = tool(dir.path(), "varve", &["verify"]).expect_err("a period is missing");
+            error.contains("all 2 blocks are intact").then_some(())
         });
         varve.cluster(&["acknowledge-loss", "0"]).expect("acknowledge the loss");
         wait_for("the warning ends", TIMEOUT, || {
@@ -106,10 +105,10 @@ fn loss_is_reported_once_even_if_the_catalog_regains_its_version() {
         let params = [("query", "backfilled"), ("time", &at)];
         let response = Client::new(TENANT, TIMEOUT).get(&varve.url("/api/v1/query"), &params);
         assert!(response.body.contains("rolled back"), "{}", response.body);
-        tool(dir.path(), "varve", &["verify"]).expect("the catalog lists no missing block");
 
         wait_for("the loss is marked", TIMEOUT, || path.join("t/lost").exists().then_some(()));
         varve.cluster(&["acknowledge-loss", "0"]).expect("acknowledge the loss");
+        tool(dir.path(), "varve", &["verify"]).expect("the catalog lists no missing block");
         varve.terminate();
         varve.start();
         std::thread::sleep(Duration::from_secs(2));

@@ -1,6 +1,7 @@
 //! Tests that no behavior of a bucket causes silent data loss or a stalled service.
 
 mod backfill;
+mod backups;
 mod damage;
 mod disappearing;
 mod memory;

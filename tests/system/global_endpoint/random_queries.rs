@@ -115,7 +115,7 @@ fn check(
     start: impl Fn(&Path, &Data) -> Option<Layout>,
 ) {
     let (cases, mut total) = (varve_testkit::cases(200, 20_000), Report::default());
-    let first_seed = varve_tests::seed::from_env().unwrap_or(SEED);
+    let first_seed = varve_testkit::seed().unwrap_or(SEED);
     for (seed, done) in (first_seed..).zip((0..cases).step_by(ROUND_QUERIES as usize)) {
         let dir = tempfile::tempdir().expect("create a directory");
         let data = Data::new(seed).distributed(label);

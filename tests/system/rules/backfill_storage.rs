@@ -160,6 +160,13 @@ fn results_survive_compaction_and_are_replaced_only_on_request() {
     assert_eq!(daily_sums(&server), ["2880", "1440"]);
     server.varve.compact(&[]);
     assert_eq!(daily_sums(&server), ["2880", "1440"]);
+
+    // Both ends of this range are boundaries of rollup windows, and both are included.
+    let afternoon = (midnight(5) + 12 * HOUR, midnight(5) + 18 * HOUR);
+    assert_eq!(counts(&server.backfill(afternoon, "replace=true", &rules(0))), [722, 0, 0]);
+    assert_eq!(daily_sums(&server), ["2519", "1440"]);
+    server.varve.compact(&[]);
+    assert_eq!(daily_sums(&server), ["2519", "1440"]);
 }
 
 #[test]

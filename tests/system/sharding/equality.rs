@@ -32,7 +32,7 @@ const SEED: u64 = 8400;
 const LEAVING: usize = SHARDING.len();
 
 fn first_seed() -> u64 {
-    varve_tests::seed::from_env().unwrap_or(SEED)
+    varve_testkit::seed().unwrap_or(SEED)
 }
 
 /// Asserts that `varve` and the oracle of `pair` agree on the queries with the given numbers.

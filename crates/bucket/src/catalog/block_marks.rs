@@ -12,10 +12,11 @@
 //!
 //! A writer can crash after writing only some marks. All `listed` marks are therefore written
 //! before any `removed` mark. If a version adds several blocks, each `listed` mark contains the IDs
-//! of all these blocks, one per line. A single mark is then enough to recover all of them. All
-//! other marks are empty.
+//! of all these blocks, one per line. A single mark is then enough to recover all of them. The
+//! `removed` mark of a block that other blocks replace contains the word `replaced`. All other marks
+//! are empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -25,7 +26,7 @@ use varve_model::TenantId;
 use super::error::{CatalogError, Result};
 use super::tenant::Inner;
 use super::{Cause, Change};
-use crate::paths;
+use crate::{BlockListing, paths};
 
 /// Maximum size of a mark.
 const MAX_BYTES: u64 = 1 << 20;
@@ -37,8 +38,10 @@ const WRITES_IN_FLIGHT: usize = 16;
 pub(crate) enum MarkKind {
     /// The block is listed from this version on.
     Listed,
-    /// The block was removed in this version.
+    /// The block and its samples were removed in this version.
     Removed,
+    /// The block was removed in this version, which lists other blocks with its samples.
+    Replaced,
 }
 
 /// A record that a block was listed or removed in a catalog version.
@@ -49,15 +52,32 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
+    pub(crate) fn of_removal(version: u64, is_replaced: bool) -> Self {
+        Self { kind: if is_replaced { MarkKind::Replaced } else { MarkKind::Removed }, version }
+    }
+
+    /// Returns the marks of a block.
+    pub(crate) fn all(listing: &BlockListing, block: Ulid) -> impl Iterator<Item = Self> {
+        listing.files(block).filter_map(|(name, size)| {
+            let mark = Self::parse(name)?;
+            Some(if mark.kind == MarkKind::Removed {
+                Self::of_removal(mark.version, size > 0)
+            } else {
+                mark
+            })
+        })
+    }
+
     pub(crate) fn file_name(self) -> String {
         let kind = match self.kind {
             MarkKind::Listed => "listed",
-            MarkKind::Removed => "removed",
+            MarkKind::Removed | MarkKind::Replaced => "removed",
         };
         format!("{kind}-{:020}", self.version)
     }
 
-    /// Parses a mark's file name. Returns `None` for other files.
+    /// Parses a mark's file name, which does not show whether a block was replaced. Returns `None`
+    /// for other files.
     pub(crate) fn parse(file_name: &str) -> Option<Self> {
         let (kind, digits) = file_name.split_once('-')?;
         let kind = match kind {
@@ -73,7 +93,9 @@ impl Mark {
 
 /// Returns the marks to write for a change that is committed in `version`.
 pub(crate) fn for_change(change: &Change, version: u64) -> Vec<(Ulid, Mark)> {
-    let removed = change.remove.iter().map(|r| (r.id, Mark { kind: MarkKind::Removed, version }));
+    let sources: HashSet<&Ulid> = change.add.iter().flat_map(|block| &block.sources).collect();
+    let removed =
+        change.remove.iter().map(|r| (r.id, Mark::of_removal(version, sources.contains(&r.id))));
     let needed = !matches!(change.cause, Cause::Ship(_));
     let added = change.add.iter().filter(|_| needed);
     let added = added.map(|b| (b.id, Mark { kind: MarkKind::Listed, version }));
@@ -92,8 +114,14 @@ impl Inner {
                 .map(Ok)
                 .try_for_each_concurrent(WRITES_IN_FLIGHT, |(id, mark)| async move {
                     let path = paths::block_file(tenant, id, &mark.file_name());
-                    let ids = together.get(&mark.version).filter(|_| mark.kind == MarkKind::Listed);
-                    let written = self.bucket.put(&path, ids.cloned().unwrap_or_default()).await;
+                    let content = match mark.kind {
+                        MarkKind::Listed => {
+                            together.get(&mark.version).cloned().unwrap_or_default()
+                        }
+                        MarkKind::Removed => Bytes::new(),
+                        MarkKind::Replaced => Bytes::from_static(b"replaced"),
+                    };
+                    let written = self.bucket.put(&path, content).await;
                     written.map_err(CatalogError::from)
                 })
                 .await?;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_block::BlockEntry;
+use varve_model::window_end;
 
 use super::{ListedDeletion, Restore};
 
@@ -19,6 +20,18 @@ pub struct CutKey {
     pub window_end: i64,
     /// Sequence number of the cut within the window.
     pub cut: u64,
+}
+
+impl CutKey {
+    /// The partition number of the jobs of an import. No ingester uses it.
+    pub const IMPORT_PARTITION: u32 = u32::MAX;
+
+    /// Returns the cut that a block was shipped for, or `None` if the block was compacted.
+    pub(crate) fn of(entry: &BlockEntry) -> Option<Self> {
+        let window_end = window_end(entry.range.end);
+        let cut = Self { partition: entry.partition, window_end, cut: entry.cut };
+        (entry.level == 0 && entry.index > 0).then_some(cut)
+    }
 }
 
 /// The reason for a catalog change.

@@ -20,7 +20,7 @@ use super::error::{CatalogError, Result};
 use super::format::{self, MAX_BYTES, Manifest};
 use super::tenant::Inner;
 use super::{Catalog, Change, ListedDeletion};
-use crate::paths;
+use crate::paths::{self, DeletionObject, ObjectPath};
 
 /// Maximum size of one deletion's selectors.
 const MAX_SELECTOR_BYTES: usize = 64 << 10;
@@ -84,13 +84,34 @@ impl Catalog {
     }
 }
 
-/// Returns whether `deletion` selects all samples, as [`Catalog::delete_all`] does.
-pub(super) fn selects_all(deletion: &Deletion) -> bool {
-    let has_name = |m: &Matcher| {
-        m.name() == METRIC_NAME && m.op() == MatchOp::NotEqual && m.value().is_empty()
-    };
-    deletion.range == TimeRange::ALL
-        && deletion.selectors.iter().any(|matchers| matchers.iter().all(has_name))
+impl ListedDeletion {
+    /// Decodes an object under [`paths::deletions`]. Returns `None` if the object only records the
+    /// progress of a deletion.
+    ///
+    /// # Errors
+    /// Fails if the record is corrupt or has an unsupported format.
+    pub fn from_record(path: &ObjectPath, bytes: &[u8]) -> Result<Option<Self>> {
+        let Some((id, DeletionObject::Content)) = paths::parse_deletion(path.file_name()) else {
+            return Ok(None);
+        };
+        match format::decode(path, bytes)? {
+            DeletionRecord { deletion, .. } if deletion.id == id => Ok(Some(deletion)),
+            DeletionRecord { deletion, .. } => {
+                let detail =
+                    format!("the object contains the unexpected deletion ID {}", deletion.id);
+                Err(format::corrupt(path, detail))
+            }
+        }
+    }
+
+    /// Returns whether the deletion selects all samples, as [`Catalog::delete_all`] does.
+    pub fn selects_all(&self) -> bool {
+        let has_name = |m: &Matcher| {
+            m.name() == METRIC_NAME && m.op() == MatchOp::NotEqual && m.value().is_empty()
+        };
+        self.deletion.range == TimeRange::ALL
+            && self.deletion.selectors.iter().any(|matchers| matchers.iter().all(has_name))
+    }
 }
 
 /// Rejects a deletion that is empty or too large.
@@ -176,14 +197,7 @@ impl Inner {
     ) -> Result<Option<ListedDeletion>> {
         let path = paths::deletion(tenant, id);
         match self.bucket.get(&path, MAX_BYTES).await {
-            Ok(bytes) => match format::decode(&path, &bytes)? {
-                DeletionRecord { deletion, .. } if deletion.id == id => Ok(Some(deletion)),
-                DeletionRecord { deletion, .. } => {
-                    let detail =
-                        format!("the object contains the unexpected deletion ID {}", deletion.id);
-                    Err(format::corrupt(&path, detail))
-                }
-            },
+            Ok(bytes) => ListedDeletion::from_record(&path, &bytes),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
         }

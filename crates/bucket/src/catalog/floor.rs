@@ -9,10 +9,12 @@
 //! the result only if all later objects would be too young to be deleted, and otherwise lists the
 //! directory (invariant C-13).
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use varve_model::{DAY_MS, TenantId};
 
-use super::error::Result;
+use super::error::{CatalogError, Result};
 use super::format::{self, FloorObject};
 use super::tenant::{Inner, Tenant};
 use crate::bucket::PutOutcome;
@@ -132,6 +134,34 @@ impl Inner {
             cache.floor = raised;
         }
         Ok(true)
+    }
+
+    /// Returns the floor of a damaged or partly copied catalog. First replaces the unreadable objects
+    /// at which a search for the newest floor object would end early.
+    pub(super) async fn repair_floors(&self, tenant: &TenantId) -> Result<Floor> {
+        let last = list(&self.bucket, tenant).await?.pop().unwrap_or(0);
+        // A search reads at most two objects per bit of the sequence number.
+        let positions =
+            (1..u64::BITS).flat_map(|bits| [1 << bits, last.saturating_add(1) >> bits << bits]);
+        let searched = positions.filter_map(|position: u64| position.checked_sub(1)).chain([last]);
+        let mut floor = Floor::default();
+        for sequence in searched.filter(|n| (1..=last).contains(n)).collect::<BTreeSet<_>>() {
+            floor = match get(&self.bucket, tenant, sequence).await {
+                Ok(Some(found)) => found,
+                Ok(None) | Err(CatalogError::Corrupt { .. }) => {
+                    let Floor { version, observed_version, created_ms, .. } = floor;
+                    let (format, token) = (format::write_version(), self.token().to_string());
+                    let object =
+                        FloorObject { format, version, observed_version, token, created_ms };
+                    self.bucket
+                        .put(&paths::floor(tenant, sequence), format::encode(&object)?)
+                        .await?;
+                    Floor { sequence, ..floor }
+                }
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(floor)
     }
 
     /// Returns whether every floor object that was created after `then_ms` still exists.

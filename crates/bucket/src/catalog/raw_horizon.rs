@@ -24,6 +24,21 @@ impl Inner {
         Ok(())
     }
 
+    /// Makes `horizon` the only recorded horizon, even if it is earlier than the recorded ones.
+    pub(crate) async fn reset_raw_horizon(
+        &self,
+        tenant: &TenantId,
+        horizon: Option<i64>,
+    ) -> Result<()> {
+        if let Some(horizon) = horizon {
+            self.put_raw_horizon(tenant, horizon).await?;
+        }
+        for later in self.raw_horizons(tenant).await?.into_iter().filter(|at| Some(*at) > horizon) {
+            self.bucket.delete(&paths::raw_horizon(tenant, later)).await?;
+        }
+        Ok(())
+    }
+
     /// Returns all recorded horizons.
     pub(crate) async fn raw_horizons(&self, tenant: &TenantId) -> Result<Vec<i64>> {
         let listing = self.bucket.list_dir(&paths::raw_horizons(tenant)).await?;

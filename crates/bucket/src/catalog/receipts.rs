@@ -10,7 +10,7 @@ use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_model::{Deletion, TenantId};
 
-use super::deletions::selects_all;
+use super::deletions::DeletionEvent;
 use super::error::Result;
 use super::tenant::Inner;
 use super::{Catalog, ListedDeletion, Snapshot};
@@ -111,26 +111,41 @@ impl Inner {
         Ok(all)
     }
 
-    /// Returns the deletions whose samples may still be in some file, sorted by version, and the
-    /// highest version that any deletion record mentions.
-    ///
-    /// The result includes deletions that were no longer active when the catalog was lost, because
-    /// a rebuild may list a replaced block again. If the rebuild lists no such block, the extra
-    /// deletions have no effect.
+    /// Returns the recorded deletions, sorted by version. Omits those whose files were all removed,
+    /// unless `includes_gone` is set.
     pub(crate) async fn recorded_deletions(
         &self,
         tenant: &TenantId,
-    ) -> Result<(Vec<ListedDeletion>, u64)> {
-        let (mut deletions, mut last) = (Vec::new(), 0);
-        for (id, progress) in self.progress(tenant).await? {
-            last = progress.erased.map_or(0, |(version, _)| version).max(last);
-            if progress.files_removed_ms.is_none() {
-                deletions.extend(self.deletion(tenant, id).await?);
+        includes_gone: bool,
+    ) -> Result<Vec<ListedDeletion>> {
+        let mut all = self.progress(tenant).await?;
+        all.retain(|_, progress| includes_gone || progress.files_removed_ms.is_none());
+        let reads = stream::iter(all.into_keys()).map(|id| self.deletion(tenant, id));
+        let found: Vec<_> = reads.buffered(IN_FLIGHT).try_collect().await?;
+        let mut deletions: Vec<ListedDeletion> = found.into_iter().flatten().collect();
+        deletions.sort_by_key(|listed| listed.deletion.version);
+        Ok(deletions)
+    }
+
+    /// Returns the highest version in which a deletion stopped being active, or 0.
+    pub(super) async fn last_erasure(&self, tenant: &TenantId) -> Result<u64> {
+        let all = self.progress(tenant).await?.into_values();
+        Ok(all.filter_map(|progress| progress.erased).max().map_or(0, |(version, _)| version))
+    }
+
+    /// Records that files hold the samples of `deletions`, even if their receipts were complete.
+    pub(super) async fn reactivate(
+        &self,
+        tenant: &TenantId,
+        deletions: &[ListedDeletion],
+    ) -> Result<()> {
+        let all = self.progress(tenant).await?;
+        for id in deletions.iter().map(|listed| listed.id) {
+            if let Some(ms) = all.get(&id).and_then(|progress| progress.files_removed_ms) {
+                self.bucket.delete(&paths::deletion_files_removed(tenant, id, ms)).await?;
             }
         }
-        deletions.sort_by_key(|listed| listed.deletion.version);
-        let newest = deletions.last().map_or(0, |listed| listed.deletion.version);
-        Ok((deletions, last.max(newest)))
+        self.put_notes(tenant, deletions.iter().cloned().map(DeletionEvent::Listed).collect()).await
     }
 
     /// Updates the receipts after a garbage collection run: records the deletions whose files are
@@ -171,7 +186,7 @@ impl Inner {
                 unlisted.iter().filter(|id| !is_unaffected(id)).map(Ulid::timestamp_ms).min();
             let oldest = oldest.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(i64::MAX);
             if erased_ms.saturating_add(self.config.deletion_delay.as_ms()) < oldest {
-                if selects_all(&listed.deletion) {
+                if listed.selects_all() {
                     self.delete_receipts_before(tenant, id).await?;
                 }
                 let path = paths::deletion_files_removed(tenant, id, now_ms);

@@ -12,7 +12,6 @@ use varve_model::TenantId;
 
 use super::error::Result;
 use super::{Catalog, Cause, Change, ListedDeletion, Snapshot};
-use crate::paths;
 
 /// The blocks that retention has removed and that can still be restored.
 #[derive(Debug)]
@@ -82,14 +81,7 @@ impl Catalog {
         // A later version may have finished a deletion.
         self.commit(tenant, change.based_on(base)).await?;
         // A rebuild takes the latest recorded horizon.
-        if let Some(horizon) = horizon {
-            self.0.put_raw_horizon(tenant, horizon).await?;
-        }
-        for later in self.0.raw_horizons(tenant).await?.into_iter().filter(|at| Some(*at) > horizon)
-        {
-            self.0.bucket.delete(&paths::raw_horizon(tenant, later)).await?;
-        }
-        Ok(())
+        self.0.reset_raw_horizon(tenant, horizon).await
     }
 }
 

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
+use varve_block::BlockEntry;
 use varve_model::TenantId;
 
 use super::block_marks::{Mark, MarkKind};
@@ -24,7 +25,7 @@ use super::floor::Floor;
 use super::format::{LeafRef, Manifest};
 use super::newest::empty;
 use super::tenant::Inner;
-use super::{CutKey, Snapshot, deletions, recover};
+use super::{CutKey, Snapshot, deletions};
 
 /// Maximum number of concurrent requests.
 const IN_FLIGHT: usize = 16;
@@ -70,25 +71,31 @@ struct WindowDiff {
 #[derive(PartialEq)]
 struct Window {
     leaf: Option<LeafRef>,
-    /// The window's blocks that are listed directly in the manifest, with their compaction levels.
-    fresh: BTreeMap<Ulid, u32>,
+    /// The window's blocks that are listed directly in the manifest.
+    fresh: BTreeMap<Ulid, Lineage>,
+}
+
+/// The compaction level and the sources of a block.
+type Lineage = (u32, Vec<Ulid>);
+
+fn lineage(block: &BlockEntry) -> (Ulid, Lineage) {
+    (block.id, (block.level, block.sources.clone()))
 }
 
 impl Window {
     fn of(manifest: &Manifest, window: i64) -> Self {
         let fresh = manifest.fresh_of(window).into_iter().flat_map(|fresh| &fresh.blocks);
         let leaf = manifest.leaf_of(window).cloned();
-        Self { leaf, fresh: fresh.map(|b| (b.id, b.level)).collect() }
+        Self { leaf, fresh: fresh.map(lineage).collect() }
     }
 
-    /// Returns the compaction level of every block in the window.
-    async fn levels(&self, by: &Snapshot) -> Result<HashMap<Ulid, u32>> {
-        let mut levels: HashMap<_, _> = self.fresh.iter().map(|(id, l)| (*id, *l)).collect();
+    /// Returns the lineage of every block in the window.
+    async fn blocks(&self, by: &Snapshot) -> Result<BTreeMap<Ulid, Lineage>> {
+        let mut blocks = self.fresh.clone();
         if let Some(reference) = &self.leaf {
-            let leaf = by.leaf(reference).await?;
-            levels.extend(leaf.blocks.iter().map(|b| (b.id, b.level)));
+            blocks.extend(by.leaf(reference).await?.blocks.iter().map(lineage));
         }
-        Ok(levels)
+        Ok(blocks)
     }
 }
 
@@ -103,7 +110,7 @@ impl Scan {
             self.leaves.insert(leaf.name.clone(), (leaf.clone(), manifest.version));
         }
         for block in manifest.fresh.iter().flat_map(|fresh| &fresh.blocks) {
-            self.fresh.insert(block.id, (recover::cut_of(block), manifest.version));
+            self.fresh.insert(block.id, (CutKey::of(block), manifest.version));
         }
     }
 
@@ -204,13 +211,24 @@ impl Inner {
         target: u64,
     ) -> Result<Vec<(Ulid, Mark)>> {
         let mut marks = Vec::new();
-        for step in scan.diffs.iter().filter(|s| s.version <= target + 1) {
-            let (before, after) = (step.before.levels(by).await?, step.after.levels(by).await?);
-            let version = step.version;
-            let removed = before.keys().filter(|id| !after.contains_key(id));
-            marks.extend(removed.map(|id| (*id, Mark { kind: MarkKind::Removed, version })));
-            let added = after.iter().filter(|(id, level)| !before.contains_key(id) && **level > 0);
-            marks.extend(added.map(|(id, _)| (*id, Mark { kind: MarkKind::Listed, version })));
+        let due = scan.diffs.partition_point(|step| step.version <= target + 1);
+        for steps in scan.diffs[..due].chunk_by(|a, b| a.version == b.version) {
+            let (version, mut removed, mut sources) =
+                (steps[0].version, Vec::new(), HashSet::new());
+            for step in steps {
+                let (before, mut after) =
+                    (step.before.blocks(by).await?, step.after.blocks(by).await?);
+                removed.extend(before.into_keys().filter(|id| after.remove(id).is_none()));
+                for (id, (_, replaced)) in after.into_iter().filter(|(_, (level, _))| *level > 0) {
+                    marks.push((id, Mark { kind: MarkKind::Listed, version }));
+                    sources.extend(replaced);
+                }
+            }
+            marks.extend(
+                removed
+                    .into_iter()
+                    .map(|id| (id, Mark::of_removal(version, sources.contains(&id)))),
+            );
         }
         Ok(marks)
     }
@@ -232,9 +250,7 @@ impl Inner {
         for reference in part.leaves {
             let leaf = by.leaf(&reference).await?;
             references.blocks.extend(leaf.blocks.iter().map(|b| b.id));
-            references
-                .cuts
-                .extend(leaf.blocks.iter().filter_map(|b| Some((b.id, recover::cut_of(b)?))));
+            references.cuts.extend(leaf.blocks.iter().filter_map(|b| Some((b.id, CutKey::of(b)?))));
             references.leaves.insert(reference.name);
         }
         for (id, cut) in part.fresh {

@@ -10,18 +10,18 @@ use varve_model::TenantId;
 
 use super::block_marks::{Mark, MarkKind};
 use super::error::Result;
-use super::recover::cut_of;
+
 use super::tenant::Inner;
-use super::{Catalog, Change, CommitOutcome, ListedDeletion, Snapshot};
+use super::{Catalog, Change, CommitOutcome, CutKey, ListedDeletion, Snapshot};
 
 impl Inner {
     /// Returns the entry of the unreferenced block `id` if the block is stranded.
     pub(crate) async fn stranded(&self, newest: &Snapshot, id: Ulid) -> Result<Option<BlockEntry>> {
-        let Ok(block) = self.load_candidate(newest.tenant(), &id.to_string()).await? else {
+        let Ok(block) = self.complete_block(newest.tenant(), id).await? else {
             return Ok(None);
         };
         // Any mark proves that the block was once listed, or that it was discarded.
-        let Some(cut) = cut_of(&block.entry).filter(|_| block.marks.is_empty()) else {
+        let Some(cut) = CutKey::of(&block.entry).filter(|_| block.marks.is_empty()) else {
             return Ok(None);
         };
         let is_committed =
@@ -50,7 +50,7 @@ impl Catalog {
         block: &BlockEntry,
         replacements: Vec<BlockEntry>,
     ) -> Result<()> {
-        if let Some(cut) = cut_of(block).filter(|_| !replacements.is_empty()) {
+        if let Some(cut) = CutKey::of(block).filter(|_| !replacements.is_empty()) {
             let ids: Vec<Ulid> = replacements.iter().map(|entry| entry.id).collect();
             let outcome = self.commit(tenant, Change::ship(cut, replacements)).await?;
             if let CommitOutcome::Applied { version } = outcome {
@@ -68,6 +68,6 @@ impl Catalog {
     /// # Errors
     /// Fails if the bucket is unavailable.
     pub async fn unfinished_deletions(&self, tenant: &TenantId) -> Result<Vec<ListedDeletion>> {
-        Ok(self.0.recorded_deletions(tenant).await?.0)
+        self.0.recorded_deletions(tenant, false).await
     }
 }

@@ -117,6 +117,11 @@ impl Catalog {
         &self.0.bucket
     }
 
+    /// Returns the time of the catalog's clock, in milliseconds since the epoch.
+    pub fn now_ms(&self) -> i64 {
+        self.0.clock.now_ms()
+    }
+
     /// Returns the memory used by the cache of leaves, in bytes.
     pub fn cache_memory(&self) -> usize {
         self.0.leaves.memory()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::memory::InMemory;
 use prometheus::Registry;
-use varve_bucket::{Bucket, BucketConfig, Metrics, ObjectPath, PutOutcome};
+use varve_bucket::{Bucket, BucketConfig, CopySource, Metrics, ObjectPath, PutOutcome};
 use varve_model::ErrorKind;
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_testkit::FaultyStore;
@@ -147,4 +147,29 @@ async fn deletes_and_uploads_are_retried() {
     rig.store.fail_every(0);
     assert!(rig.store.take_log().iter().filter(|l| l.starts_with("upload")).count() >= 1);
     assert!(rig.bucket.get(&path("f"), 20 << 20).await.unwrap() == bytes);
+}
+
+#[tokio::test]
+async fn copy_is_visible_only_if_the_source_is_intact() {
+    let (source, path) = (rig(2, 60).bucket, ObjectPath::from_parts(["file"]));
+    // The larger object needs three parts.
+    for size in [1000, 11 << 20] {
+        let bytes: Bytes = (0..size).map(|n| (n % 251) as u8).collect();
+        source.put(&path, bytes.clone()).await.unwrap();
+        let crc32c = crc32c::crc32c(&bytes);
+        let intact = CopySource { bucket: &source, path: &path, size, crc32c: Some(crc32c) };
+        let absent = ObjectPath::from_parts(["absent"]);
+        let damaged = [
+            (CopySource { crc32c: Some(!crc32c), ..intact }, ErrorKind::Corrupt),
+            (CopySource { size: size + 1, ..intact }, ErrorKind::Corrupt),
+            (CopySource { path: &absent, ..intact }, ErrorKind::NotFound),
+        ];
+        let destination = rig(2, 60).bucket;
+        for (source, kind) in damaged {
+            assert_eq!(destination.copy(source, &path).await.unwrap_err().kind(), kind);
+            assert!(destination.head(&path).await.unwrap_err().is_not_found());
+        }
+        destination.copy(intact, &path).await.unwrap();
+        assert!(destination.get(&path, size).await.unwrap() == bytes);
+    }
 }

@@ -130,6 +130,18 @@ impl TableStore for MemoryStore {
         self.request(|_| self.marked.load(Ordering::Relaxed)).await
     }
 
+    async fn pending_losses(&self) -> Result<Vec<crate::Loss>, Error> {
+        self.request(|_| Vec::new()).await
+    }
+
+    fn recorded_losses(&self) -> u64 {
+        0
+    }
+
+    async fn clear_pending_loss(&self, _: &crate::Loss) -> Result<(), Error> {
+        self.request(|_| ()).await
+    }
+
     fn is_single_writer(&self) -> bool {
         self.single_writer.load(Ordering::Relaxed)
     }

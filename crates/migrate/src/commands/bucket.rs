@@ -4,12 +4,12 @@ use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::Catalog;
+use varve_bucket::{Catalog, MissingPeriod};
 use varve_model::TenantId;
 use varve_model::rollup::Resolution;
 
 use super::{CommandError, Context};
-use crate::table::{self, utc};
+use crate::table::{self, describe_missing, utc};
 
 /// Number of blocks that are verified concurrently.
 const VERIFY_CONCURRENCY: usize = 4;
@@ -113,13 +113,18 @@ pub async fn inspect_block(
 /// Reads every byte of the blocks of `tenants` and verifies its checksum. Changes nothing.
 ///
 /// # Errors
-/// Fails if a block is damaged, after all blocks have been verified, or if the bucket is unavailable.
+/// Fails if a block is damaged or if a period of these tenants is among the `missing` ones, after all
+/// blocks have been verified. Also fails if the bucket is unavailable.
 pub fn verify_blocks(
     context: Context,
     tenants: Vec<TenantId>,
+    mut missing: Vec<MissingPeriod>,
 ) -> LocalBoxFuture<'static, Result<(), CommandError>> {
     Box::pin(async move {
         let Context { catalog, print, .. } = &context;
+        missing.retain(|period| {
+            period.tenant.as_ref().is_none_or(|of| tenants.is_empty() || tenants.contains(of))
+        });
         let blocks = blocks(catalog, tenants).await?;
         let verify = |(tenant, block): (TenantId, BlockEntry)| async move {
             (find_damage(catalog, &tenant, &block).await, tenant, block.id)
@@ -134,7 +139,12 @@ pub fn verify_blocks(
                 print(&format!("tenant {tenant}: block {id} is damaged: {damage}"))?;
             }
         }
+        missing.iter().try_for_each(|period| print(&describe_missing(period)))?;
         match damaged {
+            0 if !missing.is_empty() => Err(format!(
+                "all {count} blocks are intact, but {} periods may be missing; restore or import them, and then run `varve cluster acknowledge-loss 0`",
+                missing.len()
+            ).into()),
             0 => print(&format!("verified {count} blocks ({bytes} bytes); all are intact")),
             _ => Err(format!("{damaged} of {count} blocks are damaged").into()),
         }

@@ -1,8 +1,9 @@
-//! The commands of `varve tools`, without their command-line flags.
+//! The commands of `varve tools`, `varve backup` and `varve restore`, without their command-line flags.
 //!
 //! Each command runs to completion, reports its progress line by line through a [`PrintFn`]
 //! function, and returns an error if the process should exit with a failure status.
 
+mod backup;
 mod bucket;
 mod export;
 mod import;
@@ -10,6 +11,7 @@ mod import_limits;
 mod import_report;
 mod parquet_export;
 mod rebuild;
+mod restore;
 mod resume;
 mod undo_import;
 
@@ -17,6 +19,7 @@ use std::path::PathBuf;
 
 use varve_bucket::{BucketConfig, Catalog};
 
+pub use self::backup::{create_snapshot, list_snapshots, prune_snapshots, verify_snapshot};
 pub use self::bucket::{
     check_bucket, inspect_block, list_blocks, list_blocks_as_json, select_tenants, verify_blocks,
 };
@@ -25,6 +28,7 @@ pub use self::import::{ImportSource, import};
 pub use self::import_limits::TenantLimits;
 pub use self::parquet_export::export_parquet;
 pub use self::rebuild::rebuild_catalogs;
+pub use self::restore::{RestoreOptions, restore_bucket, restore_tenant};
 pub use self::undo_import::undo_import;
 pub use crate::compare::{CompareOptions, compare};
 

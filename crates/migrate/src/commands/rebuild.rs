@@ -1,14 +1,16 @@
 //! `varve tools bucket rebuild-catalog`: rebuilds catalogs from the blocks in the bucket.
 
 use futures::future::LocalBoxFuture;
+use varve_bucket::MissingPeriod;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_model::TenantId;
 
 use super::{CommandError, Context};
+use crate::table::describe_missing;
 
 /// Rebuilds the catalogs of `tenants`, or of all tenants if the list is empty.
 ///
-/// Prints one line for each tenant and one for each skipped directory.
+/// Prints one line for each tenant, each skipped directory and each missing period.
 ///
 /// # Errors
 /// Fails if the bucket cannot be read or written.
@@ -38,6 +40,17 @@ pub fn rebuild_catalogs(
             ))?;
             for (dir, reason) in rebuilt.skipped {
                 print(&format!("tenant {tenant}: skipped {dir}: {reason}"))?;
+            }
+            for &range in rebuilt.missing.as_slice() {
+                print(&format!(
+                    "warning: {}",
+                    describe_missing(&MissingPeriod { tenant: Some(tenant.clone()), range })
+                ))?;
+            }
+            if rebuilt.base.is_none() {
+                print(&format!(
+                    "tenant {tenant}: no catalog version was readable, so blocks that are absent entirely cannot be reported"
+                ))?;
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock};
 use varve_bucket::Snapshot;
 use varve_model::rollup::{Rollup, RollupNeeds};
-use varve_model::{Column, Labels, Series, TimeRanges};
+use varve_model::{Column, Series, TimeRange, TimeRanges};
 use varve_tsdb::block::BlockError;
 use varve_tsdb::downsampled::{Density, DownsampledChunk, fill};
 use varve_tsdb::{Chunk, ChunkError};
@@ -20,7 +20,7 @@ use super::read::JobData;
 use super::{Counts, Import, Job};
 use crate::error::Result;
 use crate::sorter::Fragment;
-use crate::stored_block::RollupCursor;
+use crate::stored_block::{RollupCursor, stored_times};
 
 impl Import {
     /// Writes the new, undeleted windows of a job to `dir`. Returns no block for a dry run, or if
@@ -46,7 +46,10 @@ impl Import {
             let (mut missing, deleted) = (windows.ranges.clone(), deletions.times(labels));
             missing.retain(|window| !stored.overlaps(*window));
             counts.duplicates += (windows.len() - missing.len()) as u64;
-            let kept = missing.iter().copied().filter(|window| !deleted.overlaps(*window));
+            // The source of a window excludes the window's end.
+            let is_deleted =
+                |window: &TimeRange| deleted.overlaps(TimeRange::new(window.start, window.end - 1));
+            let kept = missing.iter().copied().filter(|window| !is_deleted(window));
             let kept: TimeRanges = kept.collect();
             windows.keep(&kept);
             counts.windows += windows.len() as u64;
@@ -71,17 +74,6 @@ impl Import {
             |block| self.open(base, block).rollups(Vec::new(), job.range, RollupNeeds::default());
         Ok(blocks.iter().map(open).collect())
     }
-}
-
-/// Returns the times for which `rollups` have windows of one series.
-async fn stored_times(rollups: &mut [RollupCursor], labels: &Labels) -> Result<TimeRanges> {
-    let mut windows = Vec::new();
-    for cursor in rollups {
-        if let Some(rollup) = cursor.seek(labels).await? {
-            windows.extend(rollup.decode(cursor.range)?.windows.ranges);
-        }
-    }
-    Ok(windows.into_iter().collect())
 }
 
 /// Returns the windows of one series in the job's time range. `fragments` is sorted by replica.

@@ -12,9 +12,9 @@ use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRanges};
 use super::job::Destination;
 use super::label_sample::LabelSample;
 use super::origins::OriginRecord;
-use super::stored::name_matcher;
 use super::{Import, Job};
 use crate::error::Result;
+use crate::ingesters::name_matcher;
 
 /// For each sampled series, the first series of earlier imports that may be the same series with
 /// other external labels, and the imports that have that series.

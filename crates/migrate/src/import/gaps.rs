@@ -22,7 +22,7 @@ use crate::sorter::Fragment;
 /// interval that deduplication supports.
 pub(super) const CONTEXT_MS: i64 = WINDOW_MS;
 
-type Columns = (FloatSamples, HistogramSamples);
+pub(crate) type Columns = (FloatSamples, HistogramSamples);
 
 /// The column and index of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +68,28 @@ pub(super) fn new_samples(
     }
     selected.sort_by_key(|(time, ..)| *time);
     Ok(gather(&replicas, &selected))
+}
+
+/// Returns the samples of `earlier`, an earlier state of one series, that `stored` lacks. Omits the
+/// samples of the periods that other samples have filled since.
+pub(crate) fn lost_samples(earlier: Columns, stored: &Columns) -> Columns {
+    let has = |all: &[(Point, Position)], time: i64| {
+        all.binary_search_by_key(&time, |(point, _)| point.time).is_ok()
+    };
+    let (all, stored) = (points(&earlier), points(stored));
+    let mut lost: Vec<_> = all.iter().filter(|(point, _)| !has(&stored, point.time)).collect();
+    let span = lost.first().zip(lost.last()).map(|(first, last)| first.0.time..=last.0.time);
+    let is_new = |point: &Point| {
+        span.as_ref().is_some_and(|span| span.contains(&point.time)) && !has(&all, point.time)
+    };
+    let new: Vec<Point> = stored.iter().map(|(point, _)| *point).filter(is_new).collect();
+    let mut fills =
+        fill_gaps(&new, &Vec::from_iter(lost.iter().map(|(point, _)| *point))).into_iter();
+    lost.retain(|_| fills.next() == Some(true));
+    gather(
+        &[earlier],
+        &Vec::from_iter(lost.iter().map(|(point, position)| (point.time, 0, *position))),
+    )
 }
 
 /// Returns the samples of each replica. The fragments of one replica may overlap.

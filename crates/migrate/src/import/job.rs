@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ulid::Ulid;
 use varve_bucket::CutKey;
+use varve_bucket::catalog::UndoRecord;
 use varve_model::rollup::Resolution;
 use varve_model::{DAY_MS, TenantId, TimeRange, TimeRanges, window_end};
 use xxhash_rust::xxh3::Xxh3;
@@ -15,11 +16,9 @@ use super::gaps::CONTEXT_MS;
 use super::origins::{OriginRecord, Origins};
 use super::periods::Part;
 use super::relabel::{Relabeling, public_labels};
-use super::undo::UndoMarker;
+
 use super::{ImportOptions, SourceBlock};
 
-/// The partition number of imported blocks. No ingester uses it.
-const PARTITION: u32 = u32::MAX;
 /// Number of bits in a cut number. It is small enough for every JSON parser to represent the number
 /// exactly.
 const CUT_BITS: u32 = 53;
@@ -56,7 +55,7 @@ pub(super) struct Destination {
     pub(super) tenant: TenantId,
     pub(super) source_tenant: Option<String>,
     pub(super) relabeling: Arc<Relabeling>,
-    pub(super) undone: Vec<UndoMarker>,
+    pub(super) undone: Vec<UndoRecord>,
     /// The deletions whose samples the import restores.
     pub(super) restored: PastDeletions,
     pub(super) origins: Origins,
@@ -151,14 +150,14 @@ fn cut(mut hash: Xxh3, range: TimeRange, is_partial: bool, destination: &Destina
     if is_partial {
         [range.start, range.end].iter().for_each(|time| hash.update(&time.to_le_bytes()));
     }
-    let undone = destination.undone.iter().filter(|marker| marker.range.overlaps(&range));
-    undone.for_each(|marker| hash.update(marker.name.as_bytes()));
+    let undone = destination.undone.iter().filter(|undo| undo.range.overlaps(&range));
+    undone.for_each(|undo| hash.update(undo.name().as_bytes()));
     if let Some(version) = destination.restored.newest_version(range) {
         hash.update(&version.to_le_bytes());
     }
     destination.reimport.iter().for_each(|id| hash.update(&id.to_bytes()));
     CutKey {
-        partition: PARTITION,
+        partition: CutKey::IMPORT_PARTITION,
         window_end: window_end(range.end),
         cut: hash.digest() >> (u64::BITS - CUT_BITS),
     }
@@ -230,7 +229,7 @@ mod tests {
             relabeling: Arc::new(Relabeling::new(&ImportOptions::default(), Vec::new())),
             group: 0,
             source_hash: 0,
-            cut: CutKey { partition: PARTITION, window_end: 0, cut: 0 },
+            cut: CutKey { partition: CutKey::IMPORT_PARTITION, window_end: 0, cut: 0 },
             planned_cuts: Arc::default(),
             relabeled: Vec::new(),
         }

@@ -33,7 +33,7 @@ mod read;
 mod relabel;
 mod server;
 mod source;
-mod stored;
+pub(crate) mod stored;
 mod streams;
 pub(crate) mod undo;
 mod victoria;
@@ -180,7 +180,7 @@ impl Import {
             tenant: tenant.clone(),
             source_tenant: source_tenant.clone(),
             relabeling: Arc::new(Relabeling::new(&self.options, replica_labels)),
-            undone: undo::markers(&self.catalog, tenant).await?,
+            undone: self.catalog.undo_records(tenant).await?,
             restored: match self.options.restore_deleted {
                 true => PastDeletions::read(&self.catalog, tenant).await?,
                 false => PastDeletions::default(),
@@ -247,6 +247,6 @@ impl Import {
 }
 
 /// Returns a new ID for an import.
-fn new_id(now_ms: i64) -> Ulid {
+pub(crate) fn new_id(now_ms: i64) -> Ulid {
     Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), u128::from_le_bytes(random_bytes()))
 }

@@ -8,18 +8,13 @@ use futures::TryStreamExt;
 use varve_block::{BlockEntry, EncodedSeries, block_order};
 use varve_bucket::Snapshot;
 use varve_bucket::catalog::Uploads;
-use varve_model::{METRIC_NAME, MatchOp, Matcher, TimeRange, literal_pattern};
-use varve_wire::convert;
+use varve_model::TimeRange;
 
 use super::read::SeriesSet;
 use super::{Import, Job};
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorted, Sorter};
 use crate::stored_block::StoredBlock;
-
-/// Maximum number of metric names in one request to an ingester. The ingester holds a snapshot of
-/// all matching series during the request.
-const NAMES_PER_SELECT: usize = 16;
 
 impl Import {
     /// Returns the stored samples of `series` in `range`, in block order and with the part 0.
@@ -41,16 +36,7 @@ impl Import {
             Err(_) => Ok(()),
         };
         // Read the ingesters first. A sample that they release in the meantime is in the catalog.
-        let (scope, any_name) =
-            ((&job.tenant, range), Matcher::new(MatchOp::Regex, METRIC_NAME, ".*")?);
-        for ingester in &self.ingesters.reachable {
-            let mut has_samples = false;
-            ingester.series(scope, &any_name, 1, |_| has_samples = true).await?;
-            for names in series.names.chunks(NAMES_PER_SELECT).filter(|_| has_samples) {
-                let scope = convert::scope(&job.tenant, range);
-                ingester.select(scope, &[name_matcher(names)?], &mut add).await?;
-            }
-        }
+        self.ingesters.read((&job.tenant, range), &series.names, &mut add).await?;
         let snapshot = self.catalog.refresh(&job.tenant).await?;
         let mut blocks = snapshot.blocks(range).await?;
         blocks.extend(uploads.current().await?);
@@ -84,12 +70,6 @@ impl Import {
 }
 
 /// Returns whether a block has raw samples that queries read.
-pub(super) fn is_readable_raw(block: &BlockEntry) -> bool {
+pub(crate) fn is_readable_raw(block: &BlockEntry) -> bool {
     block.resolution == 0 && block.quarantine_reason.is_none()
-}
-
-/// Returns a matcher that selects the given metric names.
-pub(super) fn name_matcher<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<Matcher> {
-    let pattern = literal_pattern(names.into_iter().map(String::as_str));
-    Ok(Matcher::new(MatchOp::Regex, METRIC_NAME, &pattern)?)
 }

@@ -1,13 +1,13 @@
 //! Undoes imports by removing the blocks that contain only their samples.
 //!
 //! The catalog never forgets the key of a committed job. To let the same source be imported again,
-//! an undo leaves a *marker* with the time range that it cleared. The markers that overlap a job are
+//! an undo leaves a *record* with the time range that it cleared. The records that overlap a job are
 //! part of the job's key.
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::catalog::Cause;
-use varve_bucket::{Catalog, CatalogError, Change, paths};
+use varve_bucket::catalog::{Cause, UndoRecord};
+use varve_bucket::{Catalog, CatalogError, Change};
 use varve_model::{TenantId, TimeRange, TimeRanges};
 
 use crate::MigrateError;
@@ -60,9 +60,10 @@ pub(crate) async fn undo(catalog: &Catalog, tenant: &TenantId, imports: &[Ulid])
         let start = blocks.iter().map(|block| block.range.start).min();
         let end = blocks.iter().map(|block| block.range.end).max();
         let Some((start, end)) = start.zip(end) else { return Ok(()) };
-        // Write the marker first. If the commit fails, a repeated import finds no gaps to fill.
-        let marker = paths::undone_imports(tenant).join(&format!("{start}_{end}_{version}"));
-        catalog.bucket().put(&marker, Default::default()).await?;
+        // Write the record first. If the commit fails, a repeated import finds no gaps to fill.
+        let record =
+            UndoRecord { range: TimeRange::new(start, end), version, imports: imports.to_vec() };
+        catalog.record_undo(tenant, &record).await?;
         // A later version may have a new rollup of these blocks.
         let change = Change::remove(Cause::Import, &blocks).based_on(version);
         match catalog.commit(tenant, change).await {
@@ -72,25 +73,4 @@ pub(crate) async fn undo(catalog: &Catalog, tenant: &TenantId, imports: &[Ulid])
         }
     }
     Err(CatalogError::Changed { tenant: tenant.clone() }.into())
-}
-
-/// The marker of an undo.
-#[derive(Clone, Debug)]
-pub(super) struct UndoMarker {
-    /// The object's name, which is unique among the undos of a tenant.
-    pub(super) name: String,
-    pub(super) range: TimeRange,
-}
-
-/// Returns the markers of a tenant, sorted by name.
-pub(super) async fn markers(catalog: &Catalog, tenant: &TenantId) -> Result<Vec<UndoMarker>> {
-    let objects = catalog.bucket().list_dir(&paths::undone_imports(tenant)).await?.objects;
-    let parse = |name: &str| {
-        let mut times = name.split('_').map(|part| part.parse().ok());
-        let range = TimeRange::new(times.next()??, times.next()??);
-        Some(UndoMarker { name: name.to_owned(), range })
-    };
-    let mut markers: Vec<_> = objects.iter().filter_map(|o| parse(o.path.file_name())).collect();
-    markers.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(markers)
 }

@@ -12,9 +12,10 @@ use varve_runtime::spawn_blocking;
 use varve_tsdb::block::{BlockReader, BlockSeries};
 
 use super::label_sample::LabelSample;
-use super::stored::{is_readable_raw, name_matcher};
+use super::stored::is_readable_raw;
 use super::{Import, Job, Source};
 use crate::error::Result;
+use crate::ingesters::name_matcher;
 
 /// Length of the period whose series are sampled from a running server.
 const SAMPLED_MS: i64 = 5 * 60_000;

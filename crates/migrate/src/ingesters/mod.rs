@@ -12,7 +12,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use tonic::{Status, Streaming};
 use varve_block::EncodedSeries;
 use varve_cluster::{Address, Channel, MAX_MESSAGE, Pool, TableStore};
-use varve_model::{Labels, Matcher, TenantId, TimeRange};
+use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, literal_pattern};
 use varve_store_rpc::frames::read_frame;
 use varve_wire::v1::store_client::StoreClient;
 use varve_wire::{convert, v1};
@@ -24,6 +24,10 @@ use crate::error::Result;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for each response or frame of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Maximum number of metric names in one request to an ingester. The ingester holds a snapshot of
+/// all matching series during the request.
+const NAMES_PER_SELECT: usize = 16;
 
 /// The ingesters of the cluster that uses Varve's bucket.
 pub struct Ingesters {
@@ -60,6 +64,26 @@ impl Ingesters {
             }
             Self { reachable, failures, pool: Arc::new(pool), tables }
         })
+    }
+
+    /// Passes the series of the metrics `names` in `range` to `visit`, from all reachable replicas.
+    pub(crate) async fn read(
+        &self,
+        (tenant, range): (&TenantId, TimeRange),
+        names: &[String],
+        mut visit: impl FnMut(EncodedSeries) -> Result<()>,
+    ) -> Result<()> {
+        let any_name = Matcher::new(MatchOp::Regex, METRIC_NAME, ".*")?;
+        for ingester in &self.reachable {
+            let mut has_samples = false;
+            ingester.series((tenant, range), &any_name, 1, |_| has_samples = true).await?;
+            for names in names.chunks(NAMES_PER_SELECT).filter(|_| has_samples) {
+                ingester
+                    .select(convert::scope(tenant, range), &[name_matcher(names)?], &mut visit)
+                    .await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -139,4 +163,10 @@ async fn wait<T>(
 
 fn failed(address: &Address, cause: impl ToString) -> MigrateError {
     MigrateError::Ingester { address: address.to_string(), cause: cause.to_string() }
+}
+
+/// Returns a matcher that selects the given metric names.
+pub(crate) fn name_matcher<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<Matcher> {
+    let pattern = literal_pattern(names.into_iter().map(String::as_str));
+    Ok(Matcher::new(MatchOp::Regex, METRIC_NAME, &pattern)?)
 }

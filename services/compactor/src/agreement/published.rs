@@ -2,7 +2,7 @@
 
 use varve_bucket::paths::{self, ObjectPath};
 use varve_bucket::{Bucket, ObjectInfo};
-use varve_model::{Error, TenantId};
+use varve_model::{Error, Matcher, TenantId};
 
 use super::settings::{Settings, longer};
 use crate::Retention;
@@ -58,6 +58,21 @@ pub async fn published_retentions(bucket: &Bucket) -> Result<Vec<PublishedRetent
         PublishedRetention { defaults, tenants: tenants.collect() }
     });
     Ok(all.collect())
+}
+
+/// Returns the periods of a tenant that a compactor has published last, even if they are still
+/// delayed. `parse` converts the selector of a retention rule.
+///
+/// # Errors
+/// Fails if the bucket is unavailable or `parse` fails.
+pub async fn latest_retention(
+    bucket: &Bucket,
+    tenant: &TenantId,
+    parse: impl Fn(&str) -> Result<Vec<Matcher>, Error>,
+) -> Result<Option<Retention>, Error> {
+    let current =
+        read_all(bucket).await?.into_iter().filter(|p| p.settings.held_until_ms.is_none());
+    current.max_by_key(|p| p.modified_ms).map(|p| p.settings.of(tenant).parse(parse)).transpose()
 }
 
 /// Returns the longest periods of a tenant and the highest `compactor.max_bucket_size` that any

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use varve_model::TenantId;
+use varve_model::{Error, Matcher, TenantId};
 
 use crate::{Retention, RetentionSource};
 
@@ -55,6 +55,22 @@ impl Periods {
     pub(super) fn without_rules(&self) -> Retention {
         let Self { raw, five_minutes, hour, .. } = *self;
         Retention { others: self.longest(), raw, five_minutes, hour, ..Retention::default() }
+    }
+
+    /// Returns a retention with these periods. `parse` converts a selector with its braces.
+    pub(super) fn parse(
+        &self,
+        parse: impl Fn(&str) -> Result<Vec<Matcher>, Error>,
+    ) -> Result<Retention, Error> {
+        let rules = self
+            .rules
+            .iter()
+            .map(|(selector, keep)| Ok((parse(&format!("{{{selector}}}"))?, *keep)));
+        Ok(Retention {
+            rules: rules.collect::<Result<_, Error>>()?,
+            others: self.others,
+            ..self.without_rules()
+        })
     }
 
     /// Returns whether these periods may remove data that `old` keeps. Different selectors are

@@ -59,7 +59,7 @@ pub(crate) use limits::retention;
 use listen::Listeners;
 pub use node::{JoinedNode, Node, NodeDeps, OpenNode, RunningNode};
 pub use roles::ServiceSlots;
-pub(crate) use table_store::BucketTableStore;
+pub(crate) use table_store::{BucketTableStore, missing_period};
 
 /// The first shutdown stage: listeners.
 const STAGE_LISTENERS: u8 = 0;

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use varve_bucket::paths::{self, ObjectPath};
-use varve_bucket::{Bucket, PutOutcome};
-use varve_cluster::TableStore;
-use varve_model::Error;
+use varve_bucket::{Bucket, MissingPeriod, PutOutcome};
+use varve_cluster::{Loss, TableStore};
+use varve_model::{Error, TenantId, TimeRange};
 
 /// Maximum size of one object, enough for a table with many thousands of nodes.
 const MAX_BYTES: u64 = 64 << 20;
@@ -59,6 +59,21 @@ impl TableStore for BucketTableStore {
         }
     }
 
+    async fn pending_losses(&self) -> Result<Vec<Loss>, Error> {
+        let loss = |MissingPeriod { tenant, range }| {
+            Loss::of_bucket(tenant.map(|id| id.to_string()), range.start, range.end)
+        };
+        Ok(self.0.missing_periods().await?.into_iter().map(loss).collect())
+    }
+
+    fn recorded_losses(&self) -> u64 {
+        self.0.recorded_missing()
+    }
+
+    async fn clear_pending_loss(&self, loss: &Loss) -> Result<(), Error> {
+        Ok(self.0.clear_missing(&missing_period(loss)).await?)
+    }
+
     fn is_single_writer(&self) -> bool {
         self.0.is_single_writer()
     }
@@ -66,6 +81,12 @@ impl TableStore for BucketTableStore {
     fn is_failing(&self) -> bool {
         self.0.problem().is_some()
     }
+}
+
+/// Returns the period and the tenant of a loss.
+pub(crate) fn missing_period(loss: &Loss) -> MissingPeriod {
+    let tenant = loss.tenant.as_deref().and_then(|name| TenantId::new(name).ok());
+    MissingPeriod { tenant, range: TimeRange::new(loss.from_ms, loss.to_ms) }
 }
 
 fn path(name: &str) -> ObjectPath {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use clap::{Args, Subcommand};
+use varve_cluster::BucketCoverage;
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
 use varve_config::Config;
 use varve_migrate::commands::{self, Context};
@@ -11,7 +12,7 @@ use varve_runtime::{Clock, Files, SystemClock};
 
 use super::{context, writing_context};
 use crate::cli::{Failure, RunFlags, print, print_warning};
-use crate::run::retention;
+use crate::run::{BucketTableStore, missing_period, retention};
 
 /// Subcommands of `varve tools bucket`.
 #[derive(Debug, Subcommand)]
@@ -33,9 +34,9 @@ pub(crate) enum BucketCommand {
         #[command(flatten)]
         flags: TenantFlags,
     },
-    /// Read all blocks and verify their checksums.
+    /// Read all blocks and verify their checksums. Also fails if a restore has left a period missing.
     Verify(TenantFlags),
-    /// Rebuild the catalog from the blocks in the bucket.
+    /// Rebuild a damaged or partly copied catalog, and report the periods that are missing.
     RebuildCatalog(TenantFlags),
     /// List blocks again that retention has removed within `catalog.deletion_delay`. Raise the
     /// retention on the compactors first. Deleted series stay deleted.
@@ -77,7 +78,7 @@ impl TenantFlags {
 }
 
 /// Returns the configuration. Fails instead of creating a directory for a URL that lacks its scheme.
-fn bucket_config(flags: &RunFlags) -> Result<Config, Failure> {
+pub(super) fn bucket_config(flags: &RunFlags) -> Result<Config, Failure> {
     let config = flags.config()?;
     let path = &config.bucket.url;
     if config.missing_scheme_warning().is_some() && !Path::new(path).exists() {
@@ -105,7 +106,10 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
         }
         BucketCommand::Verify(flags) => {
             let (context, tenants) = flags.open()?;
-            commands::verify_blocks(context, tenants).await
+            let store = BucketTableStore(context.catalog.bucket().clone());
+            let losses = BucketCoverage::read(&store, SystemClock.now_ms()).await?.losses;
+            let missing = losses.iter().filter(|loss| loss.node == 0).map(missing_period).collect();
+            commands::verify_blocks(context, tenants, missing).await
         }
         BucketCommand::RebuildCatalog(flags) => {
             let (context, tenants) = flags.open_for_writing().await?;

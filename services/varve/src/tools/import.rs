@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use clap::Args;
 use varve_migrate::Endpoint;
 use varve_migrate::commands::{ImportSource, TenantLimits, import};
-use varve_migrate::import::{ImportOptions, JOB_MEMORY, TenantCheck};
-use varve_model::{METRIC_NAME, TenantId, TimeRange, format};
+use varve_migrate::import::{ImportOptions, JOB_MEMORY};
+use varve_model::{METRIC_NAME, TenantId, format};
 use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
 
 use super::{
     check_may_write, cluster_format, context, ingesters, other_bucket, parse_external_labels,
-    parse_selector, parse_time,
+    parse_range, parse_selector, tenant_check,
 };
 use crate::cli::{Failure, RunFlags, print_warning};
 
@@ -139,11 +139,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
         context.bucket_client = client;
     }
     let ingesters = ingesters(&config, context.catalog.bucket()).await?;
-    let bucket = context.catalog.bucket().clone();
-    let check_tenant: TenantCheck = Box::new(move |tenant| {
-        let bucket = bucket.clone();
-        Box::pin(async move { varve_tenants::check_not_deleted(&bucket, &tenant).await })
-    });
+    let check_tenant = tenant_check(context.catalog.bucket());
     import(context, source, ingesters, check_tenant, options, &limits).await
 }
 
@@ -173,14 +169,8 @@ impl ImportFlags {
         if self.replica_label.iter().any(|name| name == METRIC_NAME) {
             return Err("invalid --replica-label: the metric name cannot be a replica label".into());
         }
-        let time =
-            |flag, text: &Option<String>| text.as_ref().map(|t| parse_time(flag, t)).transpose();
-        let start = time("--start", &self.start)?.unwrap_or(i64::MIN);
-        let end = time("--end", &self.end)?.or(is_server.then(|| SystemClock.now_ms()));
-        let end = end.unwrap_or(i64::MAX);
-        if start >= end {
-            return Err("--start must be before --end".into());
-        }
+        let default_end = if is_server { SystemClock.now_ms() } else { i64::MAX };
+        let range = parse_range(self.start.as_deref(), self.end.as_deref(), default_end)?;
         let matchers = |flag, text: &Option<String>| {
             text.as_ref().map_or(Ok(Vec::new()), |text| parse_selector(flag, text))
         };
@@ -191,7 +181,7 @@ impl ImportFlags {
             tenant_label: self.tenant_label.clone(),
             stream_matchers: matchers("--select", &self.select)?,
             series_matchers: matchers("--match", &self.selector)?,
-            range: TimeRange::new(start.saturating_sub(1), end - 1),
+            range,
             skipped_blocks: self.skip_block.clone(),
             raw_only: self.raw_only,
             external_labels: parse_external_labels(&self.external_label)?,

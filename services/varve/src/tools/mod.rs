@@ -1,9 +1,12 @@
-//! Flags and wiring of `varve tools`. The commands are implemented in `varve-migrate`.
+//! Flags and wiring of `varve tools`, `varve backup` and `varve restore`. The commands are
+//! implemented in `varve-migrate`.
 
+pub(crate) mod backup;
 mod bucket;
 mod compare;
 mod export;
 mod import;
+pub(crate) mod restore;
 mod undo_import;
 
 use std::collections::BTreeMap;
@@ -18,8 +21,9 @@ use varve_cluster::{LocalNetwork, Pool, activate_stored_format};
 use varve_config::Config;
 use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
+use varve_migrate::import::TenantCheck;
 use varve_model::date::parse_rfc3339_or_date;
-use varve_model::{METRIC_NAME, Matcher, format};
+use varve_model::{METRIC_NAME, Matcher, TimeRange, format};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
 use varve_runtime::config::Settings;
@@ -52,9 +56,7 @@ pub(crate) enum ToolsCommand {
 impl ToolsCommand {
     /// Runs the command to completion.
     pub(crate) fn execute(self) -> Result<(), Failure> {
-        crate::failpoints::configure()?;
-        let runtime = crate::allocator::runtime()?;
-        runtime.block_on(match self {
+        block_on(match self {
             Self::Import(flags) => import::run(*flags).boxed_local(),
             Self::UndoImport(flags) => undo_import::run(flags).boxed_local(),
             Self::Export(flags) => export::run(flags).boxed_local(),
@@ -62,6 +64,12 @@ impl ToolsCommand {
             Self::Bucket { command } => bucket::run(command).boxed_local(),
         })
     }
+}
+
+/// Runs a command to completion.
+pub(crate) fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    crate::failpoints::configure()?;
+    crate::allocator::runtime()?.block_on(command)
 }
 
 /// Opens the configured bucket and its catalog for a command that commits to the catalog. The
@@ -116,6 +124,15 @@ async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failur
     Ok(Ingesters::connect(pool, Box::new(BucketTableStore(bucket.clone()))).await)
 }
 
+/// Returns the check that `bucket` records no deletion of a tenant.
+fn tenant_check(bucket: &Bucket) -> TenantCheck {
+    let bucket = bucket.clone();
+    Box::new(move |tenant| {
+        let bucket = bucket.clone();
+        Box::pin(async move { varve_tenants::check_not_deleted(&bucket, &tenant).await })
+    })
+}
+
 /// Reads the objstore file of an import source or an export destination. Returns its URL and its
 /// client settings, which have none of the provider options of Varve's bucket.
 fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), Failure> {
@@ -133,6 +150,20 @@ pub(crate) fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
         format!("invalid {flag} {text:?}: expected a date, an RFC 3339 time or a Unix timestamp")
             .into()
     })
+}
+
+/// Parses the values of `--start`, which is inclusive, and of `--end`, which is exclusive.
+fn parse_range(
+    start: Option<&str>,
+    end: Option<&str>,
+    default_end: i64,
+) -> Result<TimeRange, Failure> {
+    let start = start.map_or(Ok(i64::MIN), |text| parse_time("--start", text))?;
+    let end = end.map_or(Ok(default_end), |text| parse_time("--end", text))?;
+    if start >= end {
+        return Err("--start must be before --end".into());
+    }
+    Ok(TimeRange::new(start.saturating_sub(1), end - 1))
 }
 
 /// Parses the value of a selector flag.
