@@ -17,7 +17,7 @@ all=(
   wide wide-unshared wide-histograms
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
-  tenants large-bucket idle dashboard containers
+  tenants large-bucket backup idle dashboard containers
   chunk rollup head large-cluster
 )
 

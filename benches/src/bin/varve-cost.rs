@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use varve_benches::cost::bench::Bench;
 use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
-    alerts, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
+    alerts, backup, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
     history, idle, labels, large_bucket, lifecycle, memory, outage, queries, recent, refresh,
     replicas, restart, rules, slos, tenants, wide, write,
 };
@@ -67,6 +67,8 @@ enum Benchmark {
     Bucket(bucket::Params),
     /// Measure starting and shipping with a large bucket.
     LargeBucket(large_bucket::Params),
+    /// Compare backups with `rclone copy`.
+    Backup(backup::Params),
     /// Measure the price of the bucket requests of three idle nodes.
     Idle(idle::Params),
     /// Measure label and series requests over many blocks.
@@ -123,6 +125,7 @@ fn main() -> io::Result<()> {
         Benchmark::Consensus(params) => consensus::run(builds, &params),
         Benchmark::Bucket(params) => bucket::run(builds, params),
         Benchmark::LargeBucket(params) => large_bucket::run(builds, params),
+        Benchmark::Backup(params) => backup::run(builds, &params),
         Benchmark::Idle(params) => idle::run(builds, params),
         Benchmark::Labels(params) => labels::run(builds, params),
         Benchmark::Tenants(params) => tenants::run(builds, params),

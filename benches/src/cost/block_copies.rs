@@ -1,5 +1,6 @@
 //! Builds large local buckets from copies of one block.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,6 +42,22 @@ impl Block {
     fn length_ms(&self) -> i64 {
         let time = |key: &str| self.meta["range"][key].as_i64().unwrap_or(0);
         time("end") - time("start")
+    }
+
+    /// Extends the block's sample file with zeros to `mebibytes`, and updates its checksum. Queries
+    /// cannot read the result.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn pad(&mut self, mebibytes: u64) -> io::Result<()> {
+        let (name, size) = ("samples.parquet", mebibytes << 20);
+        let mut file = File::options().read(true).write(true).open(self.dir.join(name))?;
+        file.set_len(size)?;
+        let mut checksum = crc32c::Crc32cWriter::new(io::sink());
+        io::copy(&mut file, &mut checksum)?;
+        let entry = &mut self.meta["files"][name];
+        (entry["size"], entry["crc32c"]) = (json!(size), json!(checksum.crc32c()));
+        Ok(())
     }
 
     /// Copies the block to `ranges` consecutive time ranges that end with its own, and to

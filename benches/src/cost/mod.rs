@@ -12,6 +12,7 @@
 
 mod alert_receiver;
 pub mod alerts;
+pub mod backup;
 pub mod bench;
 pub mod block_copies;
 pub mod bucket;

@@ -36,8 +36,12 @@ struct State {
     objects: Objects,
     /// The key prefix of the reads to record.
     prefix: String,
-    /// The latency of recorded reads. Other requests take [`TYPICAL_LATENCY`].
+    /// The latency of recorded reads.
     latency: Duration,
+    /// The latency of all other requests.
+    other_latency: Duration,
+    /// Number of all requests. A listing counts once per page of S3.
+    requests: usize,
     /// The fraction of recorded reads that never get a response.
     hanging: f64,
     random: Random,
@@ -76,6 +80,8 @@ impl BucketServer {
             objects: initial.clone(),
             prefix: prefix.to_owned(),
             latency: TYPICAL_LATENCY,
+            other_latency: TYPICAL_LATENCY,
+            requests: 0,
             hanging: 0.0,
             random: Random::new(1, 0),
             reads: Vec::new(),
@@ -114,12 +120,24 @@ impl BucketServer {
         let mut state = lock(&self.state);
         (state.objects, state.latency, state.hanging) =
             (self.initial.clone(), TYPICAL_LATENCY, 0.0);
+        state.other_latency = TYPICAL_LATENCY;
         state.reads.clear();
     }
 
     /// Sets the latency of the reads to record.
     pub fn set_latency(&self, latency: Duration) {
         lock(&self.state).latency = latency;
+    }
+
+    /// Sets the latency of all requests.
+    pub fn set_all_latencies(&self, latency: Duration) {
+        let mut state = lock(&self.state);
+        (state.latency, state.other_latency) = (latency, latency);
+    }
+
+    /// Returns the number of requests that S3 would have needed since the previous call.
+    pub fn take_requests(&self) -> usize {
+        std::mem::take(&mut lock(&self.state).requests)
     }
 
     /// Sets the fraction of the reads to record that never get a response.
@@ -146,7 +164,8 @@ fn serve(client: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
             let mut state = lock(state);
             let response = state.objects.respond(&request);
             let recorded = request.read_key().is_some_and(|key| key.starts_with(&state.prefix));
-            let end = start + if recorded { state.latency } else { TYPICAL_LATENCY };
+            let end = start + if recorded { state.latency } else { state.other_latency };
+            state.requests += response.pages;
             if recorded {
                 state.reads.push(RecordedRead { start, end, bytes: response.body().len() });
                 if state.random.unit() < state.hanging {

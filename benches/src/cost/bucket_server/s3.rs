@@ -77,12 +77,21 @@ pub(super) struct Response {
     range: Range<usize>,
     /// Whether the body is omitted, as in the response to a HEAD request.
     head_only: bool,
+    /// Number of requests that S3 needs for this response.
+    pub(super) pages: usize,
 }
 
 impl Response {
     fn text(status: u16, body: &str) -> Self {
         let (content, range) = (body.as_bytes().into(), 0..body.len());
-        Self { status, headers: "ETag: \"0\"\r\n".to_owned(), content, range, head_only: false }
+        Self {
+            status,
+            headers: "ETag: \"0\"\r\n".to_owned(),
+            content,
+            range,
+            head_only: false,
+            pages: 1,
+        }
     }
 
     fn error(status: u16, code: &str) -> Self {
@@ -163,13 +172,20 @@ impl Objects {
         let mut headers =
             format!("ETag: \"0\"\r\nLast-Modified: {}\r\n", http_date(object.modified));
         let Some(header) = request.headers.get("range") else {
-            return Response { status: 200, headers, content, range: 0..size, head_only: false };
+            return Response {
+                status: 200,
+                headers,
+                content,
+                range: 0..size,
+                head_only: false,
+                pages: 1,
+            };
         };
         let Some(range) = byte_range(header, size) else {
             return Response::error(416, "InvalidRange");
         };
         headers += &format!("Content-Range: bytes {}-{}/{size}\r\n", range.start, range.end - 1);
-        Response { status: 206, headers, content, range, head_only: false }
+        Response { status: 206, headers, content, range, head_only: false, pages: 1 }
     }
 
     fn list(&self, request: &Request) -> Response {
@@ -197,7 +213,9 @@ impl Objects {
             contents += &format!("<CommonPrefixes><Prefix>{directory}</Prefix></CommonPrefixes>");
         }
         let head = format!("<Name>{BUCKET}</Name><IsTruncated>false</IsTruncated>");
-        Response::text(200, &format!("<ListBucketResult>{head}{contents}</ListBucketResult>"))
+        let body = format!("<ListBucketResult>{head}{contents}</ListBucketResult>");
+        let entries = body.matches("<Contents>").count() + body.matches("<CommonPrefixes>").count();
+        Response { pages: entries.div_ceil(1000).max(1), ..Response::text(200, &body) }
     }
 
     fn delete_all(&mut self, request: &Request) -> Response {
