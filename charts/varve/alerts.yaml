@@ -223,6 +223,14 @@ groups:
           summary: "A series limit is refusing new series."
           description: "New series of tenant {{ $labels.tenant }} are refused with the reason {{ $labels.reason }}. {{ $labels.group }}"
           runbook_url: docs/operations/runbooks.md#varveserieslimitreached
+      - alert: VarveWritesDenied
+        expr: sum by (job, user) (increase(varve_auth_denied_writes_total{user!=""}[2m])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The writes of a known user are denied, and their samples are lost."
+          description: "Write requests of user {{ $labels.user }} fail with status 401 or 403."
+          runbook_url: docs/operations/runbooks.md#varvewritesdenied
       - alert: VarveTenantLimitReached
         expr: sum by (job) (increase(varve_tenants_refused_requests_total[10m])) > 0
         for: 1m

@@ -575,6 +575,31 @@ paths:
         '415': {$ref: '#/components/responses/Text'}
         '429': {$ref: '#/components/responses/Text'}
         '503': {$ref: '#/components/responses/Text'}
+  /write/gaps:
+    get:
+      operationId: getWriteGaps
+      tags: [Ingestion]
+      summary: "List the gaps of one sender for `varve tools repair`."
+      description: >-
+        `gaps` has the start and end of each gap, and is complete up to `checkedMs`. Times are in
+        milliseconds since the epoch. `checkedMs` is 0 if the sender has not been checked.
+      parameters:
+        - $ref: '#/components/parameters/cluster'
+        - $ref: '#/components/parameters/prometheus'
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /write/repair:
+    post:
+      operationId: postWriteRepair
+      tags: [Ingestion]
+      summary: "Ingest the samples of a gap with remote write. Deleted samples are dropped, and the request does not count as the sender's progress."
+      requestBody:
+        content:
+          application/x-protobuf: {schema: {type: string, format: binary}}
+      responses:
+        '204': {description: All samples are durable.}
+        default: {$ref: '#/components/responses/Text'}
   /otlp/v1/metrics:
     servers: [{url: /api/v1}, {url: /}]
     post:
@@ -715,6 +740,19 @@ paths:
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/prometheus'
         - $ref: '#/components/parameters/replica'
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /admin/senders/dismiss_gaps:
+    post:
+      operationId: postSendersDismissGaps
+      tags: [Administration]
+      summary: "Stop reporting the gaps of a sender that overlap a time range."
+      parameters:
+        - $ref: '#/components/parameters/cluster'
+        - $ref: '#/components/parameters/prometheus'
+        - $ref: '#/components/parameters/start'
+        - $ref: '#/components/parameters/end'
       responses:
         '200': {$ref: '#/components/responses/Success'}
         default: {$ref: '#/components/responses/Error'}

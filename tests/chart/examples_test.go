@@ -109,6 +109,13 @@ func TestPrometheusExamplesMatchOperatorSchema(t *testing.T) {
 		if err := yaml.UnmarshalStrict(spec, &prometheus); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+		// These values are added to another example.
+		if strings.Contains(name, "repair") {
+			if len(prometheus.Containers) != 1 {
+				t.Errorf("%s: expected one sidecar:\n%s", name, spec)
+			}
+			continue
+		}
 		writes := prometheus.RemoteWrite
 		if len(writes) != 1 || !strings.HasSuffix(string(writes[0].URL), "/api/v1/write") {
 			t.Errorf("%s: writes to %v", name, writes)

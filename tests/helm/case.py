@@ -111,10 +111,10 @@ class ChartTestCase(unittest.TestCase):
         helm_install("varve", "charts/varve", examples or ["varve.yaml"], values)
         wait_for_rollout("app.kubernetes.io/instance=varve")
 
-    def install_prometheus(self, example, **spec):
-        """Installs Prometheus from a kube-prometheus-stack example and waits for the rollout."""
+    def install_prometheus(self, *examples, **spec):
+        """Installs Prometheus from kube-prometheus-stack examples and waits for the rollout."""
         values = {"prometheus": {"prometheusSpec": spec}}
-        helm_install("kube-prometheus-stack", "tests/helm/stack", [example], values)
+        helm_install("kube-prometheus-stack", "tests/helm/stack", examples, values)
         wait_for_rollout("operator.prometheus.io/name=stack")
 
     def start_writer(self, write_url=URL, read_url=URL, token=None):

@@ -59,6 +59,24 @@ class Prometheus(ChartTestCase):
         sidecar = prometheus_url(0).replace(":9090", ":10902")
         wait_until("the sidecar is ready", lambda: request("GET", f"{sidecar}/-/ready").ok)
 
+    def test_sidecar_repairs_dropped_requests(self):
+        self.install("varve-trial.yaml")
+        examples = ("kube-prometheus-stack.yaml", "kube-prometheus-stack-repair.yaml")
+        self.install_prometheus(*examples, replicas=1)
+        wait_until("Varve has several scrapes", lambda: query("count_over_time(up[1h]) > 6"))
+
+        # Prometheus drops the requests that get the status 429.
+        limit = {"ingestion_rate": 1, "ingestion_burst": 1, "rate_limit_status_code": 429}
+        self.install("varve-trial.yaml", limits={"defaults": limit})
+        wait_until("samples are lost", lambda: query("time() - timestamp(up) > 60"))
+        lost = f"sum(count_over_time(up[2m] @ {time.time():.0f}))"
+        self.install("varve-trial.yaml")
+
+        log = ("logs", "prometheus-stack-0", "-c", "varve-repair")
+        wait_until("the gap is repaired", lambda: "rules backfill" in kubectl(*log), seconds=420)
+        stored, scraped = query(lost), query(lost, prometheus_url(0))
+        self.assertEqual(stored[0]["value"][1], scraped[0]["value"][1])
+
     def wait_for_chart_alerts(self, url):
         alerts = (REPOSITORY / "charts/varve/alerts.yaml").read_text()
         # The chart omits this alert unless backups are enabled.

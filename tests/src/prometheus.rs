@@ -1,6 +1,7 @@
 //! Runs the complete Prometheus server in the version of the oracle.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use varve_testkit::dependency::{self, Program};
@@ -10,7 +11,10 @@ use crate::process::{Process, free_port, wait_for};
 
 /// A running Prometheus server that accepts remote write and OTLP.
 pub struct Prometheus {
-    _process: Process,
+    process: Process,
+    command: Command,
+    name: String,
+    dir: PathBuf,
     port: u16,
 }
 
@@ -31,13 +35,41 @@ impl Prometheus {
         command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
         command.args(["--web.enable-remote-write-receiver", "--web.enable-otlp-receiver"]);
         command.args(["--enable-feature", features]);
-        let mut process = Process::start(name, dir, &mut command);
+        command.arg("--storage.remote.flush-deadline=2s");
+        let process = Process::start(name, dir, &mut command);
+        let mut server =
+            Self { process, command, name: name.to_owned(), dir: dir.to_owned(), port };
+        server.wait_until_ready();
+        server
+    }
+
+    fn wait_until_ready(&mut self) {
         wait_for("prometheus is ready", Duration::from_secs(60), || {
-            process.assert_running();
-            (http::get(&format!("http://127.0.0.1:{port}/-/ready"), &[]).status == 200)
-                .then_some(())
+            self.process.assert_running();
+            (http::get(&self.url("/-/ready"), &[]).status == 200).then_some(())
         });
-        Self { _process: process, port }
+    }
+
+    /// Returns the path of the configuration file.
+    pub fn config_file(&self) -> PathBuf {
+        self.dir.join(format!("{}.yml", self.name))
+    }
+
+    /// Replaces the configuration, and starts a reload.
+    pub fn reload(&mut self, config: &str) {
+        let next = self.config_file().with_extension("next");
+        std::fs::write(&next, config)
+            .and_then(|()| std::fs::rename(next, self.config_file()))
+            .expect("write configuration");
+        self.process.signal("HUP");
+    }
+
+    /// Stops the server gracefully, and starts it again after `pause`.
+    pub fn restart(&mut self, pause: Duration) {
+        self.process.terminate(Duration::from_secs(60));
+        std::thread::sleep(pause);
+        self.process = Process::start(&self.name, &self.dir, &mut self.command);
+        self.wait_until_ready();
     }
 
     /// Returns the URL of `path` on this server.

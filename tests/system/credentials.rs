@@ -151,3 +151,70 @@ fn bucket_client_uses_the_certificates_of_an_objstore_file() {
         recorder.has_received(" /metrics").then_some(())
     });
 }
+
+#[test]
+fn old_and_new_credentials_overlap_and_denied_writes_are_reported() {
+    const OPERATOR: &str = "operator-token-0123";
+    let (old, new) = ("a".repeat(32), "b".repeat(32));
+    let temp = tempfile::tempdir().expect("create a directory");
+    let file = |name: &str, lines: &[&str]| {
+        let (path, next) = (temp.path().join(name), temp.path().join("next"));
+        std::fs::write(&next, lines.join("\n"))
+            .and_then(|()| std::fs::rename(next, &path))
+            .expect("write the file");
+        path
+    };
+    let hashes = ["first", "second"].map(|password| bcrypt::hash(password, 4).expect("hash"));
+    let users = json!([
+        {"name": "edge", "token_file": file("edge", &[&old, &new]), "tenants": ["a"], "allow": ["write"]},
+        {"name": "ann", "password_hash_file": file("ann", &[&hashes[0], &hashes[1]]), "tenants": ["a"], "allow": ["write"]},
+        {"name": "operator", "token_file": file("operator", &[OPERATOR]), "tenants": ["*"], "allow": ["read", "admin"]},
+    ]);
+    let config = json!({"auth": {"inline": {"users": users}}}).to_string();
+    let varve = Varve::new(BINARY, "varve", temp.path()).config(&config).started();
+    let write =
+        || http::client().post(varve.write_url()).body(varve_tests::remote_write::body(Vec::new()));
+    let with_token = |token: &str| http::send(write().bearer_auth(token)).status;
+    let with_password =
+        |user: &str, password| http::send(write().basic_auth(user, Some(password))).status;
+    let get = |path| http::send(http::client().get(varve.url(path)).bearer_auth(OPERATOR)).body;
+    let metrics = |name: &str| -> Vec<String> {
+        get("/metrics")
+            .lines()
+            .filter_map(|line| line.strip_prefix(name))
+            .map(str::to_owned)
+            .collect()
+    };
+    let wait_for_problem = |text: &str| {
+        wait_for(text, WAIT_TIMEOUT, || get("/api/v1/admin/cluster").contains(text).then_some(()));
+    };
+
+    assert_eq!([&old, &new, &old].map(|token| with_token(token)), [204; 3]);
+    assert_eq!(
+        ["first", "second", "first"].map(|password| with_password("ann", password)),
+        [204; 3]
+    );
+    // The fingerprint is from the command in the guide.
+    let of_old = r#"{credential="3ba3f5f4",user="edge"} 2"#.to_owned();
+    assert!(metrics("varve_auth_requests_total").contains(&of_old));
+
+    for number in 0..20 {
+        assert_eq!(with_token(&format!("guess-{number}")), 401);
+        assert_eq!(with_password(&format!("user-{number}"), "first"), 401);
+    }
+    wait_for_problem("writes of an unknown client were denied");
+    assert_eq!(metrics("varve_auth_denied_writes_total"), [r#"{user=""} 40"#]);
+
+    file("edge", &[&new]);
+    wait_for("the old token is denied", WAIT_TIMEOUT, || (with_token(&old) == 401).then_some(()));
+    assert_eq!(with_token(&new), 204);
+    assert!(!metrics("varve_auth_requests_total").concat().contains("3ba3f5f4"));
+    wait_for_problem(
+        "writes of user edge were denied in the last five minutes, because they have invalid",
+    );
+    let to_other_tenant = write().basic_auth("ann", Some("second")).header("X-Scope-OrgID", "b");
+    assert_eq!(http::send(to_other_tenant).status, 403);
+    wait_for_problem(
+        "writes of user ann were denied in the last five minutes, because they are not",
+    );
+}

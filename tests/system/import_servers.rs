@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use varve_runtime::{Clock, SystemClock};
 use varve_testkit::blocks::sample_blocks;
 use varve_tests::certificates::Authority;
+use varve_tests::http;
+use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
@@ -77,4 +80,33 @@ fn changed_external_label_is_reported_only_for_the_same_server_and_tenant() {
     assert!(!warns("", "two", "b"));
     assert!(!warns("/prometheus", "one", "c"));
     assert!(warns("", "one", "d"));
+}
+
+#[test]
+fn import_applies_the_relabeling_of_the_tenant() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let rules = "[{source_labels: [__name__], regex: secret, action: drop}, {regex: prometheus, action: labeldrop}]";
+    let bucket = format!("bucket: {{url: '{}'}}\n", dir.path().join("destination").display());
+    let config =
+        format!("{bucket}limits: {{inline: {{defaults: {{write_relabel_configs: {rules}}}}}}}\n");
+    let source = Varve::new(BINARY, "source", dir.path()).started();
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let end_s = SystemClock.now_ms() / 1000 - 60;
+    let samples: Vec<_> = (0..40).rev().map(|age| ((end_s - 30 * age) * 1000, 1.0)).collect();
+    for (server, samples) in [(&source, &samples[..]), (&varve, &samples[20..])] {
+        let of = |name| series(&[("__name__", name), ("prometheus", "k8s")], samples);
+        assert_eq!(
+            send(&server.write_url(), "anonymous", body(vec![of("up"), of("secret")])).status,
+            204
+        );
+    }
+
+    let mut import = crate::tools(dir.path());
+    import.args(["import", &source.url(""), "--config-file", "varve.yaml"]);
+    let output = import.arg(format!("--start={}", end_s - 3600)).output().expect("run varve");
+    assert!(output.status.success(), "{output:?}");
+    let query = r#"count_over_time({__name__=~"up|secret"}[1h])"#;
+    let result =
+        &http::get(&varve.url("/api/v1/query"), &[("query", query)]).json()["data"]["result"];
+    assert!(result[0]["value"][1] == "40" && result[1].is_null(), "{result}");
 }

@@ -93,6 +93,7 @@ mod rollups;
 mod rules;
 mod seam;
 mod self_monitoring;
+mod sender_gaps;
 mod senders;
 mod series_balance;
 mod series_cache;

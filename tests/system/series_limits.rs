@@ -204,3 +204,42 @@ fn limit_per_cluster_from_the_guide_is_enforced_and_reported() {
     assert_eq!(vec![groups.iter().sum::<f64>()], values("varve_tenant_active_series"));
     assert_eq!(values("varve_distributor_series_limit_refused_total").len(), 6);
 }
+
+#[test]
+fn series_that_relabeling_drops_free_their_places() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let file = dir.path().join("limits.yml");
+    let set_rules = |rules: &str| {
+        let tenant = format!("{{max_series: 100, write_relabel_configs: [{rules}]}}");
+        std::fs::write(&file, format!("tenants: {{anonymous: {tenant}}}"))
+            .expect("write the limits");
+    };
+    set_rules("");
+    let config = format!("limits: {{file: '{}'}}\n", file.display());
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let sample = (SystemClock.now_ms() - 90_000, 1.0);
+    assert_eq!(write_with(&varve, &[("__name__", "spike")], 0..80, sample).status, 204);
+    assert_eq!(refused(&varve, "a", 0..20, sample), 0);
+    assert_eq!(refused(&varve, "a", 20..21, sample), 1);
+
+    set_rules("{source_labels: [__name__], regex: spike, action: drop}");
+    wait_for("a place is free", TIMEOUT, || {
+        (refused(&varve, "a", 20..21, sample) == 0).then_some(())
+    });
+    // The other idle series keep their places.
+    assert_eq!(refused(&varve, "a", 21..110, sample), 10);
+}
+
+#[test]
+fn old_samples_of_ended_series_take_no_places() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let config = "limits: {inline: {defaults: {max_series: 100}}}\n";
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let now = SystemClock.now_ms();
+    for sample in
+        [(now - 90_000, 1.0), (now - 30_000, varve_model::stale_nan()), (now - 60_000, 1.0)]
+    {
+        assert_eq!(write_with(&varve, &[("__name__", "ended")], 0..80, sample).status, 204);
+    }
+    assert_eq!(refused(&varve, "a", 0..100, (now, 1.0)), 0);
+}

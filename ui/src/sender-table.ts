@@ -25,6 +25,8 @@ export interface Sender {
   refused: Record<string, number>;
   lastRefusal: string;
   recentlyRefused: boolean;
+  /** The periods that no replica has delivered. Release 0.2.0 omits the field. */
+  gaps?: { start: string; end: string }[];
 }
 
 /** The number of series that a sender scrapes, now and one day ago. */
@@ -50,6 +52,7 @@ const COLUMNS: Column[] = [
   ["Last hour", "n", "Samples per second in each minute of the last hour"],
   ["Series", "n", "Series in the last scrape of the cluster's targets"],
   ["24h change", "n"],
+  ["Gaps", "n", "Periods that no replica has delivered"],
   ["Refused samples", "wide"],
 ];
 
@@ -62,6 +65,7 @@ const STATES = {
   "samples refused": "warn",
   "replica down": "warn",
   "replica behind": "warn",
+  gaps: "warn",
   up: "good",
 } as const;
 
@@ -85,7 +89,8 @@ function stateOf({ senders, hasCollision }: Cluster): keyof typeof STATES {
   if (isBehind(slowest(senders))) return "behind";
   if (senders.some(({ recentlyRefused }) => recentlyRefused)) return "samples refused";
   if (senders.some(isDown)) return "replica down";
-  return senders.some(isBehind) ? "replica behind" : "up";
+  if (senders.some(isBehind)) return "replica behind";
+  return senders.some(({ gaps }) => gaps?.length) ? "gaps" : "up";
 }
 
 /** Returns 0 for a healthy cluster, and a larger number for a more severe problem. */
@@ -127,8 +132,17 @@ function cells(cluster: Cluster, name: Child, button?: Child): Child[] {
     rateGraph(senders),
     size ? short(size.now) : "–",
     growth(size),
+    gapList(senders),
     refusals(senders),
   ];
+}
+
+/** Renders the number of gaps, with their periods in a tooltip. Replicas share their gaps. */
+function gapList(senders: Sender[]): Child {
+  const gaps = haGroups(senders).flatMap(([first]) => first?.gaps ?? []);
+  const periods = gaps.map(({ start, end }) => [start, end].map((time) => dateTime(Date.parse(time))).join(" to "));
+  if (periods.length === 0) return "–";
+  return h("span", { class: "warn-text", title: periods.join("\n") }, long(periods.length), h("small", { class: "below" }, `last at ${dateTime(Date.parse(gaps.at(-1)!.start))}`));
 }
 
 function refusals(senders: Sender[]): Child {

@@ -53,6 +53,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
     let write_state = services.writer.map(|writer| {
         Arc::new(WriteState {
             writer,
+            admin: Arc::clone(&services.admin),
             max_body: services.max_write_body,
             clock: Arc::clone(&clock),
             failures: RateLimitedLog::new(WRITE_FAILURE_LOG_INTERVAL),

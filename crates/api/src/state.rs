@@ -120,6 +120,7 @@ impl FromRequestParts<QueryRole> for QueryState {
 /// State of the write routes.
 pub(crate) struct WriteState {
     pub(crate) writer: ServiceSlot<dyn Writer>,
+    pub(crate) admin: Arc<dyn Admin>,
     pub(crate) max_body: usize,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) failures: RateLimitedLog,

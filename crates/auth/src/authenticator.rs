@@ -1,20 +1,21 @@
 //! Maps the credentials of a request to an [`Identity`].
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use ring::digest::{SHA256, digest};
+use parking_lot::Mutex;
+use prometheus::{IntCounterVec, Registry};
 use tokio::sync::watch;
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::config::parse_settings;
 use varve_runtime::{Files, watch_files};
 
+use crate::credentials::{Claim, Credentials, request_counter};
+use crate::denials::{Denials, DeniedWrites};
 use crate::jwt::{Claims, JwtValidator, is_jwt};
 use crate::keys::JwksCache;
 use crate::passwords::PasswordVerifier;
@@ -25,19 +26,17 @@ const ID_TOKEN: &str = "x-id-token";
 
 /// The authenticator of requests. It reloads its user and token files when they change.
 pub struct Authenticator {
-    database: watch::Receiver<Arc<UserDatabase>>,
+    database: watch::Receiver<Arc<Arc<UserDatabase>>>,
     passwords: PasswordVerifier,
     jwks: JwksCache,
+    requests: IntCounterVec,
+    denials: Denials,
 }
 
 /// A snapshot of the users and credentials from the configuration and its files.
 struct UserDatabase {
-    /// bcrypt password hashes by user name.
-    passwords: BTreeMap<String, String>,
+    credentials: Credentials,
     users: Vec<User>,
-    /// Indexes into `users` by token digest. Looking up a digest does not leak the token through
-    /// timing.
-    tokens: BTreeMap<Vec<u8>, usize>,
     jwt: Option<JwtValidator>,
 }
 
@@ -48,7 +47,12 @@ struct User {
 }
 
 impl UserDatabase {
-    fn read(files: &mut Files, web: Option<&PathBuf>, section: &Section) -> Result<Self, String> {
+    fn read(
+        files: &mut Files,
+        web: Option<&PathBuf>,
+        section: &Section,
+        requests: &IntCounterVec,
+    ) -> Result<Self, String> {
         let web = web.map(|path| WebConfig::read(files, path)).transpose()?.unwrap_or_default();
         let config: Config = match &section.file {
             None => section.inline.clone(),
@@ -57,24 +61,10 @@ impl UserDatabase {
                 settings.map_err(|e| format!("invalid auth file {}: {e}", path.display()))?.value
             }
         };
-        let (mut users, mut tokens) = (Vec::new(), BTreeMap::new());
+        let mut users = Vec::new();
         for user in &config.users {
             if user.name.is_empty() == user.group.is_empty() {
                 return Err("each entry of `users` must have either a name or a group".to_owned());
-            }
-            if let Some(path) = &user.token_file {
-                let token = files.read_text(path)?;
-                let token = token.trim();
-                let path = path.display();
-                if user.name.is_empty() {
-                    return Err(format!("the entry of `users` with token_file {path} has no name"));
-                }
-                if token.len() < 16 {
-                    return Err(format!(
-                        "invalid token_file {path}: the token must have at least 16 characters"
-                    ));
-                }
-                tokens.insert(digest(&SHA256, token.as_bytes()).as_ref().to_vec(), users.len());
             }
             let identity = Arc::new(Identity::new(user)?);
             users.push(User { name: user.name.clone(), group: user.group.clone(), identity });
@@ -94,18 +84,18 @@ impl UserDatabase {
                     .to_owned(),
             );
         }
-        Ok(Self { passwords: web.basic_auth_users, users, tokens, jwt })
+        let credentials = Credentials::read(files, &config.users, web.basic_auth_users, requests)?;
+        Ok(Self { credentials, users, jwt })
     }
 
     fn is_empty(&self) -> bool {
-        self.passwords.is_empty() && self.users.is_empty() && self.jwt.is_none()
+        self.credentials.passwords.is_empty() && self.users.is_empty() && self.jwt.is_none()
     }
 
     /// Returns the identity for a valid JWT. Names that have a local password or token are
     /// rejected, because users of the issuer may be able to choose their own names.
     fn jwt_identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
-        let has_token = self.tokens.values().any(|user| self.users[*user].name == name);
-        if has_token || self.passwords.contains_key(name) {
+        if self.credentials.has_user(name) {
             let text = format!("user {name} must authenticate with a password or token, not a JWT");
             return Err(Error::new(ErrorKind::Forbidden, text));
         }
@@ -150,24 +140,58 @@ impl Authenticator {
         if web.is_none() && section.file.is_none() && section.inline == Config::default() {
             return Ok(None);
         }
-        let was_enabled = AtomicBool::new(false);
+        let (requests, denials) = request_counter()
+            .and_then(|requests| Ok((requests, Denials::new()?)))
+            .map_err(|e| e.to_string())?;
+        let (counter, last) = (requests.clone(), Mutex::new(None::<Arc<UserDatabase>>));
         let read = move |files: &mut Files| {
-            let database = UserDatabase::read(files, web.as_ref(), &section)?;
-            // A file is briefly empty while it is rewritten, which must not disable authentication.
-            if database.is_empty() && was_enabled.load(Ordering::Relaxed) {
-                return Err("all users were removed; restart the process to disable \
-                     authentication"
-                    .to_owned());
+            let mut database = UserDatabase::read(files, web.as_ref(), &section, &counter)?;
+            let mut last = last.lock();
+            if let Some(previous) = &*last {
+                // A file is briefly empty while it is rewritten, which must not disable authentication.
+                if database.is_empty() && !previous.is_empty() {
+                    return Err("all users were removed; restart the process to disable \
+                                authentication"
+                        .to_owned());
+                }
+                database.credentials.succeed(&previous.credentials, &counter);
             }
-            was_enabled.fetch_or(!database.is_empty(), Ordering::Relaxed);
-            Ok(database)
+            Ok(Arc::clone(last.insert(Arc::new(database))))
         };
         let database = watch_files("users", read)?;
-        Ok(Some(Self {
-            database,
-            passwords: PasswordVerifier::default(),
-            jwks: JwksCache::default(),
-        }))
+        let (passwords, jwks) = Default::default();
+        Ok(Some(Self { database, passwords, jwks, requests, denials }))
+    }
+
+    /// Adds the counters of authenticated requests and of denied writes to `registry`.
+    ///
+    /// # Errors
+    /// Fails if they are already registered.
+    pub fn export_metrics(&self, registry: &Registry) -> prometheus::Result<()> {
+        registry.register(Box::new(self.requests.clone()))?;
+        registry.register(Box::new(self.denials.requests.clone()))
+    }
+
+    /// Records a write request that was denied because its credentials in `headers` are invalid.
+    pub fn record_unauthenticated_write(&self, headers: &HeaderMap) {
+        let claim = match Authorization::parse(headers) {
+            Ok(Authorization::Basic { user, .. }) => Some(Claim::UserName(user)),
+            Ok(Authorization::Bearer(token)) => Some(Claim::of_token(token)),
+            Err(_) => None,
+        };
+        let database = Arc::clone(&self.database.borrow());
+        self.denials
+            .record(claim.as_ref().and_then(|claim| database.credentials.known_user(claim)), false);
+    }
+
+    /// Records a write request that was denied because the authenticated `user` lacks a permission.
+    pub fn record_forbidden_write(&self, user: &Identity) {
+        self.denials.record(Some(&user.name), true);
+    }
+
+    /// Returns the users whose writes were denied in the last five minutes.
+    pub fn denied_writes(&self) -> Vec<DeniedWrites> {
+        self.denials.recent()
     }
 
     /// Returns whether requests must be authenticated. All requests are allowed until the first
@@ -178,7 +202,7 @@ impl Authenticator {
 
     /// Returns whether any user has a basic auth password.
     pub fn has_passwords(&self) -> bool {
-        !self.database.borrow().passwords.is_empty()
+        !self.database.borrow().credentials.passwords.is_empty()
     }
 
     /// Returns whether a user without access to all tenants has access to `tenant`.
@@ -198,34 +222,56 @@ impl Authenticator {
             let Claims { name, groups } = jwt.validate(token.trim(), &self.jwks).await?;
             return database.jwt_identity(&name, &groups);
         }
-        let header = text(AUTHORIZATION.as_str()).unwrap_or_default();
-        let (scheme, credentials) = header.split_once(' ').unwrap_or_default();
-        let credentials = credentials.trim();
-        match scheme.to_ascii_lowercase().as_str() {
-            "basic" => {
-                let decoded = STANDARD.decode(credentials).ok();
-                let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-                let pair = text.as_deref().and_then(|text| text.split_once(':'));
-                let (user, password) =
-                    pair.ok_or_else(|| unauthenticated("malformed Authorization header"))?;
-                if !self.passwords.verify(&database.passwords, user, password).await {
-                    return Err(unauthenticated("invalid user name or password"));
-                }
-                database.identity(user, &[])
+        match Authorization::parse(headers)? {
+            Authorization::Basic { user, password } => {
+                let verified =
+                    self.passwords.verify(&database.credentials.passwords, &user, &password).await;
+                verified
+                    .ok_or_else(|| unauthenticated("invalid user name or password"))?
+                    .requests
+                    .inc();
+                database.identity(&user, &[])
             }
-            "bearer" => {
-                let digest = digest(&SHA256, credentials.as_bytes());
-                if let Some(user) = database.tokens.get(digest.as_ref()) {
+            Authorization::Bearer(token) => {
+                if let Some((user, credential)) =
+                    database.credentials.tokens.get(&Claim::of_token(token))
+                {
+                    credential.requests.inc();
                     return Ok(Arc::clone(&database.users[*user].identity));
                 }
                 match &database.jwt {
-                    Some(jwt) if is_jwt(credentials) => {
-                        let Claims { name, groups } = jwt.validate(credentials, &self.jwks).await?;
+                    Some(jwt) if is_jwt(token) => {
+                        let Claims { name, groups } = jwt.validate(token, &self.jwks).await?;
                         database.jwt_identity(&name, &groups)
                     }
                     _ => Err(unauthenticated("invalid bearer token")),
                 }
             }
+        }
+    }
+}
+
+/// The content of the `Authorization` header.
+enum Authorization<'a> {
+    Basic { user: String, password: String },
+    Bearer(&'a str),
+}
+
+impl<'a> Authorization<'a> {
+    fn parse(headers: &'a HeaderMap) -> Result<Self, Error> {
+        let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let (scheme, credentials) =
+            header.and_then(|text| text.split_once(' ')).unwrap_or_default();
+        match scheme.to_ascii_lowercase().as_str() {
+            "basic" => {
+                let decoded = STANDARD.decode(credentials.trim()).ok();
+                let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+                let pair = text.as_deref().and_then(|text| text.split_once(':'));
+                let (user, password) =
+                    pair.ok_or_else(|| unauthenticated("malformed Authorization header"))?;
+                Ok(Self::Basic { user: user.to_owned(), password: password.to_owned() })
+            }
+            "bearer" => Ok(Self::Bearer(credentials.trim())),
             _ => Err(unauthenticated(
                 "authentication required: send a password or token in the Authorization header",
             )),

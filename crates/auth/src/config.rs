@@ -47,8 +47,12 @@ pub struct UserConfig {
     /// Group name. The entry applies to every user whose JWT lists this group. Set either `name` or
     /// `group`.
     pub group: String,
-    /// Path of a file with a static token, which the user sends as `Authorization: Bearer TOKEN`.
+    /// Path of a file with one static token per line. The user sends any of them as
+    /// `Authorization: Bearer TOKEN`.
     pub token_file: Option<PathBuf>,
+    /// Path of a file with one bcrypt password hash per line. These passwords are valid in addition
+    /// to the user's entry in `basic_auth_users`.
+    pub password_hash_file: Option<PathBuf>,
     /// Granted permissions: `read`, `write`, `rules` and `admin`. Uploading rules requires
     /// `rules` or `admin`. Deleting data and viewing the
     /// configuration require `admin`. Changing the cluster requires `admin` and access to all

@@ -9,7 +9,9 @@
 
 mod authenticator;
 mod config;
+mod credentials;
 mod crypto;
+mod denials;
 mod identity;
 mod jwt;
 mod keys;
@@ -20,5 +22,6 @@ mod web;
 
 pub use authenticator::Authenticator;
 pub use config::{Config, JwtConfig, Section, UserConfig};
+pub use denials::DeniedWrites;
 pub use identity::{Identity, Right};
 pub use web::WebConfig;

@@ -78,6 +78,6 @@ impl WebConfig {
     }
 }
 
-fn is_bcrypt(hash: &str) -> bool {
+pub(crate) fn is_bcrypt(hash: &str) -> bool {
     hash.parse::<HashParts>().is_ok_and(|parts| BCRYPT_COSTS.contains(&parts.get_cost()))
 }

@@ -122,7 +122,8 @@ pub struct NodeConfig {
 /// Figures about the cluster's health, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterHealth {
-    /// Number of problems in the cluster status. It is 0 on a node that reaches the controller.
+    /// Number of problems in the cluster status, without notices. It is 0 on a node that reaches the
+    /// controller.
     pub problems: usize,
     /// Number of under-replicated partitions. Only the controller counts them.
     pub under_replicated: u32,

@@ -53,7 +53,12 @@ impl Member {
             _ => self.own_status(),
         };
         ClusterHealth {
-            problems: status.problems.iter().map(|problem| problem.count.max(1) as usize).sum(),
+            problems: status
+                .problems
+                .iter()
+                .filter(|problem| !problem.is_notice)
+                .map(|problem| problem.count.max(1) as usize)
+                .sum(),
             under_replicated: status.under_replicated,
             losses: table.map_or(0, |table| table.losses.len()),
             clock_offset_ms,

@@ -29,7 +29,7 @@ const EXTERNAL_LABELS_TTL: Duration = Duration::from_secs(5);
 
 /// A client for one Prometheus server.
 pub(crate) struct PrometheusClient {
-    http: HttpClient,
+    pub(crate) http: HttpClient,
     /// The result of [`Self::fetch_external_labels`], and the time at which it expires.
     cache: Mutex<Option<(Option<ExternalLabels>, Instant)>>,
 }
@@ -48,7 +48,7 @@ impl PrometheusClient {
 
     /// Returns the server's external labels. A server without the endpoint is assumed to have none,
     /// unless that could reveal hidden series.
-    async fn external_labels(&self, origin: &Origin) -> Result<ExternalLabels, Failure> {
+    pub(crate) async fn external_labels(&self, origin: &Origin) -> Result<ExternalLabels, Failure> {
         match self.fetch_external_labels(origin).await? {
             None if origin.needs_all_labels => Err(Failure::Refused(Error::new(
                 ErrorKind::Forbidden,

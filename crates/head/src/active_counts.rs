@@ -11,9 +11,10 @@
 use std::num::NonZeroU64;
 
 use hashbrown::HashMap;
-use varve_model::{HashRange, Labels, Matcher, TimeRange};
+use varve_model::{HashRange, Labels};
 
 use crate::MovedSeries;
+use crate::activity::EndedSeries;
 use crate::dictionary::{Dictionary, Pair};
 use crate::footprint;
 use crate::group_counts::GroupCounts;
@@ -227,16 +228,11 @@ impl ActiveCounts {
         }
     }
 
-    /// Deactivates a released series if it matches all matchers and its newest sample is in `range`.
-    pub(crate) fn deactivate_released(
-        &mut self,
-        hash: u64,
-        matchers: &[Matcher],
-        range: TimeRange,
-    ) {
+    /// Deactivates a released series if it has ended.
+    pub(crate) fn deactivate_released(&mut self, hash: u64, ended: EndedSeries<'_>) {
         if let Some(ReleasedSeries { labels: Some(labels), end, .. }) = self.released.get(&hash)
-            && range.contains(end.newest)
-            && matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+            && ended.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+            && ended.includes(end.newest, || labels.to_labels())
         {
             self.add_released_hash(hash, false);
         }

@@ -1,7 +1,8 @@
 //! Tracks which series are active. Only active series count toward the series limits.
 //!
-//! A write makes a series active, regardless of the timestamps of its samples. The series becomes
-//! inactive at a stale marker, at its deletion, or at most 20 minutes after its last write.
+//! A write makes a series active if it has the series' newest sample, however old. The series becomes
+//! inactive at a stale marker, at its deletion, soon after relabeling has begun to drop it, or at most
+//! 20 minutes after its last write.
 //!
 //! Every replica tracks activity with its own clock, so a new leader has current counts. Only the
 //! checks before a proposal read them. They never affect how an entry is applied (invariant W-2).
@@ -85,19 +86,33 @@ pub(crate) fn advance_released(state: &RwLock<State>, id: &TenantId, periods: us
     }
 }
 
-/// Deactivates the matching series whose newest sample is in `range`, including released series.
-pub(crate) fn deactivate(
-    state: &RwLock<State>,
-    id: &TenantId,
-    matchers: &[Matcher],
-    range: TimeRange,
-) {
-    let references = state.read().tenants.get(id).map(|t| t.select(matchers, HashRange::ALL));
+/// The series to deactivate.
+#[derive(Clone, Copy)]
+pub(crate) struct EndedSeries<'a> {
+    pub(crate) matchers: &'a [Matcher],
+    /// The range that contains the newest sample.
+    pub(crate) range: TimeRange,
+    /// A further condition on the labels.
+    pub(crate) filter: Option<&'a dyn Fn(&Labels) -> bool>,
+}
+
+impl EndedSeries<'_> {
+    /// Returns whether a series that satisfies the matchers has ended.
+    pub(crate) fn includes(&self, newest: i64, labels: impl FnOnce() -> Labels) -> bool {
+        self.range.contains(newest) && self.filter.is_none_or(|filter| filter(&labels()))
+    }
+}
+
+/// Deactivates the `ended` series, including released series.
+pub(crate) fn deactivate(state: &RwLock<State>, id: &TenantId, ended: EndedSeries<'_>) {
+    let references = state.read().tenants.get(id).map(|t| t.select(ended.matchers, HashRange::ALL));
     for references in references.unwrap_or_default().chunks(SERIES_PER_LOCK) {
         step(state, |state| {
             let Some(tenant) = state.tenants.get_mut(id) else { return };
             for reference in references {
-                if tenant.series.get(*reference).is_some_and(|s| range.contains(s.newest)) {
+                let series =
+                    tenant.series.get(*reference).filter(|_| tenant.series.is_active(*reference));
+                if series.is_some_and(|s| ended.includes(s.newest, || tenant.labels(*reference))) {
                     tenant.set_age(*reference, INACTIVE);
                 }
             }
@@ -109,7 +124,7 @@ pub(crate) fn deactivate(
         step(state, |state| {
             let Some(tenant) = state.tenants.get_mut(id) else { return };
             for hash in hashes {
-                tenant.active.deactivate_released(*hash, matchers, range);
+                tenant.active.deactivate_released(*hash, ended);
             }
         });
     }

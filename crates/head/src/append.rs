@@ -20,7 +20,9 @@ use crate::decoded_batches::DecodedBatch;
 use crate::entry::ConfigEntry;
 use crate::group_counts;
 use crate::group_limit::{GroupCheck, GroupReservation};
-use crate::ha_dedup::{HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples};
+use crate::ha_dedup::{
+    HaSender, RemovedDuplicates, ServerId, ShippedQuery, ShippedSamples, remove_late_markers,
+};
 use crate::memory_admission::{self, AdmittedSeries, SeriesMemory, SeriesOrigin};
 use crate::partition::{Inner, blocking};
 use crate::skipped::{PositionMap, RefusedSeries, SkipReason, SkippedSeries};
@@ -150,7 +152,13 @@ pub(crate) async fn append(
             inner.ha_dedup.remove_duplicates(&inner.shared.state, sender, &mut batch, skipped);
         duplicates = Some(removal.await?);
     }
+    // Deduplication must see the markers first, because they show that a replica has ended a series.
+    let late_markers = match limits.is_rule_result {
+        true => (0, 0),
+        false => remove_late_markers(&inner.shared.state, &mut batch, skipped),
+    };
     let is_unmodified = skipped.is_empty()
+        && late_markers == (0, 0)
         && !admitted.has_removed_metadata
         && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
     let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
@@ -167,6 +175,8 @@ pub(crate) async fn append(
             return Ok(AppendOutcome { unknown: outcome.unknown, ..AppendOutcome::default() });
         }
         refuse(inner, &positions.refused, &limits, (&checked, &admitted), &mut outcome);
+        outcome.samples += late_markers.0;
+        outcome.histograms += late_markers.1;
     }
     if let Some(duplicates) = duplicates.filter(|_| outcome.unknown.is_empty()) {
         inner.shared.metrics.deduplicated.inc_by(duplicates.confirm(&mut outcome).await?);

@@ -130,7 +130,7 @@ impl Tenant {
         let Some((series, activity)) = self.series.get_with_activity(reference) else {
             return Ok(outcome);
         };
-        let mut has_ended = false;
+        let (mut has_ended, newest_before) = (false, series.newest);
         // An append does not change existing chunks, so their size is not computed.
         let chunks = series.unsealed().len();
         let memory_before = series.memory_after(chunks);
@@ -177,6 +177,10 @@ impl Tenant {
             }
         }
         self.memory = (self.memory + series.memory_after(chunks)).saturating_sub(memory_before);
+        // A repair or a backlog must not take a place for a series that has ended since.
+        has_ended |= series.newest == newest_before
+            && newest_before != i64::MIN
+            && !activity.is_active(reference);
         if activity.set_age(reference, if has_ended { INACTIVE } else { 0 }) {
             self.active.update(series, self.index.dictionary(), !has_ended);
         }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use varve_model::{HashRange, Matcher, TenantId, TimeRange};
+use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
 
+use crate::activity::EndedSeries;
 use crate::page_activity::{INACTIVE, PERIOD_MS, age_at};
 use crate::partition::{Inner, blocking};
 use crate::{Partition, Result, activity, group_counts};
@@ -76,8 +77,32 @@ impl Partition {
                 activity::advance(&shared.state, &tenant, INACTIVE);
             }
             for matchers in &selectors {
-                activity::deactivate(&shared.state, &tenant, matchers, range);
+                activity::deactivate(
+                    &shared.state,
+                    &tenant,
+                    EndedSeries { matchers, range, filter: None },
+                );
             }
+            shared.recount_memory();
+        })
+        .await
+    }
+
+    /// Stops counting series toward the series limits of this replica, until they are written again.
+    /// These are the series for which `is_dropped` holds, and whose newest sample is in `range`.
+    ///
+    /// # Errors
+    /// Fails only if the runtime is shutting down.
+    pub async fn deactivate_dropped_series(
+        &self,
+        tenant: &TenantId,
+        range: TimeRange,
+        is_dropped: impl Fn(&Labels) -> bool + Send + 'static,
+    ) -> Result<()> {
+        let (tenant, shared) = (tenant.clone(), Arc::clone(&self.inner.shared));
+        blocking(shared.partition, move || {
+            let ended = EndedSeries { matchers: &[], range, filter: Some(&is_dropped) };
+            activity::deactivate(&shared.state, &tenant, ended);
             shared.recount_memory();
         })
         .await

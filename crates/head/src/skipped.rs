@@ -11,8 +11,7 @@ use crate::{AppendOutcome, RefusalReason};
 pub(crate) enum SkipReason {
     /// The series exceeds a limit.
     Refused(RefusalReason),
-    /// The other server of the HA pair already sends the series. Holds the series' reference, or 0
-    /// if it has none yet.
+    /// Another server already sends the series. Holds the series' reference, or 0 if it has none yet.
     Duplicate(u64),
 }
 

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Url};
+use varve_federation::{ClusterConfig, Kind};
+use varve_model::Error;
 use varve_runtime::Files;
+use varve_runtime::config::HumanDuration;
 use varve_tls::{ClientTls, redirect_policy};
 
 /// Timeout for opening a connection.
@@ -72,6 +75,29 @@ impl Endpoint {
         let mut headers = self.headers.clone();
         headers.retain(|name, _| !name.eq_ignore_ascii_case(AUTHORIZATION.as_str()));
         format!("{self} {user:?} {headers:?}")
+    }
+
+    /// Returns the settings for remote read from this server.
+    pub(crate) fn remote_read_config(&self) -> ClusterConfig {
+        let Self { url, headers, ca_file, identity_file, .. } = self.clone();
+        ClusterConfig {
+            min_time: None,
+            max_time: None,
+            label_value: String::new(),
+            kind: Kind::Prometheus,
+            url,
+            tenant: None,
+            timeout: HumanDuration(READ_TIMEOUT),
+            headers,
+            ca_file,
+            identity_file,
+        }
+    }
+
+    /// Returns the cause of a failed remote read. The message lacks the URL's password.
+    pub(crate) fn read_error(&self, error: &Error) -> String {
+        let cause = error.message.replace(&format!("failed to read from {}: ", self.url), "");
+        cause.replace(&self.url, &self.to_string())
     }
 
     /// Returns the URL of a route below `/api/v1/`.

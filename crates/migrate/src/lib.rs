@@ -6,11 +6,13 @@
 //! analytics tools. [`commands`] implements `varve tools` on top of these modules, and adds query
 //! comparison and catalog rebuilds. It also implements `varve backup` and `varve restore` with
 //! `varve-backup`, and [`restore`] imports from a backup into a running cluster.
+//! [`repair`] fills the gaps of a sender from its own storage.
 
 pub mod commands;
 pub mod export;
 pub mod import;
 pub mod parquet_export;
+pub mod repair;
 pub mod restore;
 
 mod compare;

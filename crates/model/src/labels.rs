@@ -17,6 +17,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// The name of the label that holds the metric name.
 pub const METRIC_NAME: &str = "__name__";
 
+/// The names of the series that Prometheus and vmagent write about each scrape, even if it fails.
+pub const SCRAPE_REPORTS: [&str; 5] = [
+    "scrape_duration_seconds",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_samples_scraped",
+    "scrape_series_added",
+    "up",
+];
+
 /// The maximum length of a label name or value, limited by the three-byte length prefix.
 const MAX_STRING_LEN: usize = (1 << 24) - 1;
 

@@ -48,7 +48,7 @@ pub use label_hash_set::LabelHashSet;
 pub use label_table::LabelTable;
 pub use labels::{
     LabelMap, LabelRewriter, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME,
-    is_metadata_label,
+    SCRAPE_REPORTS, is_metadata_label,
 };
 pub use lists::{ListInterner, Lists};
 pub use matcher::{

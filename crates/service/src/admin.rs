@@ -1,12 +1,13 @@
 //! The [`Admin`] trait: readiness, configuration and manual maintenance operations.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::Serialize;
-use varve_model::{Error, Matcher, TenantId, TimeRange};
-use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
+use varve_model::{Deletion, Error, Matcher, TenantId, TimeRange};
+use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps};
 
 /// Status and maintenance operations of a process. The `varve` binary implements this trait.
 #[async_trait]
@@ -126,6 +127,19 @@ pub trait Admin: Send + Sync {
 
     /// Returns the tenant's deletion receipts, newest first.
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error>;
+
+    /// Returns the tenant's deletions, each limited to the time before its request. The list includes
+    /// every deletion that has been acknowledged.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if the bucket is unavailable.
+    async fn past_deletions(&self, tenant: TenantId) -> Result<Arc<[Deletion]>, Error>;
+
+    /// Returns the gaps of the senders with the tenant, `cluster` and `prometheus` of `sender`.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if no ruler responds.
+    async fn sender_gaps(&self, sender: Sender) -> Result<SenderGaps, Error>;
 }
 
 /// The memory usage of a process.

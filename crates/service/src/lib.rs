@@ -54,6 +54,7 @@ pub use rules::Rules;
 pub use sender_capacity::SenderCapacity;
 pub use senders::{
     Location, MemberLabel, Progress, RemoteProgress, SenderProgress, Senders, TenantProgress,
+    sampled_series_id,
 };
 pub use tenants::{
     DeletedTenants, DeletionState, KnownTenants, MAX_TENANTS_PER_QUERY, OTHER_TENANTS,

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use varve_model::{Error, TenantId};
 use varve_wire::v1::Sender;
+use xxhash_rust::xxh64::xxh64;
 
 /// The status of the senders, such as Prometheus servers, that write to the cluster.
 #[async_trait]
@@ -24,6 +25,19 @@ pub trait Senders: Send + Sync {
     /// # Errors
     /// Returns `NotFound` if the sender is unknown.
     async fn forget_sender(&self, sender: Sender) -> Result<(), Error>;
+
+    /// Stops reporting the gaps of a sender that overlap a period of `sender.gaps`.
+    ///
+    /// # Errors
+    /// Returns `NotFound` if there is no such gap.
+    async fn dismiss_gaps(&self, sender: Sender) -> Result<(), Error>;
+}
+
+/// Returns the ID by which a series is sampled, from its labels as they were sent. `pairs` must omit
+/// the replica labels, so that both replicas of an HA pair have the same sample.
+pub fn sampled_series_id<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
+    let hash = |(name, value): (&str, &str)| xxh64(value.as_bytes(), xxh64(name.as_bytes(), 0));
+    pairs.map(hash).fold(0, u64::wrapping_add)
 }
 
 /// The progress of the senders of all tenants, as of one poll of the distributors.

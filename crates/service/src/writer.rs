@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use varve_model::{Error, RequestMemory, TenantId};
+use varve_model::{Deletion, Error, ErrorKind, RequestMemory, TenantId};
 use varve_wire::remote_write::RawRequest;
 
 /// The outcome of a write request.
@@ -124,6 +124,20 @@ pub trait Writer: Send + Sync {
     /// Stores the series of one request. Everything that the result counts as written is durable on
     /// return.
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult;
+
+    /// Stores samples that a sender had failed to deliver, except for those that are `deleted`. Unlike
+    /// [`Writer::write`], this does not count as the sender's progress, and yields to live writes at the
+    /// rate limit.
+    async fn repair(
+        &self,
+        tenant: TenantId,
+        request: RawRequest,
+        deleted: &[Deletion],
+    ) -> WriteResult {
+        let _ = (request, deleted);
+        let text = format!("this writer cannot repair the gaps of tenant {tenant}");
+        WriteFailure::from(Error::new(ErrorKind::NotFound, text)).into()
+    }
 
     /// Stores series that Varve itself produced. Unlike [`Writer::write`], this does not attribute
     /// them to a sender.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use varve_api::{Delivery, Services};
-use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{Deletion, Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::engine::EngineOptions;
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
@@ -19,7 +19,7 @@ use varve_service::{
     WriteFailure, WriteResult, Writer,
 };
 use varve_wire::remote_write::RawRequest;
-use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity};
+use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps};
 
 /// Maximum size of a write request in bytes, before and after decompression.
 const MAX_BODY: usize = 1 << 20;
@@ -159,6 +159,8 @@ stub! {
         acknowledge_loss(u64) -> ();
         set_replication_factor(u64) -> ();
         deletions(TenantId) -> Vec<DeletionReceipt>;
+        past_deletions(TenantId) -> Arc<[Deletion]>;
+        sender_gaps(Sender) -> SenderGaps;
     }
 }
 

@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 use varve_alerting::AlertmanagerConfig;
-use varve_model::{TenantError, TenantId};
+use varve_model::{Labels, TenantError, TenantId};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_service::BlockedQuery;
 
@@ -235,6 +235,16 @@ impl Limits {
         if all().any(|keep| keep == forever) { forever } else { all().max().unwrap_or(forever) }
     }
 
+    /// Returns the labels after `write_relabel_configs`, or `None` if the rules drop the series.
+    pub fn relabel(&self, labels: &Labels) -> Option<Labels> {
+        varve_relabel::relabel(labels, &self.write_relabel_configs)
+    }
+
+    /// Returns whether `write_relabel_configs` drop or change a series with these labels.
+    pub fn relabels(&self, labels: &Labels) -> bool {
+        self.relabel(labels).as_ref() != Some(labels)
+    }
+
     /// Returns whether `rule_source_tenants` includes `source`.
     pub fn allows_rule_source(&self, source: &TenantId) -> bool {
         [ALL_TENANTS, source.as_str()].iter().any(|name| self.rule_source_tenants.contains(*name))
@@ -336,7 +346,26 @@ impl OverridesConfig {
             .tenants
             .iter()
             .flat_map(|(name, patch)| merge_warnings(&format!("tenant {name}"), patch));
-        dotted.chain(merge_warnings("the defaults", &self.defaults)).chain(of_tenants).collect()
+        let merges = merge_warnings("the defaults", &self.defaults).into_iter().chain(of_tenants);
+        dotted.chain(self.pattern_warnings()).chain(merges).collect()
+    }
+
+    /// Returns a message for each tenant name that is valid, but looks like a pattern.
+    fn pattern_warnings(&self) -> impl Iterator<Item = String> {
+        let is_pattern = |name: &&String| name.contains(['*', '(']) || name.starts_with('!');
+        let keys = self.tenants.keys().filter(is_pattern).map(|name| {
+            format!(
+                "limits: the key {name:?} in tenants is not a pattern, and applies only to the \
+                 tenant with exactly this name; use defaults for all tenants"
+            )
+        });
+        let patches = self.tenants.values().chain([&self.defaults]);
+        let sources = patches.flat_map(|patch| patch.rule_source_tenants.iter().flatten());
+        keys.chain(sources.filter(is_pattern).filter(|name| *name != ALL_TENANTS).map(|name| {
+            format!(
+                "rule_source_tenants: {name:?} is not a pattern; list each tenant, or * for all"
+            )
+        }))
     }
 }
 
@@ -463,6 +492,18 @@ mod tests {
         assert_eq!((a.max_series, a.ingestion_rate, a.burst()), (5, 9, 90));
         let b = overrides.tenant(&TenantId::new("b").unwrap());
         assert_eq!((b.max_series, b.ingestion_rate), (5, 0));
+    }
+
+    #[test]
+    fn tenant_names_that_look_like_patterns_are_reported() {
+        let warnings =
+            |yaml: &str| varve_runtime::config::parse::<OverridesConfig>(yaml).unwrap().warnings();
+        for name in ["*", "team-*", ".*", "(team)", "!team"] {
+            let reported = warnings(&format!("tenants: {{'{name}': {{max_series: 5}}}}"));
+            assert!(matches!(&reported[..], [only] if only.contains(name)), "{reported:?}");
+        }
+        assert_eq!(warnings("defaults: {rule_source_tenants: ['team-*']}").len(), 1);
+        assert_eq!(warnings("tenants: {team.a-1: {rule_source_tenants: ['*']}}"), [""; 0]);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use varve_model::{Labels, Metadata, MetricType, TenantId};
+use varve_model::{Deletion, Labels, Metadata, MetricType, TenantId};
 use varve_relabel::relabel;
 use varve_wire::batch::{Samples, SeriesId};
 use varve_wire::remote_write::{Budget, DecodeError, RawRequest, RawSeries, TenantFingerprints};
@@ -37,6 +37,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) known_senders: SenderList,
     /// Whether the request comes from a rule or a push. Only the replica of such a series matters.
     pub(crate) is_internal: bool,
+    /// The deletions whose samples are dropped.
+    pub(crate) deleted: &'a [Deletion],
     pub(crate) now_ms: i64,
     pub(crate) fingerprints: &'a TenantFingerprints,
     pub(crate) times: TimeBounds,
@@ -102,13 +104,18 @@ impl Planner<'_> {
                 }
                 // A concurrent request may have registered the sender of an entry.
                 let entry = entry.as_ref().filter(|entry| {
-                    raw.error.is_none() && usize::from(entry.sender) < self.known_senders.len()
+                    raw.error.is_none()
+                        && usize::from(entry.sender) < self.known_senders.len()
+                        && !self.may_be_deleted(raw)
                 });
                 let destination = match entry {
                     Some(entry) => self.route_cached(&mut plan, raw, entry, budget)?,
                     None => self.route_new(&mut plan, (ordinal, raw), budget)?,
                 };
                 if let Some(destination) = destination {
+                    if let SeriesId::New(labels) = &destination.id {
+                        self.remove_deleted(labels, raw);
+                    }
                     plan.lookups[usize::from(entry.is_some())] += 1;
                     let routes = plan.batches.len();
                     self.series(&mut plan, (ordinal, raw), destination, budget)?;
@@ -128,6 +135,22 @@ impl Planner<'_> {
             self.metadata(&mut plan, route, &family, metadata);
         }
         Ok(plan)
+    }
+
+    /// Returns whether a deletion covers the time of a sample. The labels are then needed.
+    #[inline]
+    fn may_be_deleted(&self, raw: &RawSeries<'_>) -> bool {
+        let times =
+            || raw.floats.iter().map(|s| s.time).chain(raw.histograms.iter().map(|h| h.time));
+        self.deleted.iter().any(|deletion| times().any(|time| deletion.range.contains(time)))
+    }
+
+    fn remove_deleted(&self, labels: &Labels, raw: &mut RawSeries<'_>) {
+        for deletion in self.deleted.iter().filter(|deletion| deletion.matches(labels)) {
+            raw.floats.retain(|sample| !deletion.range.contains(sample.time));
+            raw.histograms.retain(|sample| !deletion.range.contains(sample.time));
+            raw.exemplars.retain(|exemplar| !deletion.range.contains(exemplar.time));
+        }
     }
 
     /// Returns the destination of a cached series, or `None` if relabeling drops the series.

@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 
 use varve_model::{Histogram, is_stale};
+use varve_service::sampled_series_id;
 use varve_wire::remote_write::RawSeries;
 use varve_wire::v1;
-use xxhash_rust::xxh64::xxh64;
 
 /// Maximum number of sampled series of one sender. The sample is halved when it exceeds this size.
 const MAX_SERIES: usize = 128;
@@ -20,8 +20,7 @@ const MAX_IDLE_MS: i64 = 10 * 60_000;
 /// both replicas of an HA pair have the same sample.
 pub(crate) fn series_id(pairs: &[(&str, &str)], replica_labels: &[String]) -> u64 {
     let is_shared = |(name, _): &&(&str, &str)| replica_labels.iter().all(|label| label != name);
-    let hash = |(name, value): &(&str, &str)| xxh64(value.as_bytes(), xxh64(name.as_bytes(), 0));
-    pairs.iter().filter(is_shared).map(hash).fold(0, u64::wrapping_add)
+    sampled_series_id(pairs.iter().filter(is_shared).copied())
 }
 
 /// Returns the highest sampling level that includes the series. Each level includes half of the

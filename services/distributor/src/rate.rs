@@ -25,12 +25,13 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Takes `n` tokens, or returns how long to wait for them. A rate of 0 means unlimited.
+    /// Takes `n` tokens if `reserve` further tokens remain, or returns how long to wait for them. A rate of 0
+    /// means unlimited.
     pub(crate) fn take(
         &self,
         tenant: &TenantId,
         (rate, burst): (u64, u64),
-        n: u64,
+        (n, reserve): (u64, u64),
         now: Instant,
     ) -> Result<(), Duration> {
         if rate == 0 || n == 0 {
@@ -47,7 +48,7 @@ impl RateLimiter {
         let elapsed = now.saturating_duration_since(bucket.refilled_at).as_secs_f64();
         bucket.tokens = (bucket.tokens + elapsed * rate).min(burst);
         bucket.refilled_at = now;
-        let needed = (n as f64).min(burst);
+        let needed = (n.saturating_add(reserve) as f64).min(burst);
         if bucket.tokens < needed {
             return Err(Duration::from_secs_f64((needed - bucket.tokens) / rate));
         }
@@ -77,7 +78,7 @@ mod tests {
     fn rate_limiter_enforces_the_average_and_admits_oversized_requests() {
         let (rates, tenant, start) =
             (RateLimiter::default(), TenantId::anonymous(), Instant::now());
-        let take = |n, at| rates.take(&tenant, (10, 20), n, start + Duration::from_secs(at));
+        let take = |n, at| rates.take(&tenant, (10, 20), (n, 0), start + Duration::from_secs(at));
         assert_eq!(take(20, 0), Ok(()));
         assert_eq!(take(10, 0), Err(Duration::from_secs(1)));
         assert_eq!(take(10, 1), Ok(()));
@@ -87,6 +88,11 @@ mod tests {
         assert_eq!(take(10, 3), Err(Duration::from_secs(4)));
         rates.refund(&tenant, 40);
         assert_eq!(take(10, 3), Ok(()));
-        assert_eq!(rates.take(&tenant, (0, 0), u64::MAX, start), Ok(()));
+        assert_eq!(rates.take(&tenant, (0, 0), (u64::MAX, 0), start), Ok(()));
+        let take_spare = |n| rates.take(&tenant, (10, 20), (n, 10), start + Duration::from_secs(9));
+        assert_eq!(
+            [take_spare(10), take_spare(10), take(10, 9)].map(|at| at.is_ok()),
+            [true, false, true]
+        );
     }
 }

@@ -211,6 +211,12 @@ impl Refusals {
         })
     }
 
+    pub(crate) fn remove(&mut self, reason: Reason) {
+        self.counts.remove(&reason);
+        self.exemplars.remove(&reason);
+        self.examples.retain(|refusal| refusal.reason != reason);
+    }
+
     pub(crate) fn total(&self) -> u64 {
         self.counts.values().sum()
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::{Instant, timeout};
-use varve_model::TenantId;
+use varve_model::{Deletion, TenantId};
 use varve_otlp::DeltaPolicy;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::trace::Span;
@@ -24,7 +24,7 @@ use crate::plan::Planner;
 use crate::rate::RateLimiter;
 use crate::shard::Shards;
 use crate::validate::TimeBounds;
-use crate::{Distributor, Limits, RateLimitStatus, WriteError, reply};
+use crate::{Distributor, Limits, RateLimitStatus, Reason, WriteError, reply};
 
 /// Time after which a request releases its concurrency permit. A request that takes this long is
 /// waiting for an ingester, not using CPU.
@@ -32,6 +32,16 @@ const MAX_PERMIT_HOLD: Duration = Duration::from_secs(2);
 
 /// Rule results may exceed `max_series` by this share of the limit.
 const RULE_SERIES_RESERVE_PERCENT: u64 = 20;
+
+/// The origin of a write request.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// A sender. Only these requests count toward sender statistics.
+    Sender,
+    /// The repair of a sender's gaps, which must not restore these deletions.
+    Repair(&'a [Deletion]),
+    Internal(Producer),
+}
 
 #[async_trait]
 impl Writer for Distributor {
@@ -61,7 +71,16 @@ impl Writer for Distributor {
     }
 
     async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
-        self.handle(tenant, request, None).await
+        self.handle(tenant, request, Source::Sender).await
+    }
+
+    async fn repair(
+        &self,
+        tenant: TenantId,
+        request: RawRequest,
+        deleted: &[Deletion],
+    ) -> WriteResult {
+        self.handle(tenant, request, Source::Repair(deleted)).await
     }
 
     async fn write_results(
@@ -70,20 +89,17 @@ impl Writer for Distributor {
         request: RawRequest,
         producer: Producer,
     ) -> WriteResult {
-        self.handle(tenant, request, Some(producer)).await
+        self.handle(tenant, request, Source::Internal(producer)).await
     }
 }
 
 impl Distributor {
     /// Handles a request. Errors are logged and reported in the returned `WriteResult`.
-    ///
-    /// `producer` is `None` for the request of a sender. Other writes do not count toward sender
-    /// statistics.
     async fn handle(
         &self,
         tenant: TenantId,
         request: RawRequest,
-        producer: Option<Producer>,
+        source: Source<'_>,
     ) -> WriteResult {
         if let Err(error) = self.tenants.deleted.check_write(&tenant) {
             return WriteFailure::from(error).into();
@@ -91,7 +107,7 @@ impl Distributor {
         let started = self.clock.monotonic();
         self.references.set_time(started);
         let written =
-            self.process_with_permit(&tenant, &request, producer).await.unwrap_or_else(|e| {
+            self.process_with_permit(&tenant, &request, source).await.unwrap_or_else(|e| {
                 self.log_error(&tenant, &e);
                 reply::failure(&e, self.config.retry_after.0).into()
             });
@@ -120,7 +136,7 @@ impl Distributor {
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        producer: Option<Producer>,
+        source: Source<'_>,
     ) -> Result<WriteResult, WriteError> {
         let request_timeout = self.config.request_timeout.0;
         let deadline = Instant::now() + request_timeout;
@@ -132,7 +148,7 @@ impl Distributor {
             return Err(WriteError::Busy(self.config.max_concurrent));
         };
         drop(queued);
-        let mut work = pin!(self.process(tenant, request, producer, deadline));
+        let mut work = pin!(self.process(tenant, request, source, deadline));
         if let Ok(written) = timeout(MAX_PERMIT_HOLD, &mut work).await {
             return written;
         }
@@ -145,7 +161,7 @@ impl Distributor {
         &self,
         tenant: &TenantId,
         request: &RawRequest,
-        producer: Option<Producer>,
+        source: Source<'_>,
         deadline: Instant,
     ) -> Result<WriteResult, WriteError> {
         let overrides = Arc::clone(&self.limits.borrow());
@@ -154,7 +170,7 @@ impl Distributor {
         let count = self.partitions.count();
         let spread = self.partitions.spread(tenant);
         let shards = Shards::new(tenant, count, limits, spread);
-        let is_internal = producer.is_some();
+        let is_internal = matches!(source, Source::Internal(_));
         let senders = if is_internal { &self.internal_senders } else { &self.senders }.of(tenant);
         // Cached entries hold sender IDs, which are valid for one epoch.
         let generation = limits.generation(count, shards.len()).wrapping_add(senders.epoch);
@@ -168,6 +184,7 @@ impl Distributor {
             senders: &senders,
             known_senders: senders.all(),
             is_internal,
+            deleted: if let Source::Repair(deleted) = source { deleted } else { &[] },
             now_ms,
             fingerprints: &fingerprints,
             times: TimeBounds::new(now_ms, limits),
@@ -175,27 +192,31 @@ impl Distributor {
         let plan =
             decode_message(tenant.as_str(), request.size(), move || planner.plan(request)).await?;
 
-        match producer {
+        match source {
             _ if plan.batches.is_empty() => {}
             // Rules and pushed groups were admitted when they were stored.
-            Some(_) => self.tenants.add_existing(tenant),
-            None => self.tenants.admit(tenant).await.map_err(WriteError::Tenant)?,
+            Source::Internal(_) => self.tenants.add_existing(tenant),
+            Source::Sender | Source::Repair(_) => {
+                self.tenants.admit(tenant).await.map_err(WriteError::Tenant)?
+            }
         }
 
         let received = plan.received;
         Span::current().set_number("varve.samples", received);
         self.metrics.received(received);
         self.metrics.lookups(plan.lookups);
-        let (rates, series_reserve) = match producer {
-            Some(Producer::Ruler) => {
+        let (rates, series_reserve) = match source {
+            Source::Internal(Producer::Ruler) => {
                 let reserve = limits.max_series.saturating_mul(RULE_SERIES_RESERVE_PERCENT);
                 (&self.rule_rates, reserve.div_ceil(100))
             }
-            Some(Producer::Pushgateway) | None => (&self.rates, 0),
+            _ => (&self.rates, 0),
         };
-        self.check_rate(rates, tenant, limits, received).inspect_err(|error| {
+        // A repair leaves half of the burst to live writes.
+        let reserve = if matches!(source, Source::Repair(_)) { limits.burst() / 2 } else { 0 };
+        self.check_rate(rates, tenant, limits, (received, reserve)).inspect_err(|error| {
             self.tenants.usage.record_write(tenant, 0, [("rate_limited", received)]);
-            if producer.is_none() {
+            if matches!(source, Source::Sender) {
                 senders.record_rate_limited(
                     &plan.sender_stats,
                     &error.to_string(),
@@ -216,7 +237,7 @@ impl Distributor {
             generation,
             shards: &shards,
             max_series: limits.max_series.saturating_add(series_reserve),
-            is_rule_result: matches!(producer, Some(Producer::Ruler)),
+            is_rule_result: matches!(source, Source::Internal(Producer::Ruler)),
             rule_reserve: series_reserve,
             reached_limits: &self.reached_limits,
             out_of_order_window_ms: limits.out_of_order_window.as_ms(),
@@ -226,6 +247,10 @@ impl Distributor {
         let mut outcome =
             CpuShare::of(tenant.as_str()).measure(forwarder.forward(plan.batches)).await;
         outcome.refusals.merge(plan.refusals);
+        if matches!(source, Source::Repair(_)) {
+            // The sender's storage returns a histogram with other empty buckets than its queue has sent.
+            outcome.refusals.remove(Reason::Duplicate);
+        }
         let [samples, histograms, exemplars] = plan.dropped;
         // After an error, the sender retries the whole request, which is counted then.
         if outcome.errors.is_empty() {
@@ -247,7 +272,7 @@ impl Distributor {
         let retry_after = self.config.retry_after.0;
         let written = reply::written(&outcome, request, &fingerprints, retry_after);
         self.report(tenant, &outcome, &written);
-        if producer.is_none() {
+        if matches!(source, Source::Sender) {
             let (refusals, message) = (&outcome.refusals, &written.refused.message);
             let (stats, now_ms) = (&plan.sender_stats, self.clock.now_ms());
             match outcome.errors.is_empty() {
@@ -263,18 +288,14 @@ impl Distributor {
         rates: &RateLimiter,
         tenant: &TenantId,
         limits: &Limits,
-        samples: u64,
+        (samples, reserve): (u64, u64),
     ) -> Result<(), WriteError> {
         let (rate, burst) = (limits.ingestion_rate, limits.burst());
         let drops = limits.rate_limit_status_code == RateLimitStatus::TooManyRequests;
         let now = self.clock.monotonic();
-        rates.take(tenant, (rate, burst), samples, now).map_err(|retry_after| WriteError::Rate {
-            samples,
-            rate,
-            burst,
-            retry_after,
-            drops,
-        })
+        rates
+            .take(tenant, (rate, burst), (samples, reserve), now)
+            .map_err(|retry_after| WriteError::Rate { samples, rate, burst, retry_after, drops })
     }
 
     fn report(&self, tenant: &TenantId, outcome: &Outcome, written: &WriteResult) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use varve_cluster::{ReplicaState, TenantRanges};
-use varve_model::{HashRange, TenantId};
+use varve_model::{HashRange, Labels, TenantId, TimeRange};
 
 use crate::Ingester;
 use crate::hosted::HostedReplica;
@@ -54,6 +54,21 @@ impl Ingester {
             }
         }
         counts
+    }
+
+    /// Stops counting series toward the tenant's limits in all replicas, until they are written again.
+    /// These are the series for which `is_dropped` holds, and whose newest sample is in `range`.
+    pub async fn deactivate_dropped_series(
+        &self,
+        tenant: &TenantId,
+        range: TimeRange,
+        is_dropped: impl Fn(&Labels) -> bool + Clone + Send + 'static,
+    ) {
+        for hosted in self.hosted() {
+            // The call fails only if the runtime is shutting down.
+            let _ =
+                hosted.partition.deactivate_dropped_series(tenant, range, is_dropped.clone()).await;
+        }
     }
 
     /// Returns the tenants that have series in any replica, once for each such replica.

@@ -8,7 +8,7 @@ use varve_promql::value::{InstantSample, QueryValue};
 use varve_service::{Querier, internal_query};
 use varve_wire::v1;
 
-use crate::{Options, collision, growth, liveness};
+use crate::{Options, collision, growth, liveness, mismatch};
 
 /// Maximum number of problems for the alerts of one name in one tenant.
 const MAX_PROBLEMS: usize = 200;
@@ -25,7 +25,7 @@ pub(crate) struct BuiltinAlert {
     remedy: &'static str,
 }
 
-pub(crate) const ALERTS: [BuiltinAlert; 4] = [
+pub(crate) const ALERTS: [BuiltinAlert; 5] = [
     BuiltinAlert {
         name: liveness::DOWN_ALERT,
         group: "senders are down",
@@ -52,6 +52,12 @@ pub(crate) const ALERTS: [BuiltinAlert; 4] = [
         remedy: "find the metric on the Series page and drop it with the write_relabel_configs \
                  limit",
     },
+    BuiltinAlert {
+        name: mismatch::ALERT,
+        group: "HA pairs disagree in labels",
+        impact: "these series are stored twice, so sums and quantiles are wrong",
+        remedy: "give both replicas the same version, external labels and relabeling rules",
+    },
 ];
 
 /// Returns a PromQL expression with which users can inspect the condition of an alert.
@@ -64,6 +70,7 @@ pub(crate) fn display_expr(alert: &str, options: &Options) -> String {
     match alert {
         collision::ALERT => collision::display_expr(),
         growth::ALERT => growth::display_expr(options.series_growth_threshold),
+        mismatch::ALERT => mismatch::DISPLAY_EXPR.to_owned(),
         _ => format!("{} unless {}", present("7d"), present(&options.down_after.to_string())),
     }
 }

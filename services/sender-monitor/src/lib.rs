@@ -11,18 +11,26 @@
 //! | `SenderBehind` | The samples arrive too late for the rules. | `liveness` |
 //! | `SenderLabelCollision` | Several clusters use the same external labels. | `collision` |
 //! | `SenderCardinalitySpike` | The series count grows quickly. | `growth` |
+//! | `SenderReplicaMismatch` | The replicas of an HA pair label the same series differently. | `mismatch` |
+//!
+//! The owner also finds the periods that a sender has not delivered (`gaps`).
 
 mod builtin;
 mod collision;
 mod failed_polls;
+mod gaps;
 mod growth;
 mod liveness;
 mod metrics;
+mod mismatch;
 mod monitor;
 mod owner;
 mod rate_history;
 mod rpc;
 mod saved;
+mod server_checks;
+mod stored_series;
 mod table;
 
-pub use monitor::{Deps, Options, SenderMonitor};
+pub use gaps::gaps_of;
+pub use monitor::{Deps, Options, SenderMonitor, TenantSettings};

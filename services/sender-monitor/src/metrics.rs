@@ -7,9 +7,9 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{GaugeVec, IntCounterVec, IntGauge, Opts};
 
-use crate::collision;
 use crate::owner::Owner;
 use crate::table::SenderTable;
+use crate::{collision, growth};
 
 /// The labels that identify a sender.
 ///
@@ -27,6 +27,7 @@ pub(crate) struct SenderMetrics {
     refused: IntCounterVec,
     collisions: IntGauge,
     growth: GaugeVec,
+    gaps: GaugeVec,
 }
 
 impl SenderMetrics {
@@ -59,6 +60,11 @@ impl SenderMetrics {
                 "varve_sender_label_collisions",
                 "Number of external label sets that are used by more than one cluster.",
             )?,
+            gaps: gauge(
+                "varve_sender_gap_seconds",
+                "Total length of the periods that the sender has not delivered, and that can be repaired.",
+                &LABELS[..3],
+            )?,
             growth: gauge(
                 "varve_sender_series_growth",
                 "Increase in the sender's series count over the last hour, if above the alert \
@@ -68,8 +74,8 @@ impl SenderMetrics {
         })
     }
 
-    fn collectors(&self) -> [&dyn Collector; 5] {
-        [&self.lag, &self.samples, &self.refused, &self.collisions, &self.growth]
+    fn collectors(&self) -> [&dyn Collector; 6] {
+        [&self.lag, &self.samples, &self.refused, &self.collisions, &self.growth, &self.gaps]
     }
 
     fn fill(&self) {
@@ -84,11 +90,16 @@ impl SenderMetrics {
                 self.refused.with_label_values(&[&labels[..], &[reason]].concat()).inc_by(*count);
             }
         }
+        for (id, server) in &owner.servers {
+            let total_ms: i64 = server.gaps.reported().map(|gap| gap.end_ms - gap.start_ms).sum();
+            let labels = [&id.tenant, &id.cluster, &id.prometheus];
+            self.gaps.with_label_values(&labels).set(total_ms as f64 / 1_000.0);
+        }
         for ((tenant, alert), conditions) in &owner.checks {
             for (labels, condition) in conditions {
                 if *alert == collision::ALERT {
                     self.collisions.inc();
-                } else {
+                } else if *alert == growth::ALERT {
                     let labels = [tenant.as_str(), labels.get("cluster"), labels.get("prometheus")];
                     let growth = condition.value.parse().unwrap_or(0.0);
                     self.growth.with_label_values(&labels).set(growth);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::{BoxFuture, join};
+use futures::future::{BoxFuture, join, join3};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use prometheus::Registry;
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use varve_alerting::Notifier;
 use varve_alerting::alerts::Alerts;
 use varve_cluster::{Address, Pool, RoleMembersFn};
-use varve_model::{Error, ErrorKind, Matcher, TenantId, TimeRange};
+use varve_model::{Deletion, Error, ErrorKind, Labels, Matcher, TenantId, TimeRange};
 use varve_ruler_state::{StateStore, Upload};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
@@ -28,13 +28,13 @@ use crate::metrics::SenderMetrics;
 use crate::owner::Owner;
 use crate::saved::{FORMER_OBJECT, OBJECT, OwnerFields, SavedState};
 use crate::table::{SenderId, SenderTable, Timing};
-use crate::{builtin, rpc};
+use crate::{builtin, gaps, rpc};
 
 /// How long a round of a background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(600);
 /// The key that determines which ruler node is the owner. It must be the same in all versions of
 /// Varve.
-const OWNERSHIP_KEY: &str = "senders";
+pub(crate) const OWNERSHIP_KEY: &str = "senders";
 /// Minimum interval between polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum interval between polls.
@@ -64,6 +64,25 @@ pub struct Options {
     pub resend_delay: HumanDuration,
 }
 
+/// The settings and deletions of each tenant.
+#[async_trait]
+pub trait TenantSettings: Send + Sync {
+    /// Returns the `max_senders` limit.
+    fn max_senders(&self, tenant: &TenantId) -> u16;
+
+    /// Returns the `out_of_order_window` limit in milliseconds.
+    fn out_of_order_window_ms(&self, tenant: &TenantId) -> i64;
+
+    /// Returns the labels with which a series is stored, or `None` if relabeling drops the series.
+    fn relabel(&self, tenant: &TenantId, labels: &Labels) -> Option<Labels>;
+
+    /// Returns the deletions, each limited to the time before its request.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    async fn past_deletions(&self, tenant: &TenantId) -> Result<Vec<Deletion>, Error>;
+}
+
 /// The dependencies of a [`SenderMonitor`].
 pub struct Deps {
     /// The querier for the label collision and series growth checks.
@@ -76,8 +95,8 @@ pub struct Deps {
     pub distributors: RoleMembersFn,
     /// The deleted tenants, whose senders are forgotten.
     pub tenants: Arc<TenantRegistry>,
-    /// A function that returns a tenant's `max_senders` limit.
-    pub max_senders: Box<dyn Fn(&TenantId) -> u16 + Send + Sync>,
+    /// The limits and deletions of the tenants.
+    pub tenant_settings: Box<dyn TenantSettings>,
     /// Connections to other nodes.
     pub pool: Arc<Pool>,
     /// The source of the current time.
@@ -158,7 +177,13 @@ impl SenderMonitor {
                     watchdog.completed();
                 }
             };
-            shutdown.token().run_until_cancelled(join(polls, checks)).await;
+            // These checks read samples, and must not delay the alerts.
+            let server_checks = async {
+                loop {
+                    join(self.check_servers(), sleep(self.poll_interval())).await;
+                }
+            };
+            shutdown.token().run_until_cancelled(join3(polls, checks, server_checks)).await;
             self.save(false);
             self.deps.store.flush().await;
         })
@@ -184,12 +209,14 @@ impl SenderMonitor {
         builtin::rule_group(&alerts.unwrap_or_default(), &self.options)
     }
 
-    /// Returns one problem for each active built-in alert, each distributor that cannot be polled, and
-    /// each tenant with too many senders. Empty unless this node is the owner.
+    /// Returns one problem for each active built-in alert, each distributor that cannot be polled, each
+    /// tenant with too many senders, and each sender with gaps. Empty unless this node is the owner.
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
-        let Some(Owner { alerts, .. }) = &*self.owner.lock() else { return Vec::new() };
+        let Some(Owner { alerts, servers, .. }) = &*self.owner.lock() else { return Vec::new() };
         let alerts = alerts.iter().flat_map(|(tenant, all)| builtin::problems(tenant, all));
-        self.poll_problems.lock().iter().cloned().chain(alerts).collect()
+        let gaps =
+            servers.iter().flat_map(|(id, server)| gaps::problems(id, server, &self.options));
+        self.poll_problems.lock().iter().cloned().chain(alerts).chain(gaps).collect()
     }
 
     /// Returns the senders of all tenants from this node's table. Handles the `Watched` RPC.
@@ -205,7 +232,14 @@ impl SenderMonitor {
             if !is_current(&self.table.lock()) {
                 self.poll().await;
             }
-            self.table.lock().status()
+            let mut status = self.table.lock().status();
+            if let Some(owner) = &*self.owner.lock() {
+                for sender in &mut status.senders {
+                    let server = owner.servers.get(&SenderId::new(sender).without_replica());
+                    sender.gaps = server.iter().flat_map(|server| server.gaps.reported()).collect();
+                }
+            }
+            status
         })
     }
 
@@ -282,7 +316,9 @@ impl SenderMonitor {
             table.forget(|id| id.tenant == tenant.as_str(), now);
         }
         let mut problems = self.failed_polls.lock().record(&poll.failures, now);
-        let limit = |t: &str| TenantId::new(t).map_or(0, |t| (self.deps.max_senders)(&t).into());
+        let limit = |t: &str| {
+            TenantId::new(t).map_or(0, |t| self.deps.tenant_settings.max_senders(&t).into())
+        };
         problems.extend(table.apply_limit(&mut poll, now, SenderCapacity::default(), limit));
         *self.poll_problems.lock() = problems;
         self.progress.send_replace(Some(Arc::new(table.record_poll(poll, now))));
@@ -310,7 +346,7 @@ impl SenderMonitor {
 
     /// Loads the state of the previous owner. In a new term, another ruler may have been the owner in
     /// the meantime.
-    async fn take_over(&self) {
+    pub(crate) async fn take_over(&self) {
         let store = &self.deps.store;
         let term = store.rulers().map(|rulers| rulers.term);
         if self.owner.lock().as_ref().is_none_or(|owner| owner.term != term) {
@@ -320,7 +356,7 @@ impl SenderMonitor {
         }
     }
 
-    fn is_sole_owner(&self) -> bool {
+    pub(crate) fn is_sole_owner(&self) -> bool {
         let term = self.owner.lock().as_ref().and_then(|owner| owner.term);
         term.is_some_and(|term| self.deps.store.is_sole_owner(term))
             && self.remote_owner().is_none()
@@ -328,7 +364,7 @@ impl SenderMonitor {
 
     /// Saves the table and the alerts, if this node is the owner or `is_urgent` is set. Urgent changes
     /// and new senders are uploaded at once.
-    fn save(&self, is_urgent: bool) {
+    pub(crate) fn save(&self, is_urgent: bool) {
         if !is_urgent && !self.is_sole_owner() {
             return;
         }
@@ -340,6 +376,9 @@ impl SenderMonitor {
         }
         for (tenant, alerts) in self.owner.lock().iter().flat_map(|owner| &owner.alerts) {
             saved.alerts.insert(tenant.clone(), alerts.values().cloned().collect());
+        }
+        for (id, server) in self.owner.lock().iter().flat_map(|owner| &owner.servers) {
+            saved.gaps.push((id.clone(), server.gaps.clone()));
         }
         let known = std::mem::replace(&mut *self.saved_summary.lock(), summary).len();
         let is_urgent = is_urgent || known != saved.senders.len();
@@ -385,6 +424,13 @@ impl Senders for SenderMonitor {
             return progress;
         }
         self.local_progress(&tenant).await
+    }
+
+    async fn dismiss_gaps(&self, sender: v1::Sender) -> Result<(), Error> {
+        match self.remote_owner() {
+            Some(owner) => rpc::dismiss_gaps(&self.deps.pool, &owner, sender).await,
+            None => self.dismiss_local_gaps(&sender).await,
+        }
     }
 
     async fn forget_sender(&self, sender: v1::Sender) -> Result<(), Error> {

@@ -11,7 +11,9 @@ use varve_ruler_state::StateStore;
 use crate::builtin::{self, BuiltinAlert};
 use crate::monitor::CHECK_CONCURRENCY;
 use crate::saved::OwnerFields;
-use crate::{SenderMonitor, collision, growth, liveness};
+use crate::server_checks::ServerState;
+use crate::table::SenderId;
+use crate::{SenderMonitor, collision, growth, liveness, mismatch};
 
 /// Number of check intervals between two checks of series growth.
 const CHECKS_PER_GROWTH_CHECK: i64 = 4;
@@ -24,19 +26,24 @@ pub(crate) struct Owner {
     /// The result of the last check that needs queries, by tenant and alert name.
     pub(crate) checks: BTreeMap<(String, &'static str), Conditions>,
     growth_checked_ms: i64,
+    /// The state of the checks that read samples, by [`SenderId::without_replica`].
+    pub(crate) servers: BTreeMap<SenderId, ServerState>,
 }
 
 impl Owner {
     /// Continues with the alerts that the previous owner has saved.
     pub(crate) fn load(store: &StateStore, term: Option<u64>) -> Self {
-        let alerts = OwnerFields::load(store).into_alerts();
+        let mut saved = OwnerFields::load(store);
+        let servers =
+            std::mem::take(&mut saved.gaps).into_iter().map(|(id, gaps)| (id, gaps.into()));
+        let (servers, alerts) = (servers.collect(), saved.into_alerts());
         let mut checks = BTreeMap::new();
         for (tenant, all) in &alerts {
-            for name in [collision::ALERT, growth::ALERT] {
+            for name in [collision::ALERT, growth::ALERT, mismatch::ALERT] {
                 checks.insert((tenant.clone(), name), alerts::active_conditions(all, name));
             }
         }
-        Self { term, alerts, checks, growth_checked_ms: i64::MIN }
+        Self { term, alerts, checks, growth_checked_ms: i64::MIN, servers }
     }
 
     /// Returns the tenant and labels of each active alert.

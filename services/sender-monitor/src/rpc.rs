@@ -72,6 +72,26 @@ pub(crate) async fn forget(pool: &Pool, owner: &Address, sender: v1::Sender) -> 
     response.map(drop).map_err(|e| status::error("ruler", &e))
 }
 
+/// Fetches the gaps of `sender` from the owner.
+pub(crate) async fn gaps(
+    pool: &Pool,
+    owner: &Address,
+    sender: v1::Sender,
+) -> Result<v1::SenderGaps, Error> {
+    let response = with_timeout(OWNER_TIMEOUT, ruler_client(pool, owner)?.gaps(sender)).await;
+    Ok(response.map_err(|e| status::error("ruler", &e))?.into_inner())
+}
+
+/// Requests that the owner stop reporting gaps of `sender`.
+pub(crate) async fn dismiss_gaps(
+    pool: &Pool,
+    owner: &Address,
+    sender: v1::Sender,
+) -> Result<(), Error> {
+    let response = ruler_client(pool, owner)?.dismiss_gaps(sender).await;
+    response.map(drop).map_err(|e| status::error("ruler", &e))
+}
+
 fn ruler_client(pool: &Pool, address: &Address) -> Result<RulerClient<Channel>, Error> {
     Ok(RulerClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use varve_alerting::alerts::{Alert, Alerts};
 use varve_ruler_state::StateStore;
 
+use crate::gaps::GapList;
 use crate::table::{Sender, SenderId};
 
 /// The name of the object.
@@ -28,6 +29,8 @@ pub(crate) struct SavedState<S = Vec<(SenderId, Sender)>> {
     pub(crate) senders: S,
     pub(crate) alerts: BTreeMap<String, Vec<Alert>>,
     pub(crate) forgotten: Vec<(SenderId, i64)>,
+    /// The gaps of each server. Release 0.2.0 does not save them.
+    pub(crate) gaps: Vec<(SenderId, GapList)>,
 }
 
 /// The fields of [`SavedState`] that only the owner changes. The senders are not parsed.

@@ -59,7 +59,7 @@ pub(crate) async fn snapshot(
     Tenant(tenant): Tenant,
 ) -> Result<(), ApiError> {
     require_admin_api(&state, &tenant)?;
-    let text = "snapshots are not supported: copy the bucket, which is safe at any time, or run `varve \
+    let text = "snapshots are not supported: run `varve backup`, or run `varve \
          tools export` to create Prometheus blocks";
     Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, "unavailable", text))
 }

@@ -1,4 +1,4 @@
-//! Handlers that list and forget the senders that write to Varve.
+//! Handlers that list and forget the senders that write to Varve, and dismiss their gaps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use axum::extract::{Extension, State};
 use axum::response::Response;
 use futures::TryStreamExt;
 use serde::Serialize;
-use varve_model::{AccessMatchers, TENANT_LABEL, TenantId};
+use varve_model::{AccessMatchers, TENANT_LABEL, TenantId, TimeRange};
 use varve_service::TenantProgress;
 use varve_wire::v1;
 
@@ -49,6 +49,15 @@ struct Sender {
     last_refusal: String,
     /// Whether samples were refused in the last five minutes.
     recently_refused: bool,
+    /// The periods that no replica has delivered.
+    gaps: Vec<Gap>,
+}
+
+/// A gap, as the timestamps of the samples before and after it.
+#[derive(Serialize)]
+struct Gap {
+    start: String,
+    end: String,
 }
 
 impl Sender {
@@ -68,6 +77,11 @@ impl Sender {
             refused: sender.refused.into_iter().collect(),
             last_refusal: sender.last_refusal,
             recently_refused: sender.recently_refused,
+            gaps: sender
+                .gaps
+                .iter()
+                .map(|gap| Gap { start: time(gap.start_ms), end: time(gap.end_ms) })
+                .collect(),
         }
     }
 }
@@ -166,18 +180,33 @@ pub(crate) async fn progress(
     Ok(success_json(&progress))
 }
 
-pub(crate) async fn forget(
-    State(state): State<Arc<ProcessState>>,
-    Tenant(tenant): Tenant,
-    form: Form,
-) -> Reply {
-    let sender = v1::Sender {
+/// Returns the sender that the parameters of a request identify.
+fn named_sender(tenant: &TenantId, form: &Form) -> v1::Sender {
+    v1::Sender {
         tenant: tenant.to_string(),
         cluster: form.get("cluster").to_owned(),
         prometheus: form.get("prometheus").to_owned(),
         replica: form.get("replica").to_owned(),
         ..v1::Sender::default()
-    };
-    state.senders()?.forget_sender(sender).await?;
+    }
+}
+
+pub(crate) async fn forget(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    form: Form,
+) -> Reply {
+    state.senders()?.forget_sender(named_sender(&tenant, &form)).await?;
+    Ok(success_json(&()))
+}
+
+pub(crate) async fn dismiss_gaps(
+    State(state): State<Arc<ProcessState>>,
+    Tenant(tenant): Tenant,
+    form: Form,
+) -> Reply {
+    let range = form.range()?.unwrap_or(TimeRange::ALL);
+    let gaps = vec![v1::Gap { start_ms: range.start, end_ms: range.end }];
+    state.senders()?.dismiss_gaps(v1::Sender { gaps, ..named_sender(&tenant, &form) }).await?;
     Ok(success_json(&()))
 }

@@ -7,7 +7,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
-use varve_auth::Authenticator;
+use varve_auth::{Authenticator, Right};
 
 use crate::permission::{Permission, Permissions};
 use crate::request::audit_record::AuditRecord;
@@ -38,9 +38,13 @@ pub(crate) async fn authorize(
     if permission == Permission::Public || !authenticator.is_enabled() {
         return next.run(request).await;
     }
+    let is_write = permission == Permission::Tenant(Right::Write);
     let identity = match authenticator.identify(request.headers()).await {
         Ok(identity) => identity,
         Err(error) => {
+            if is_write && !error.kind.is_retryable() {
+                authenticator.record_unauthenticated_write(request.headers());
+            }
             let mut response = reject(request, error.into()).await;
             if response.status() == StatusCode::UNAUTHORIZED {
                 let scheme = match authenticator.has_passwords() {
@@ -53,7 +57,7 @@ pub(crate) async fn authorize(
         }
     };
     AuditRecord::set_user(request.extensions(), &identity);
-    match permission.check(&identity) {
+    let response = match permission.check(&identity) {
         Err(message) => {
             reject(request, ApiError::new(StatusCode::FORBIDDEN, "forbidden", message)).await
         }
@@ -61,7 +65,12 @@ pub(crate) async fn authorize(
             request.extensions_mut().insert(Arc::clone(&identity));
             next.run(request).await
         }
+    };
+    // The handler authorizes the tenant.
+    if is_write && response.status() == StatusCode::FORBIDDEN {
+        authenticator.record_forbidden_write(&identity);
     }
+    response
 }
 
 /// Returns the response for `error`, after draining the request body.

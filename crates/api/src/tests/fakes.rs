@@ -131,6 +131,10 @@ impl Senders for Fake {
         varve_service::TenantProgress::default()
     }
 
+    async fn dismiss_gaps(&self, _: Sender) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn forget_sender(&self, _: Sender) -> Result<(), Error> {
         Ok(())
     }
@@ -707,6 +711,14 @@ impl Admin for Fake {
 
     async fn set_replication_factor(&self, _: u64) -> Result<(), Error> {
         Ok(())
+    }
+
+    async fn past_deletions(&self, _: TenantId) -> Result<Arc<[varve_model::Deletion]>, Error> {
+        Ok(Arc::default())
+    }
+
+    async fn sender_gaps(&self, _: Sender) -> Result<varve_wire::v1::SenderGaps, Error> {
+        Ok(varve_wire::v1::SenderGaps::default())
     }
 
     async fn deletions(&self, tenant: TenantId) -> Result<Vec<DeletionReceipt>, Error> {

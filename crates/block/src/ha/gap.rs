@@ -106,6 +106,20 @@ pub fn fill_gaps_with_scrapes(stored: &[Point], scrapes: &[Point]) -> Vec<bool> 
     fills
 }
 
+/// Returns whether the `stored` samples continue within two scrape intervals after `time`. A late
+/// stale marker at that time would cut a live series.
+///
+/// `stored` must be sorted by time, and include [`NEIGHBORS`] samples on each side if they exist.
+pub fn continues_after(stored: &[Point], time: i64) -> bool {
+    let around = Neighbors::of(stored, time);
+    let median = around.median_step().unwrap_or(DEFAULT_INTERVAL);
+    // One or two steps may all be gaps.
+    let interval = if around.scrapes.len() > 3 { median } else { median.min(DEFAULT_INTERVAL) };
+    // Queries show a longer step as a gap even without the marker.
+    let max_step = interval.saturating_mul(2).min(LOOKBACK - 1);
+    around.scrape_after().is_some_and(|next| distance(time, next.time) <= max_step)
+}
+
 /// Returns whether the closest samples on both sides of the index `at` are scrapes whose steps differ
 /// by at most 10%. Such samples have a steady interval and no gap.
 fn is_regular(stored: &[Point], at: usize) -> bool {

@@ -20,7 +20,7 @@ mod tests;
 use varve_model::{Histogram, is_stale, stale_nan};
 
 pub use dedup::{HaDedup, MarkerWait, Source, StoredSamples};
-pub use gap::{NEIGHBORS, fill_gaps, fill_gaps_with_scrapes};
+pub use gap::{NEIGHBORS, continues_after, fill_gaps, fill_gaps_with_scrapes};
 pub use merge::ReplicaMerge;
 
 /// A float or histogram sample, reduced to the fields that deduplication uses.

@@ -88,6 +88,20 @@ impl Catalog {
         };
         receipts.map_ok(receipt).try_collect().await
     }
+
+    /// Returns the deletions that later imports and repairs must respect, newest first. A deletion covers
+    /// no samples that are newer than its request, even if its time range is open-ended.
+    ///
+    /// # Errors
+    /// Fails if the receipts cannot be read.
+    pub async fn past_deletions(&self, tenant: &TenantId) -> Result<Vec<Deletion>> {
+        let deletions = self.receipts(tenant, usize::MAX).await?.into_iter().map(|receipt| {
+            let mut deletion = receipt.deletion;
+            deletion.range.end = deletion.range.end.min(receipt.requested_ms);
+            deletion
+        });
+        Ok(deletions.filter(|deletion| !deletion.range.is_empty()).collect())
+    }
 }
 
 impl Inner {

@@ -30,6 +30,7 @@ use varve_runtime::watch_files;
 use varve_tls::redirect_policy;
 use varve_wire::federation::{EXTERNAL_PERIODS_HEADER, OWN_DATA_HEADER, read_periods};
 
+pub(crate) use self::read::FrameReader;
 use crate::client::{
     CONNECT_TIMEOUT, ClusterClient, Failure, ListResponse, ReadResult, root_cause, unavailable,
 };

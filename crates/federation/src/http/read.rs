@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use reqwest::Response;
 use varve_model::rollup::RollupNeeds;
-use varve_model::{Labels, MatchOp, Matcher, Omissions, TimeRange};
+use varve_model::{Labels, MatchOp, Matcher, Omissions, Series, TimeRange};
 use varve_promql::source::{MemoryBudget, ReadStats, Reservation};
 use varve_tsdb::{Chunk, Encoding};
 use varve_wire::federation::{ROLLUP_COLUMNS_HEADER, read_omissions, read_windows};
@@ -28,36 +29,8 @@ impl HttpClient {
         (range, columns): (TimeRange, Option<RollupNeeds>),
         (budget, reads): (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure> {
-        let query = v1::Query {
-            start_timestamp_ms: range.start,
-            end_timestamp_ms: range.end,
-            matchers: matchers.iter().map(matcher).collect(),
-            hints: None,
-        };
-        let body = prompb::compress(&v1::ReadRequest {
-            queries: vec![query],
-            accepted_response_types: vec![v1::read_request::ResponseType::StreamedXorChunks as i32],
-        });
-        let request = self.client().post(format!("{}/api/v1/read", self.base)).body(body);
-        let request = request
-            .header("Content-Type", "application/x-protobuf")
-            .header("Content-Encoding", "snappy")
-            .header("X-Prometheus-Remote-Read-Version", "0.1.0");
-        let columns = columns.and_then(|columns| serde_json::to_string(&columns).ok());
-        let request = columns
-            .into_iter()
-            .fold(request, |request, columns| request.header(ROLLUP_COLUMNS_HEADER, columns));
         reads.record_request();
-        let mut response = self.send(request, origin).await?;
-        let content_type = response
-            .headers()
-            .get("content-type")
-            .and_then(|content_type| content_type.to_str().ok());
-        if !content_type.is_some_and(|content_type| content_type.starts_with(STREAMED)) {
-            return Err(Failure::Unavailable(
-                "the server did not return a streamed remote read response".to_owned(),
-            ));
-        }
+        let mut response = self.start_read(origin, matchers, (range, columns)).await?;
         let (coverage, mut reported) = (Coverage::of(&response), None);
         let (mut frames, mut series) = (Frames::default(), Vec::new());
         let mut reserved = Reservation::new(budget, 0)?;
@@ -82,6 +55,83 @@ impl HttpClient {
             None => header_omissions(coverage),
         };
         Ok(ReadResult { series, reserved, omissions })
+    }
+
+    /// Starts a read whose series are decoded one frame at a time.
+    pub(crate) async fn stream(
+        &self,
+        origin: &Origin,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) -> Result<FrameReader, Failure> {
+        let response = self.start_read(origin, matchers, (range, None)).await?;
+        Ok(FrameReader { response, frames: Frames::default(), range })
+    }
+
+    async fn start_read(
+        &self,
+        origin: &Origin,
+        matchers: &[Matcher],
+        (range, columns): (TimeRange, Option<RollupNeeds>),
+    ) -> Result<Response, Failure> {
+        let query = v1::Query {
+            start_timestamp_ms: range.start,
+            end_timestamp_ms: range.end,
+            matchers: matchers.iter().map(matcher).collect(),
+            hints: None,
+        };
+        let body = prompb::compress(&v1::ReadRequest {
+            queries: vec![query],
+            accepted_response_types: vec![v1::read_request::ResponseType::StreamedXorChunks as i32],
+        });
+        let request = self.client().post(format!("{}/api/v1/read", self.base)).body(body);
+        let request = request
+            .header("Content-Type", "application/x-protobuf")
+            .header("Content-Encoding", "snappy")
+            .header("X-Prometheus-Remote-Read-Version", "0.1.0");
+        let columns = columns.and_then(|columns| serde_json::to_string(&columns).ok());
+        let request = columns
+            .into_iter()
+            .fold(request, |request, columns| request.header(ROLLUP_COLUMNS_HEADER, columns));
+        let response = self.send(request, origin).await?;
+        let content_type = response
+            .headers()
+            .get("content-type")
+            .and_then(|content_type| content_type.to_str().ok());
+        if !content_type.is_some_and(|content_type| content_type.starts_with(STREAMED)) {
+            return Err(Failure::Unavailable(
+                "the server did not return a streamed remote read response".to_owned(),
+            ));
+        }
+        Ok(response)
+    }
+}
+
+/// A streamed remote read response.
+pub(crate) struct FrameReader {
+    response: Response,
+    frames: Frames,
+    range: TimeRange,
+}
+
+impl FrameReader {
+    /// Returns the series of the next frame, or `None` at the end of the response.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Series>>, Failure> {
+        loop {
+            if let Some(frame) = self.frames.next().map_err(unavailable)? {
+                let mut series = Vec::new();
+                for one in frame.chunked_series {
+                    let (encoded, chunks) = entry(&mut series, one)?;
+                    encoded.chunks.extend(chunks);
+                }
+                let series = series.iter().map(|encoded| decoded(encoded, self.range));
+                return series.collect::<Result<_, _>>().map(Some).map_err(unavailable);
+            }
+            match self.response.chunk().await.map_err(unavailable)? {
+                Some(fragment) => self.frames.push(&fragment),
+                None => return self.frames.end().map(|()| None).map_err(unavailable),
+            }
+        }
     }
 }
 

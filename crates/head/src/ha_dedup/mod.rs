@@ -8,6 +8,7 @@
 
 mod in_flight;
 mod last_batches;
+mod late_markers;
 mod lookup;
 mod markers;
 mod series_end;
@@ -26,6 +27,7 @@ use varve_wire::batch::{BatchSeries, Sample, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::last_batches::LastBatches;
+pub(crate) use self::late_markers::remove_late_markers;
 use self::lookup::find_group;
 use self::markers::DroppedMarkers;
 pub(crate) use self::series_end::SeriesEnd;

@@ -437,3 +437,28 @@ async fn snapshot_stays_readable_after_merge_and_release() {
     round(4).await;
     assert_eq!(files().len(), 1, "{:?}", files());
 }
+
+#[tokio::test]
+async fn late_marker_is_dropped_only_if_the_series_continues_within_two_intervals() {
+    let fixture = Fixture::new(1).await;
+    let cases = [1_000, 15_000, 120_000].into_iter().flat_map(|interval| {
+        // The tenths of an interval from the marker to the next sample.
+        [1, 4, 10, 19, 20, 21, 60].map(|tenths| (interval, tenths))
+    });
+    for ((interval, tenths), ha_server) in cases.flat_map(|case| [(case, None), (case, Some(7))]) {
+        let name = format!("m_{interval}_{tenths}_{}", ha_server.is_some());
+        let (marker, append) = (T0 + 10 * interval, async |samples: &[(i64, f64)]| {
+            let context = AppendContext { ha_server, ..AppendContext::default() };
+            let batch = floats(&name, samples).encode();
+            let outcome =
+                fixture.partition.append(batch, AppendLimits::default(), context).await.unwrap();
+            assert_eq!((outcome.samples, outcome.refusals), (samples.len() as u64, Vec::new()));
+        });
+        let resumed = marker + tenths * interval / 10;
+        let times = (0..10).map(|n| T0 + n * interval).chain([resumed, resumed + interval]);
+        append(&times.map(|time| (time, 1.0)).collect::<Vec<_>>()).await;
+        append(&[(marker, varve_model::stale_nan())]).await;
+        let stored = &fixture.all(&tenant("t"))[&series(&name).to_string()];
+        assert_eq!(stored.contains_key(&marker), tenths > 20, "{name}");
+    }
+}

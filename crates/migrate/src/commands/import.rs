@@ -56,7 +56,7 @@ pub fn import(
             Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
         let import = Arc::new(import);
         let Plan { streams, jobs, skipped, mut warnings, refusals } =
-            import.plan(|tenant| limits(tenant).ha_replica_labels).await?;
+            import.plan(|tenant| limits(tenant).labels).await?;
         let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
         print(&format!("{name}: {blocks} blocks to import"))?;
         print_plan(&streams, print)?;
@@ -65,6 +65,10 @@ pub fn import(
         }
         for tenant in streams.iter().map(|stream| &stream.tenant).collect::<BTreeSet<_>>() {
             print(&format!("destination: tenant {tenant} in bucket {url}"))?;
+            let rules = limits(tenant).labels.write_relabel_configs.len();
+            if rules > 0 {
+                print(&format!("applying {rules} write_relabel_configs of tenant {tenant}"))?;
+            }
         }
         print(&match dry_run {
             true => "dry run: nothing is written to the bucket".to_owned(),

@@ -7,7 +7,7 @@ use varve_model::rollup::Resolution;
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, SystemClock};
 
-use crate::import::Job;
+use crate::import::{Job, LabelLimits};
 
 /// The limits of a tenant that affect an import.
 #[derive(Clone, Debug)]
@@ -20,8 +20,8 @@ pub struct TenantLimits {
     pub raw_retention: HumanDuration,
     /// The retention period of one-hour rollups and of imported rollups. 0 is unlimited.
     pub rollup_retention: HumanDuration,
-    /// The replica labels, which remote write drops.
-    pub ha_replica_labels: Vec<String>,
+    /// The limits that determine the labels of the series.
+    pub labels: LabelLimits,
 }
 
 /// The retention limit that an imported block exceeds.

@@ -1,8 +1,7 @@
 //! Keeps an import from restoring samples that were deleted from Varve.
 //!
 //! The catalog lists a deletion only until compaction has applied it, so the import reads the
-//! receipts. A deletion covers no samples that are newer than its request, even if its time range
-//! is open-ended.
+//! receipts.
 
 use varve_bucket::Catalog;
 use varve_model::{
@@ -17,13 +16,7 @@ pub(super) struct PastDeletions(Vec<Deletion>);
 
 impl PastDeletions {
     pub(super) async fn read(catalog: &Catalog, tenant: &TenantId) -> Result<Self> {
-        let receipts = catalog.receipts(tenant, usize::MAX).await?;
-        let deletions = receipts.into_iter().map(|receipt| {
-            let TimeRange { start, end } = receipt.deletion.range;
-            let range = TimeRange::new(start, end.min(receipt.requested_ms));
-            Deletion { range, ..receipt.deletion }
-        });
-        Ok(Self(deletions.filter(|deletion| !deletion.range.is_empty()).collect()))
+        Ok(Self(catalog.past_deletions(tenant).await?))
     }
 
     /// Returns the catalog version of the newest deletion that overlaps `range`.

@@ -226,7 +226,7 @@ mod tests {
             blocks: vec![SourceBlock { path: String::new(), meta, is_marked: false }],
             resolution: Resolution::Raw,
             range: TimeRange::new(day * DAY_MS, (day + 1) * DAY_MS),
-            relabeling: Arc::new(Relabeling::new(&ImportOptions::default(), Vec::new())),
+            relabeling: Arc::new(Relabeling::new(&ImportOptions::default(), Default::default())),
             group: 0,
             source_hash: 0,
             cut: CutKey { partition: CutKey::IMPORT_PARTITION, window_end: 0, cut: 0 },

@@ -59,6 +59,7 @@ use self::origins::Origins;
 pub use self::plan::{Plan, PlannedStream, SkippedBlock};
 use self::progress::Progress;
 use self::read::MAX_TIME;
+pub use self::relabel::LabelLimits;
 use self::relabel::Relabeling;
 pub use self::server::Server;
 pub use self::source::Source;
@@ -148,18 +149,18 @@ impl Import {
     }
 
     /// Reads the `meta.json` of each source block and groups the blocks into jobs.
-    /// `replica_labels` returns the `ha_replica_labels` of a tenant.
+    /// `limits` returns the limits of a tenant.
     ///
     /// # Errors
     /// Fails if the source cannot be read or contains no blocks, or if the bucket is unavailable.
-    pub async fn plan(&self, replica_labels: impl Fn(&TenantId) -> Vec<String>) -> Result<Plan> {
+    pub async fn plan(&self, limits: impl Fn(&TenantId) -> LabelLimits) -> Result<Plan> {
         let (dirs, mut plan) =
             (self.source.blocks(self.options.tenant.as_ref()).await?, Plan::default());
         let streams = streams::select(dirs, &self.options, &mut plan);
         let mut destinations = HashMap::new();
         for stream @ Stream { tenant, .. } in &streams {
             if !destinations.contains_key(tenant) {
-                let destination = self.destination(stream, replica_labels(tenant)).await?;
+                let destination = self.destination(stream, limits(tenant)).await?;
                 plan.warnings.extend(self.check_source_tenants(&destination).await?);
                 destinations.insert(tenant.clone(), destination);
             }
@@ -174,12 +175,12 @@ impl Import {
     async fn destination(
         &self,
         Stream { tenant, source_tenant, .. }: &Stream,
-        replica_labels: Vec<String>,
+        limits: LabelLimits,
     ) -> Result<Destination> {
         Ok(Destination {
             tenant: tenant.clone(),
             source_tenant: source_tenant.clone(),
-            relabeling: Arc::new(Relabeling::new(&self.options, replica_labels)),
+            relabeling: Arc::new(Relabeling::new(&self.options, limits)),
             undone: self.catalog.undo_records(tenant).await?,
             restored: match self.options.restore_deleted {
                 true => PastDeletions::read(&self.catalog, tenant).await?,

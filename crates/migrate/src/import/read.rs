@@ -70,6 +70,7 @@ impl Import {
                 if !matchers.iter().all(|m| m.matches(labels.get(m.name()))) {
                     return Ok(());
                 }
+                let Some(labels) = job.relabeling.apply_rules(labels) else { return Ok(()) };
                 let (replica, series) = (read.replica(replica), BlockSeries { labels, ..series });
                 match job.resolution {
                     Resolution::Raw => read.add_raw(series, replica, self.options.range),

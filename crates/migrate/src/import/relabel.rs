@@ -1,9 +1,10 @@
 //! Gives imported series the labels that they would have after remote write: external labels are
-//! added, and replica labels are dropped.
+//! added, replica labels are dropped, and the tenant's relabeling rules apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::Labels;
+use varve_relabel::{Rule, relabel};
 use varve_tsdb::block::BlockMeta;
 
 use super::ImportOptions;
@@ -14,13 +15,31 @@ pub(super) struct Relabeling {
     /// The external labels from the options.
     external_labels: BTreeMap<String, String>,
     replica_labels: Vec<String>,
+    rules: Vec<Rule>,
+}
+
+/// The limits of a tenant that determine the labels of its series.
+#[derive(Clone, Debug, Default)]
+pub struct LabelLimits {
+    /// The replica labels, which remote write drops.
+    pub ha_replica_labels: Vec<String>,
+    /// The rules that remote write applies afterward.
+    pub write_relabel_configs: Vec<Rule>,
 }
 
 impl Relabeling {
-    /// Combines the options with the tenant's `ha_replica_labels`.
-    pub(super) fn new(options: &ImportOptions, mut replica_labels: Vec<String>) -> Self {
+    /// Combines the options with the tenant's limits.
+    pub(super) fn new(options: &ImportOptions, limits: LabelLimits) -> Self {
+        let LabelLimits { ha_replica_labels: mut replica_labels, write_relabel_configs: rules } =
+            limits;
         replica_labels.extend(options.replica_labels.iter().cloned());
-        Self { external_labels: options.external_labels.clone(), replica_labels }
+        Self { external_labels: options.external_labels.clone(), replica_labels, rules }
+    }
+
+    /// Applies the tenant's rules to the result of [`Self::apply`]. Returns `None` if they drop the
+    /// series.
+    pub(super) fn apply_rules(&self, labels: Labels) -> Option<Labels> {
+        if self.rules.is_empty() { Some(labels) } else { relabel(&labels, &self.rules) }
     }
 
     /// Returns the external labels of a block's series, without replica labels.
@@ -111,7 +130,13 @@ mod tests {
             |pairs: Pairs| pairs.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
         let thanos = Some(ThanosMeta { labels: Some(map(block)), ..ThanosMeta::default() });
         let options = ImportOptions { external_labels: map(option), ..ImportOptions::default() };
-        let relabeling = Relabeling::new(&options, vec!["__replica__".to_owned()]);
+        let relabeling = Relabeling::new(
+            &options,
+            LabelLimits {
+                ha_replica_labels: vec!["__replica__".to_owned()],
+                ..LabelLimits::default()
+            },
+        );
         relabeling.apply(&labels(series), &BlockMeta { thanos, ..BlockMeta::default() })
     }
 

@@ -1,9 +1,7 @@
 //! Reads an import from a running server: Prometheus by remote read, or VictoriaMetrics by its
 //! export API.
 
-use varve_federation::{ClusterConfig, Kind};
 use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
-use varve_runtime::config::HumanDuration;
 use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
 use varve_tsdb::{StartTimestamps, chunks};
 use xxhash_rust::xxh3::xxh3_64;
@@ -75,28 +73,11 @@ impl Server {
         if let Some(victoria) = &self.victoria {
             return victoria.export(&self.endpoint, &self.matchers, range, &mut visit).await;
         }
-        let Endpoint { url, headers, ca_file, identity_file, .. } = self.endpoint.clone();
-        let config = ClusterConfig {
-            min_time: None,
-            max_time: None,
-            label_value: String::new(),
-            kind: Kind::Prometheus,
-            url,
-            tenant: None,
-            timeout: HumanDuration(READ_TIMEOUT),
-            headers,
-            ca_file,
-            identity_file,
-        };
+        let config = self.endpoint.remote_read_config();
         // Remote read requires a matcher.
         let all = [Matcher::new(MatchOp::Regex, METRIC_NAME, ".+")?];
         let matchers = if self.matchers.is_empty() { &all[..] } else { &self.matchers };
-        let failed = |error: varve_model::Error| {
-            let prefix = format!("failed to read from {}: ", config.url);
-            let cause = error.message.replace(&prefix, "");
-            // The URL can contain a password.
-            failure(&self.endpoint, cause.replace(&config.url, &self.endpoint.to_string()))
-        };
+        let failed = |error| failure(&self.endpoint, self.endpoint.read_error(&error));
         let request = varve_federation::fetch(&config, matchers, range);
         let response = tokio::time::timeout(READ_TIMEOUT, request).await;
         let response = response.map_err(|_| failure(&self.endpoint, "remote read timed out"))?;

@@ -126,7 +126,8 @@ impl Import {
                      --external-label {name}={value}"
                 ));
             }
-            sample.add(job.relabeling.apply(labels, &block.meta).0);
+            let stored = job.relabeling.apply_rules(job.relabeling.apply(labels, &block.meta).0);
+            stored.into_iter().for_each(|labels| sample.add(labels));
             Ok(())
         };
         if let Source::Blocks(location) = &self.source {

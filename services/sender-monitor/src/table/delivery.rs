@@ -20,6 +20,8 @@ const LATE_SERIES_RATIO: usize = 8;
 pub(crate) struct Delivery {
     /// The timestamp from which more than an eighth of the series lack a sample.
     pub(crate) missing_ms: i64,
+    /// `missing_ms` without the samples of other senders.
+    pub(super) own_missing_ms: i64,
     /// The timestamp from which seven eighths of the series lack a sample.
     pub(super) reached_ms: i64,
     /// The timestamps that were overdue from all senders, and that this sender has yet to deliver.
@@ -52,7 +54,7 @@ impl Delivery {
         self.backlog.clone().next().unwrap_or(i64::MAX).min(self.missing_since(since_ms))
     }
 
-    /// Records a poll. `own_missing_ms` is `missing_ms` without the samples of other senders.
+    /// Records a poll.
     fn set(
         &mut self,
         [own_missing_ms, missing_ms, reached_ms]: [i64; 3],
@@ -79,6 +81,7 @@ impl Delivery {
             self.recent.push_back((self.missing_ms, now));
         }
         (self.missing_ms, self.reached_ms) = (missing_ms, reached_ms);
+        self.own_missing_ms = own_missing_ms;
     }
 }
 

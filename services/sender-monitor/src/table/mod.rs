@@ -8,6 +8,7 @@ mod progress;
 mod progress_tests;
 mod sender;
 mod series;
+mod servers;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use varve_wire::v1;
 use self::outage::PollTimes;
 use self::sender::Counters;
 pub(crate) use self::sender::{Sender, SenderId};
+pub(crate) use self::servers::Replica;
 use crate::Options;
 use crate::rpc::Poll;
 use crate::saved::SavedState;

@@ -40,6 +40,11 @@ impl SenderId {
         (&self.cluster, &self.prometheus)
     }
 
+    /// Returns the ID that the replicas and shards of one Prometheus share.
+    pub(crate) fn without_replica(&self) -> Self {
+        Self { replica: String::new(), ..self.clone() }
+    }
+
     /// Returns whether the sender has a `cluster` or `prometheus` label. Any other sender may be a
     /// one-off test.
     pub(crate) fn is_identified(&self) -> bool {

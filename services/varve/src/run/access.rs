@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use varve_auth::{Authenticator, WebConfig};
+use varve_auth::{Authenticator, DeniedWrites, WebConfig};
 use varve_config::Config;
 use varve_tls::{Acceptor, Connector};
+use varve_wire::v1::ClusterProblem;
 
 use super::listen::Listeners;
 use crate::cli::Failure;
@@ -57,4 +58,31 @@ pub(super) fn authenticator(
         }
     }
     Ok(authenticator.map(Arc::new))
+}
+
+/// Returns the problem for the recently denied writes of one user.
+pub(super) fn denial_problem(DeniedWrites { user, is_forbidden }: DeniedWrites) -> ClusterProblem {
+    let is_notice = user.is_none();
+    let client = user.map_or("an unknown client".to_owned(), |user| format!("user {user}"));
+    let (cause, remedy) = match is_forbidden {
+        true => {
+            ("are not permitted", "check the user's allow and tenants, and the sender's tenant")
+        }
+        false => (
+            "have invalid credentials",
+            "add the sender's token or password again until the sender has the new one",
+        ),
+    };
+    ClusterProblem {
+        summary: format!(
+            "writes of {client} were denied in the last five minutes, because they {cause}"
+        ),
+        impact: "Prometheus does not retry these requests, so their samples are lost".to_owned(),
+        remedy: format!(
+            "{remedy}; the audit log has the client's address; see the runbook for VarveWritesDenied"
+        ),
+        group: if is_notice { "" } else { "users have denied writes" }.to_owned(),
+        is_notice,
+        ..ClusterProblem::default()
+    }
 }

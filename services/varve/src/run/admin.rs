@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinError;
+use varve_auth::Authenticator;
 use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
@@ -21,10 +22,13 @@ use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_runtime::{Opaque, Shutdown};
 use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Settings};
 use varve_telemetry::{ExportStatus, cpu_profile};
-use varve_wire::v1::{ClusterProblem, ClusterResources, ClusterStatus, QueryActivity};
+use varve_wire::v1::{
+    ClusterProblem, ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps,
+};
 
 use super::delete::delete_series;
 use super::ingesters::Ingesters;
+use super::past_deletions::PastDeletions;
 use super::ruler::RulerServices;
 use super::{diagnostics, memory, tasks};
 use crate::process_memory::free_bytes;
@@ -47,6 +51,8 @@ pub(crate) struct ProcessAdmin {
     pub(crate) topology: Slot<watch::Receiver<Arc<Topology>>>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
+    pub(crate) authenticator: Option<Arc<Authenticator>>,
+    pub(crate) past_deletions: PastDeletions,
     pub(crate) trace_export: ExportStatus,
     pub(crate) ready: AtomicBool,
     /// Set once the bucket is open.
@@ -210,6 +216,17 @@ impl Admin for ProcessAdmin {
         let receipts = self.catalog()?.receipts(&tenant, MAX_RECEIPTS).await?;
         Ok(receipts.into_iter().map(receipt).collect())
     }
+
+    async fn past_deletions(&self, tenant: TenantId) -> Result<Arc<[Deletion]>, Error> {
+        self.past_deletions.get(&*self.catalog()?, tenant).await
+    }
+
+    async fn sender_gaps(&self, sender: Sender) -> Result<SenderGaps, Error> {
+        let rulers =
+            self.cluster.get().and_then(|cluster| cluster.majority_view(Role::Ruler.name()));
+        let local = self.ruler.get().map(|services| &*services.sender_monitor);
+        varve_sender_monitor::gaps_of(sender, rulers, local, &self.pool).await
+    }
 }
 
 impl ProcessAdmin {
@@ -258,6 +275,7 @@ impl ProcessAdmin {
                 }
             });
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
+        let denied = self.authenticator.iter().flat_map(|users| users.denied_writes());
         own.into_iter()
             .flatten()
             .chain(self.catalog.get().and_then(|c| super::suitability::problem(c.bucket())))
@@ -265,6 +283,7 @@ impl ProcessAdmin {
             .chain(tasks)
             .chain(compactor)
             .chain(limited)
+            .chain(denied.map(super::access::denial_problem))
             .chain(self.tenant_manager.get().and_then(|manager| manager.upgrade()?.problem()))
             .chain(self.federation.get().into_iter().flat_map(|all| all.problems()))
             .chain(rule_problems)

@@ -82,8 +82,8 @@ pub(super) fn export_metrics(
     supported_format.set(format::supported().into());
     let problems = gauge(
         "varve_cluster_problems",
-        "Number of problems that `varve cluster status` reports. Only the controller counts \
-         problems; all other processes report 0.",
+        "Number of problems that `varve cluster status` reports, without notices. Only the \
+         controller counts problems; all other processes report 0.",
     )?;
     let under_replicated = gauge(
         "varve_cluster_under_replicated_partitions",

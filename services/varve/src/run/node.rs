@@ -80,6 +80,7 @@ impl Node {
         let limits_config = config.clone();
         let overrides =
             watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
+        deps.authenticator.iter().try_for_each(|users| users.export_metrics(&deps.registry))?;
         let slots = ServiceSlots::new(&config);
         let tenants = tenants::registry(&config, overrides.clone(), deps.authenticator.clone());
         let admin = Arc::new(ProcessAdmin {
@@ -90,7 +91,9 @@ impl Node {
             topology: Opaque::new(OnceLock::new()),
             pool: Arc::clone(&deps.pool),
             registry: deps.registry.clone(),
+            authenticator: deps.authenticator.clone(),
             trace_export: ExportStatus::new(&deps.registry)?,
+            past_deletions: super::past_deletions::PastDeletions::default(),
             ready: AtomicBool::new(false),
             catalog: Opaque::new(OnceLock::new()),
             compactor: Opaque::new(OnceLock::new()),

@@ -81,6 +81,7 @@ pub(super) async fn start(
         let ingester = running.ingester.clone();
         shared.cluster.set_not_ready_fn(move || ingester.not_ready_reason());
         let _ = admin.ingester.set(running.ingester.clone());
+        super::dropped_series::spawn(shared, running.ingester.clone());
         stores.heads = Some(running.ingester);
     }
     let mut file_cache = None;

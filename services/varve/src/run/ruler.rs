@@ -6,14 +6,17 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use varve_bucket::Catalog;
 use varve_cluster::{RoleMembers, RoleMembersFn};
 use varve_config::Role;
-use varve_model::{Error, ErrorKind, TenantId};
+use varve_distributor::Overrides;
+use varve_model::{Deletion, Error, ErrorKind, Labels, TenantId};
 use varve_pushgateway::Pushgateway;
 use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler, SourceGrantsFn};
 use varve_ruler_state::StateStore;
-use varve_sender_monitor::SenderMonitor;
+use varve_sender_monitor::{SenderMonitor, TenantSettings};
 use varve_service::{Querier, Writer};
 use varve_wire::status::status;
 use varve_wire::v1;
@@ -78,9 +81,9 @@ impl RulerServices {
             series_growth_threshold: config.series_growth_threshold,
             resend_delay: config.resend_delay,
         };
-        let overrides = shared.overrides.clone();
+        let tenant_settings = SenderTenants(shared.overrides.clone(), Arc::clone(&shared.catalog));
         let deps = varve_sender_monitor::Deps {
-            max_senders: Box::new(move |tenant| overrides.borrow().tenant(tenant).max_senders),
+            tenant_settings: Box::new(tenant_settings),
             querier: varve_service::builtin_querier(&querier),
             notifier: Arc::clone(&notifier),
             store: Arc::clone(&store),
@@ -159,6 +162,28 @@ impl BuiltinGroup for SenderAlerts {
 
     fn saved(&self, tenant: &TenantId) -> v1::RuleGroup {
         self.0.saved_rule_group(tenant)
+    }
+}
+
+/// Provides the limits and deletions of tenants to the sender monitor.
+struct SenderTenants(watch::Receiver<Arc<Overrides>>, Arc<Catalog>);
+
+#[async_trait]
+impl TenantSettings for SenderTenants {
+    fn max_senders(&self, tenant: &TenantId) -> u16 {
+        self.0.borrow().tenant(tenant).max_senders
+    }
+
+    fn out_of_order_window_ms(&self, tenant: &TenantId) -> i64 {
+        self.0.borrow().tenant(tenant).out_of_order_window.as_ms()
+    }
+
+    fn relabel(&self, tenant: &TenantId, labels: &Labels) -> Option<Labels> {
+        self.0.borrow().tenant(tenant).relabel(labels)
+    }
+
+    async fn past_deletions(&self, tenant: &TenantId) -> Result<Vec<Deletion>, Error> {
+        Ok(self.1.past_deletions(tenant).await?)
     }
 }
 
@@ -245,6 +270,18 @@ impl v1::ruler_server::Ruler for RulerServices {
         request: Request<v1::StateRequest>,
     ) -> Result<Response<v1::StateResponse>, Status> {
         Ok(Response::new(self.store.changes(request.into_inner())))
+    }
+
+    async fn gaps(&self, request: Request<v1::Sender>) -> Result<Response<v1::SenderGaps>, Status> {
+        Ok(Response::new(self.sender_monitor.local_gaps(request.get_ref())))
+    }
+
+    async fn dismiss_gaps(
+        &self,
+        request: Request<v1::Sender>,
+    ) -> Result<Response<v1::ReloadResponse>, Status> {
+        self.sender_monitor.dismiss_local_gaps(request.get_ref()).await.map_err(to_status)?;
+        Ok(Response::new(v1::ReloadResponse {}))
     }
 
     async fn forget(

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use varve_migrate::Endpoint;
 use varve_migrate::commands::{ImportSource, TenantLimits, import};
-use varve_migrate::import::{ImportOptions, JOB_MEMORY};
+use varve_migrate::import::{ImportOptions, JOB_MEMORY, LabelLimits};
 use varve_model::{METRIC_NAME, TenantId, format};
 use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
@@ -127,7 +127,10 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
             retention_rules: rules.map(|rule| (rule.series.clone().into(), rule.keep)).collect(),
             raw_retention: limits.raw_retention,
             rollup_retention: limits.rollup_1h_retention,
-            ha_replica_labels: limits.ha_replica_labels.clone(),
+            labels: LabelLimits {
+                ha_replica_labels: limits.ha_replica_labels.clone(),
+                write_relabel_configs: limits.write_relabel_configs.clone(),
+            },
         }
     };
     if !flags.dry_run {

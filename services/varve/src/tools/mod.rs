@@ -6,6 +6,7 @@ mod bucket;
 mod compare;
 mod export;
 mod import;
+mod repair;
 pub(crate) mod restore;
 mod undo_import;
 
@@ -46,6 +47,9 @@ pub(crate) enum ToolsCommand {
     Export(export::ExportFlags),
     /// Compare the results of Grafana dashboards, or raw samples, on two servers.
     Compare(compare::CompareFlags),
+    /// Fill the gaps of a Prometheus server from its own storage. Run the command beside that server,
+    /// once or continuously. It can be repeated safely.
+    Repair(repair::RepairFlags),
     /// Maintain the bucket.
     Bucket {
         #[command(subcommand)]
@@ -61,6 +65,7 @@ impl ToolsCommand {
             Self::UndoImport(flags) => undo_import::run(flags).boxed_local(),
             Self::Export(flags) => export::run(flags).boxed_local(),
             Self::Compare(flags) => compare::run(flags).boxed_local(),
+            Self::Repair(flags) => repair::run(flags).boxed_local(),
             Self::Bucket { command } => bucket::run(command).boxed_local(),
         })
     }

@@ -1,8 +1,9 @@
-//! Handler for remote write 1.0 and 2.0 at `/write`, `/push` and `/receive`.
+//! Handler for remote write 1.0 and 2.0 at `/write`, `/push` and `/receive`, and for repairs.
 //!
 //! It decompresses the body, passes it to [`varve_service::Writer`] and maps the result to a status
 //! code. Errors are plain text, because senders log them.
 
+mod gaps;
 mod negotiation;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use varve_model::{Error, ErrorKind, TenantId};
 use varve_service::{Admission, WriteFailure, WriteResult, decode_message};
 use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
 
+pub(crate) use self::gaps::gaps;
 use crate::request::body::{drain, receive_body};
 use crate::request::identity::identity;
 use crate::request::tenant::Tenant;
@@ -33,16 +35,22 @@ pub(crate) async fn write(
     tenant: Result<Tenant, ApiError>,
     request: Request,
 ) -> Response {
-    match accept(&state, tenant, request).await {
-        Ok(response) => response,
-        Err(e) => e.into_text(),
-    }
+    accept(&state, tenant, request, false).await.unwrap_or_else(ApiError::into_text)
+}
+
+pub(crate) async fn repair(
+    State(state): State<Arc<WriteState>>,
+    tenant: Result<Tenant, ApiError>,
+    request: Request,
+) -> Response {
+    accept(&state, tenant, request, true).await.unwrap_or_else(ApiError::into_text)
 }
 
 async fn accept(
     state: &WriteState,
     tenant: Result<Tenant, ApiError>,
     request: Request,
+    is_repair: bool,
 ) -> Result<Response, ApiError> {
     let Tenant(tenant) = tenant?;
     let (parts, body) = request.into_parts();
@@ -62,7 +70,13 @@ async fn accept(
     let written = match request.await.map_err(|error| admission.failure(error)) {
         Ok(request) => {
             let labels = identity(&parts).map(|caller| Arc::clone(&caller.labels));
-            writer.write(tenant, request.with_labels(labels.unwrap_or_default())).await
+            let request = request.with_labels(labels.unwrap_or_default());
+            if is_repair {
+                let deleted = state.admin.past_deletions(tenant.clone()).await?;
+                writer.repair(tenant, request, &deleted).await
+            } else {
+                writer.write(tenant, request).await
+            }
         }
         Err(failure) => {
             if let Some(suppressed) = state.failures.pass(state.clock.monotonic()) {

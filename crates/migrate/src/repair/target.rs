@@ -1,0 +1,143 @@
+//! The client of the Varve cluster to which a `remote_write` entry sends.
+
+use std::path::Path;
+use std::time::Duration;
+
+use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Client, Response, StatusCode, Url};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+use varve_model::{Labels, METRIC_NAME, Series, with_causes};
+use varve_relabel::relabel;
+use varve_wire::prompb::{self, RequestV2};
+
+use super::config::RemoteWrite;
+
+/// The paths at which Varve accepts remote write.
+const WRITE_PATHS: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/api/v1/receive"];
+const CONTENT_TYPE_V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which a write is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// Delay before a retry, unless the response specifies one.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Maximum length of the part of an error response that is reported, in bytes.
+const MAX_ERROR_BYTES: usize = 1000;
+
+/// The response of `/api/v1/write/gaps`. Times are in milliseconds since the epoch.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Gaps {
+    pub(super) checked_ms: i64,
+    pub(super) gaps: Vec<(i64, i64)>,
+}
+
+#[derive(Deserialize)]
+struct Envelope {
+    data: Gaps,
+}
+
+/// A Varve cluster with the settings of its `remote_write` entry.
+pub(super) struct Target {
+    /// The URL without credentials.
+    pub(super) name: String,
+    /// The URL, with the path that precedes the write path.
+    base: Url,
+    client: Client,
+    entry: RemoteWrite,
+}
+
+impl Target {
+    /// Returns `None` if the URL has no path of Varve. Relative file names start at `directory`.
+    pub(super) fn new(entry: RemoteWrite, directory: &Path) -> Result<Option<Self>, String> {
+        let url =
+            Url::parse(&entry.url).map_err(|error| format!("invalid remote_write URL: {error}"))?;
+        let Some(prefix) = WRITE_PATHS.iter().find_map(|path| url.path().strip_suffix(path)) else {
+            return Ok(None);
+        };
+        let (name, mut base) =
+            (format!("{}{}", url.origin().ascii_serialization(), url.path()), url.clone());
+        base.set_path(prefix);
+        let client = entry.client(directory).and_then(|builder| {
+            builder.timeout(REQUEST_TIMEOUT).build().map_err(|error| with_causes(&error))
+        });
+        let client = client
+            .map_err(|cause| format!("failed to use the remote_write entry for {name}: {cause}"))?;
+        Ok(Some(Self { name, base, client, entry }))
+    }
+
+    fn url(&self, route: &str) -> Url {
+        let mut url = self.base.clone();
+        url.set_path(&format!("{}/api/v1/write/{route}", self.base.path().trim_end_matches('/')));
+        url
+    }
+
+    /// Returns the gaps of the sender with these external labels, or `None` if the server lacks the route.
+    pub(super) async fn gaps(&self, external: &Labels) -> Result<Option<Gaps>, String> {
+        let up = external.builder().set(METRIC_NAME, "up").build();
+        let sent = relabel(&up, &self.entry.write_relabel_configs).unwrap_or(up);
+        let sender = ["cluster", "prometheus"].map(|name| (name, sent.get(name)));
+        let failed = |cause: String| format!("failed to list the gaps at {}: {cause}", self.name);
+        let response = self.client.get(self.url("gaps")).query(&sender).send().await;
+        let response = response.map_err(|error| failed(with_causes(&error.without_url())))?;
+        match response.status() {
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Ok(None),
+            StatusCode::OK => match response.json::<Envelope>().await {
+                Ok(Envelope { data }) => Ok(Some(data)),
+                Err(error) => Err(failed(with_causes(&error.without_url()))),
+            },
+            _ => Err(failed(describe(response).await)),
+        }
+    }
+
+    /// Returns a series as Prometheus sends it, or `None` if Prometheus sends none of its samples.
+    pub(super) fn as_sent(&self, series: Series) -> Option<Series> {
+        let labels = relabel(&series.labels, &self.entry.write_relabel_configs)?;
+        let histograms = Some(series.histograms).filter(|_| self.entry.send_native_histograms);
+        let sent =
+            Series { labels, floats: series.floats, histograms: histograms.unwrap_or_default() };
+        (sample_count(&sent) > 0).then_some(sent)
+    }
+
+    /// Writes a request. Returns the response if Varve has refused some samples for good. All other samples
+    /// are durable on return.
+    pub(super) async fn write(&self, request: RequestV2) -> Result<Option<String>, String> {
+        let (body, deadline) =
+            (prompb::compress(&request.finish()), Instant::now() + RETRY_TIMEOUT);
+        let failed = |cause: String| Err(format!("failed to write to {}: {cause}", self.name));
+        loop {
+            let request = self.client.post(self.url("repair")).body(body.clone());
+            let request =
+                request.header(CONTENT_TYPE, CONTENT_TYPE_V2).header(CONTENT_ENCODING, "snappy");
+            let (delay, cause) = match request.send().await {
+                Err(error) => (RETRY_DELAY, with_causes(&error.without_url())),
+                Ok(response) => match response.status().as_u16() {
+                    200..300 => return Ok(None),
+                    400 => return Ok(Some(describe(response).await)),
+                    429 | 500.. => (retry_delay(&response), describe(response).await),
+                    _ => return failed(describe(response).await),
+                },
+            };
+            if Instant::now() + delay > deadline {
+                return failed(cause);
+            }
+            sleep(delay).await;
+        }
+    }
+}
+
+pub(super) fn sample_count(series: &Series) -> usize {
+    series.floats.times.len() + series.histograms.times.len()
+}
+
+fn retry_delay(response: &Response) -> Duration {
+    let seconds = response.headers().get(RETRY_AFTER).and_then(|at| at.to_str().ok()?.parse().ok());
+    seconds.map_or(RETRY_DELAY, Duration::from_secs).clamp(Duration::from_secs(1), REQUEST_TIMEOUT)
+}
+
+/// Returns the status and the start of the body of an error response.
+async fn describe(mut response: Response) -> String {
+    let start = response.chunk().await.ok().flatten().unwrap_or_default();
+    let text = String::from_utf8_lossy(&start[..start.len().min(MAX_ERROR_BYTES)]);
+    format!("{}: {}", response.status(), text.trim())
+}

@@ -1,0 +1,87 @@
+//! HA pairs whose replicas differ.
+
+use super::*;
+
+/// How a replica writes the series of a target.
+#[derive(Clone, Copy)]
+struct Replica {
+    interval_ms: i64,
+    /// The spelling of the bucket bound 1, or `None` if the replica drops the buckets.
+    bound: Option<&'static str>,
+    /// The value of an external label.
+    zone: &'static str,
+    /// The remainder of the numbers of the replica's targets, if it is a shard.
+    shard: Option<usize>,
+}
+
+const USUAL: Replica = Replica { interval_ms: 15_000, bound: Some("1.0"), zone: "", shard: None };
+
+#[test]
+fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(FAST_CHECKS).started();
+    let cases = [
+        ("equal", [USUAL; 2]),
+        ("interval", [USUAL, Replica { interval_ms: 30_000, ..USUAL }]),
+        ("no-buckets", [USUAL, Replica { bound: None, ..USUAL }]),
+        ("shards", [0, 1].map(|shard| Replica { shard: Some(shard), ..USUAL })),
+        ("spelling", [USUAL, Replica { bound: Some("1"), ..USUAL }]),
+        ("zone", [USUAL, Replica { zone: "b", ..USUAL }]),
+    ];
+    let end_ms = SystemClock.now_ms();
+    let write = |cluster: &str, name: &str, replica: Replica, phase_ms: i64| {
+        let times = (end_ms - 240_000 - phase_ms..end_ms).step_by(replica.interval_ms as usize);
+        let (samples, mut all) = (times.map(|time| (time, 1.0)).collect::<Vec<_>>(), Vec::new());
+        for target in (0..10).filter(|target| replica.shard.is_none_or(|shard| target % 2 == shard))
+        {
+            let instance = target.to_string();
+            let mut add = |own: &[(&str, &str)]| {
+                let common = [
+                    ("cluster", cluster),
+                    ("instance", instance.as_str()),
+                    ("job", "app"),
+                    ("prometheus_replica", name),
+                    ("zone", replica.zone),
+                ];
+                let mut labels: Vec<_> = common
+                    .iter()
+                    .chain(own)
+                    .copied()
+                    .filter(|(_, value)| !value.is_empty())
+                    .collect();
+                labels.sort_unstable();
+                all.push(series(&labels, &samples));
+            };
+            // Probes with two modules, and an exporter with its own spelling, are no disagreement.
+            for module in ["http", "icmp"] {
+                add(&[("__name__", "up"), ("module", module)]);
+            }
+            add(&[("__name__", "other_bucket"), ("le", "1")]);
+            replica
+                .bound
+                .iter()
+                .for_each(|bound| add(&[("__name__", "latency_bucket"), ("le", bound)]));
+        }
+        assert_eq!(send(&varve.write_url(), "anonymous", body(all)).status, 204);
+    };
+    let alerts = wait_for("two alerts fire", TIMEOUT, || {
+        for (cluster, [first, second]) in cases {
+            write(cluster, "a", first, 0);
+            write(cluster, "b", second, 4_000);
+        }
+        std::thread::sleep(Duration::from_secs(5));
+        let rules =
+            http::get(&varve.url("/api/v1/rules"), &[("rule_name[]", "SenderReplicaMismatch")]);
+        let alerts = rules.json().pointer("/data/groups/0/rules/0/alerts")?.as_array()?.clone();
+        (alerts.len() >= 2).then_some(alerts)
+    });
+    let reported: Vec<_> = alerts.iter().map(|alert| alert["labels"]["cluster"].clone()).collect();
+    assert_eq!(reported, ["spelling", "zone"]);
+    for label in [r#"label le ("1" and "1.0")"#, r#"zone ("" and "b")"#] {
+        assert_eq!(problems(&varve, label), [false], "{alerts:?}");
+    }
+    // The second replica has 17 scrapes, and each scrape is stored once.
+    let query = r#"max(count_over_time(up{cluster=~"equal|interval|no-buckets"}[10m]))"#;
+    let count = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
+    assert_eq!(count["data"]["result"][0]["value"][1], "17", "{count}");
+}
