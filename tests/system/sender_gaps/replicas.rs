@@ -1,12 +1,14 @@
 //! HA pairs whose replicas differ.
 
+use varve_wire::prompb::v1;
+
 use super::*;
 
 /// How a replica writes the series of a target.
 #[derive(Clone, Copy)]
 struct Replica {
     interval_ms: i64,
-    /// The spelling of the bucket bound 1, or `None` if the replica drops the buckets.
+    /// The spelling of the bucket bound 1, or `None` if the replica sends a native histogram.
     bound: Option<&'static str>,
     /// The value of an external label.
     zone: &'static str,
@@ -23,7 +25,7 @@ fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not(
     let cases = [
         ("equal", [USUAL; 2]),
         ("interval", [USUAL, Replica { interval_ms: 30_000, ..USUAL }]),
-        ("no-buckets", [USUAL, Replica { bound: None, ..USUAL }]),
+        ("native", [USUAL, Replica { bound: None, ..USUAL }]),
         ("shards", [0, 1].map(|shard| Replica { shard: Some(shard), ..USUAL })),
         ("spelling", [USUAL, Replica { bound: Some("1"), ..USUAL }]),
         ("zone", [USUAL, Replica { zone: "b", ..USUAL }]),
@@ -57,10 +59,19 @@ fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not(
                 add(&[("__name__", "up"), ("module", module)]);
             }
             add(&[("__name__", "other_bucket"), ("le", "1")]);
-            replica
-                .bound
-                .iter()
-                .for_each(|bound| add(&[("__name__", "latency_bucket"), ("le", bound)]));
+            match replica.bound {
+                Some(bound) => add(&[("__name__", "latency_bucket"), ("le", bound)]),
+                None => {
+                    add(&[("__name__", "latency")]);
+                    let native = all.last_mut().expect("a series");
+                    let empty = |sample: v1::Sample| v1::Histogram {
+                        timestamp: sample.timestamp,
+                        count: Some(v1::histogram::Count::CountInt(0)),
+                        ..v1::Histogram::default()
+                    };
+                    native.histograms = native.samples.drain(..).map(empty).collect();
+                }
+            }
         }
         assert_eq!(send(&varve.write_url(), "anonymous", body(all)).status, 204);
     };
@@ -81,7 +92,7 @@ fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not(
         assert_eq!(problems(&varve, label), [false], "{alerts:?}");
     }
     // The second replica has 17 scrapes, and each scrape is stored once.
-    let query = r#"max(count_over_time(up{cluster=~"equal|interval|no-buckets"}[10m]))"#;
+    let query = r#"max(count_over_time(up{cluster=~"equal|interval|native"}[10m]))"#;
     let count = http::get(&varve.url("/api/v1/query"), &[("query", query)]).json();
     assert_eq!(count["data"]["result"][0]["value"][1], "17", "{count}");
 }

@@ -287,7 +287,7 @@ impl Repair {
             Ok(Err(error)) => prometheus.read_error(&error),
             Err(_) => format!("timed out after {READ_TIMEOUT:?}"),
         };
-        let hint = if cause.contains("Prometheus Agent") {
+        let hint = if cause.contains("WAL-only storage") {
             "; an agent has no storage from which to repair"
         } else {
             ""
