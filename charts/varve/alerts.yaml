@@ -224,7 +224,8 @@ groups:
           description: "New series of tenant {{ $labels.tenant }} are refused with the reason {{ $labels.reason }}. {{ $labels.group }}"
           runbook_url: docs/operations/runbooks.md#varveserieslimitreached
       - alert: VarveWritesDenied
-        expr: sum by (job, user) (increase(varve_auth_denied_writes_total{user!=""}[2m])) > 0
+        # The counter of a user appears with its first denial.
+        expr: sum by (job, user) ((varve_auth_denied_writes_total{user!=""} unless varve_auth_denied_writes_total offset 2m) or increase(varve_auth_denied_writes_total{user!=""}[2m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

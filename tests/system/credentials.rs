@@ -202,8 +202,10 @@ fn old_and_new_credentials_overlap_and_denied_writes_are_reported() {
         assert_eq!(with_token(&format!("guess-{number}")), 401);
         assert_eq!(with_password(&format!("user-{number}"), "first"), 401);
     }
+    // This user has no password, so its name is no evidence.
+    assert_eq!(with_password("edge", "first"), 401);
     wait_for_problem("writes of an unknown client were denied");
-    assert_eq!(metrics("varve_auth_denied_writes_total"), [r#"{user=""} 40"#]);
+    assert_eq!(metrics("varve_auth_denied_writes_total"), [r#"{user=""} 41"#]);
 
     file("edge", &[&new]);
     wait_for("the old token is denied", WAIT_TIMEOUT, || (with_token(&old) == 401).then_some(()));

@@ -228,6 +228,12 @@ fn series_that_relabeling_drops_free_their_places() {
     });
     // The other idle series keep their places.
     assert_eq!(refused(&varve, "a", 21..110, sample), 10);
+
+    // The stored labels do not show which series these rules drop.
+    set_rules("{source_labels: [site], regex: eu, action: drop}, {regex: site, action: labeldrop}");
+    wait_for("places are free", TIMEOUT, || {
+        (refused(&varve, "a", 110..120, sample) == 0).then_some(())
+    });
 }
 
 #[test]

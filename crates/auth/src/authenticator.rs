@@ -26,7 +26,7 @@ const ID_TOKEN: &str = "x-id-token";
 
 /// The authenticator of requests. It reloads its user and token files when they change.
 pub struct Authenticator {
-    database: watch::Receiver<Arc<Arc<UserDatabase>>>,
+    database: watch::Receiver<Arc<UserDatabase>>,
     passwords: PasswordVerifier,
     jwks: JwksCache,
     requests: IntCounterVec,
@@ -143,20 +143,21 @@ impl Authenticator {
         let (requests, denials) = request_counter()
             .and_then(|requests| Ok((requests, Denials::new()?)))
             .map_err(|e| e.to_string())?;
-        let (counter, last) = (requests.clone(), Mutex::new(None::<Arc<UserDatabase>>));
+        // The credentials of the last valid files, and whether these files had users.
+        let (counter, last) = (requests.clone(), Mutex::new((Credentials::default(), false)));
         let read = move |files: &mut Files| {
             let mut database = UserDatabase::read(files, web.as_ref(), &section, &counter)?;
-            let mut last = last.lock();
-            if let Some(previous) = &*last {
-                // A file is briefly empty while it is rewritten, which must not disable authentication.
-                if database.is_empty() && !previous.is_empty() {
-                    return Err("all users were removed; restart the process to disable \
-                                authentication"
-                        .to_owned());
-                }
-                database.credentials.succeed(&previous.credentials, &counter);
+            let (previous, was_enabled) = &mut *last.lock();
+            // A file is briefly empty while it is rewritten, which must not disable authentication.
+            if database.is_empty() && *was_enabled {
+                return Err(
+                    "all users were removed; restart the process to disable authentication"
+                        .to_owned(),
+                );
             }
-            Ok(Arc::clone(last.insert(Arc::new(database))))
+            database.credentials.succeed(previous, &counter);
+            (*previous, *was_enabled) = (database.credentials.clone(), !database.is_empty());
+            Ok(database)
         };
         let database = watch_files("users", read)?;
         let (passwords, jwks) = Default::default();

@@ -31,6 +31,7 @@ impl Claim {
 }
 
 /// One token or password.
+#[derive(Clone)]
 pub(crate) struct Credential {
     pub(crate) user: String,
     /// The first eight hexadecimal digits of the SHA-256 digest of the token or the bcrypt hash.
@@ -39,6 +40,7 @@ pub(crate) struct Credential {
 }
 
 /// The credentials of one version of the configuration.
+#[derive(Clone, Default)]
 pub(crate) struct Credentials {
     /// The tokens, each with the index of its user entry.
     pub(crate) tokens: BTreeMap<Claim, (usize, Credential)>,
@@ -154,7 +156,7 @@ impl Credentials {
     /// Returns the user to whom `claim` refers, or has referred recently.
     pub(crate) fn known_user<'a>(&'a self, claim: &'a Claim) -> Option<&'a str> {
         let current = match claim {
-            Claim::UserName(name) => self.has_user(name).then_some(name),
+            Claim::UserName(name) => self.passwords.contains_key(name).then_some(name),
             Claim::TokenDigest(_) => self.tokens.get(claim).map(|(_, token)| &token.user),
         };
         let retired = self.retired.get(claim).filter(|(_, at)| at.elapsed() < RETIRED_RETENTION);

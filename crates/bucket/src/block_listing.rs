@@ -35,7 +35,7 @@ impl BlockListing {
             let Some((block, file)) = relative.split_once('/') else { continue };
             match Ulid::from_string(block) {
                 Ok(id) => {
-                    _ = listing.blocks.entry(id).or_default().insert(file.into(), object.size)
+                    _ = listing.blocks.entry(id).or_default().insert(file.into(), object.size);
                 }
                 Err(_) => _ = listing.strays.insert(block.to_owned()),
             }

@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use serde::{Deserialize, Serialize};
 use varve_alerting::AlertmanagerConfig;
 use varve_model::{Labels, TenantError, TenantId};
+use varve_relabel::{Action, RelabelConfig};
 use varve_runtime::config::{ByteSize, HumanDuration};
 use varve_service::BlockedQuery;
 
@@ -243,6 +244,20 @@ impl Limits {
     /// Returns whether `write_relabel_configs` drop or change a series with these labels.
     pub fn relabels(&self, labels: &Labels) -> bool {
         self.relabel(labels).as_ref() != Some(labels)
+    }
+
+    /// Returns whether `write_relabel_configs` remove a label that they read. The stored labels then do not
+    /// show which series the rules drop.
+    pub fn removes_relabeling_input(&self) -> bool {
+        let rules =
+            self.write_relabel_configs.iter().map(|rule| (rule, RelabelConfig::from(rule.clone())));
+        let (removals, others): (Vec<_>, Vec<_>) = rules.partition(|(_, config)| {
+            matches!(config.action, Action::LabelDrop | Action::LabelKeep)
+        });
+        let removals: Vec<_> = removals.into_iter().map(|(rule, _)| rule.clone()).collect();
+        let names = others.iter().flat_map(|(_, config)| &config.source_labels);
+        let mut inputs = names.filter_map(|name| Labels::from_pairs([(name, "value")]).ok());
+        inputs.any(|input| varve_relabel::relabel(&input, &removals).as_ref() != Some(&input))
     }
 
     /// Returns whether `rule_source_tenants` includes `source`.

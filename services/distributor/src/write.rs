@@ -197,7 +197,7 @@ impl Distributor {
             // Rules and pushed groups were admitted when they were stored.
             Source::Internal(_) => self.tenants.add_existing(tenant),
             Source::Sender | Source::Repair(_) => {
-                self.tenants.admit(tenant).await.map_err(WriteError::Tenant)?
+                self.tenants.admit(tenant).await.map_err(WriteError::Tenant)?;
             }
         }
 

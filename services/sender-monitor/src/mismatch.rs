@@ -116,7 +116,9 @@ async fn find_in_targets(
             let matchers = matchers.collect::<Result<_, _>>()?;
             *senders = replicas_of(stored, matchers, samples, range).await?;
         }
-        if senders.iter().all(|side| !side.is_empty()) && senders[0].is_disjoint(&senders[1]) {
+        // If several replicas agree on each side, these are two targets of different shards.
+        if senders.iter().map(BTreeSet::len).min() == Some(1) && senders[0].is_disjoint(&senders[1])
+        {
             return Ok(Some(difference(&pairs[0][0], &pairs[0][1])));
         }
     }
@@ -132,7 +134,7 @@ async fn replicas_of(
 ) -> Result<BTreeSet<usize>, Error> {
     let (mut replicas, mut sampled) = (BTreeSet::new(), 0);
     let visit = |labels: &Labels| {
-        let id = sampled_series_id(labels.iter());
+        let id = sampled_series_id(stored.as_sent(labels).iter());
         let mut senders = (0..samples.len()).filter(|at| samples[*at].contains(&id)).peekable();
         sampled += usize::from(senders.peek().is_some());
         replicas.extend(senders);

@@ -87,9 +87,11 @@ impl SenderMonitor {
         let tenant = TenantId::new(&id.tenant).ok()?;
         let pairs = [(METRIC_NAME, "up"), ("cluster", &id.cluster), ("prometheus", &id.prometheus)];
         let sent = Labels::from_pairs(pairs).ok()?;
-        let stored = self.deps.tenant_settings.relabel(&tenant, &sent).unwrap_or(sent);
+        let stored =
+            self.deps.tenant_settings.relabel(&tenant, &sent).unwrap_or_else(|| sent.clone());
         let server = ["cluster", "prometheus"].map(|name| Matcher::equal(name, stored.get(name)));
-        Some(StoredSeries { querier: self.local_querier(), tenant, server })
+        let sent = sent.filter(|name| name != METRIC_NAME);
+        Some(StoredSeries { querier: self.local_querier(), tenant, server, sent })
     }
 
     /// Records the outcome of [`Self::check_gaps`].

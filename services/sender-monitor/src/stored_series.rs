@@ -16,9 +16,16 @@ pub(crate) struct StoredSeries {
     pub(crate) tenant: TenantId,
     /// The matchers for the server's labels after the tenant's relabeling.
     pub(crate) server: [Matcher; 2],
+    /// The server's labels before that relabeling.
+    pub(crate) sent: Labels,
 }
 
 impl StoredSeries {
+    /// Returns the labels of a stored series with the server's labels as they were sent.
+    pub(crate) fn as_sent(&self, labels: &Labels) -> Labels {
+        labels.overlaid(&self.sent)
+    }
+
     /// Passes up to [`MAX_SERIES`] matching series to `visit`. Returns whether no data was unavailable.
     pub(crate) async fn read(
         &self,

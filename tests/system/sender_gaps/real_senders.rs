@@ -173,6 +173,7 @@ fn repair_error(
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "tests are configured through the environment")]
 fn losses_are_reported_and_repaired() {
     let Some(program) = dependency::PROMETHEUS_3.require() else { return };
     let episodes =
@@ -223,7 +224,7 @@ fn losses_are_reported_and_repaired() {
                     {
                         match fault {
                             Fault::ReloadDuringOutage => {
-                                server.reload(&server_config(number, &varve, &target, episode + 1))
+                                server.reload(&server_config(number, &varve, &target, episode + 1));
                             }
                             _ => drop(threads.spawn(|| server.restart(Duration::ZERO))),
                         }
@@ -249,7 +250,7 @@ fn losses_are_reported_and_repaired() {
                 write_tokens(&accepted, token..token + 1);
             }
             Fault::RoutineRestart => {
-                servers[random.random_range(0..2)].restart(Duration::from_secs(seconds))
+                servers[random.random_range(0..2)].restart(Duration::from_secs(seconds));
             }
         }
         if !matches!(fault, Fault::RotationDuringOutage | Fault::RoutineRestart) {

@@ -21,7 +21,9 @@ const USUAL: Replica = Replica { interval_ms: 15_000, bound: Some("1.0"), zone: 
 #[test]
 fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not() {
     let dir = tempfile::tempdir().expect("create a directory");
-    let varve = Varve::new(BINARY, "varve", dir.path()).config(FAST_CHECKS).started();
+    let relabeling = "{write_relabel_configs: [{regex: prometheus, action: labeldrop}]}";
+    let config = format!("{FAST_CHECKS}limits: {{inline: {{defaults: {relabeling}}}}}");
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
     let cases = [
         ("equal", [USUAL; 2]),
         ("interval", [USUAL, Replica { interval_ms: 30_000, ..USUAL }]),
@@ -42,6 +44,7 @@ fn replicas_that_disagree_in_a_label_are_reported_and_other_differences_are_not(
                     ("cluster", cluster),
                     ("instance", instance.as_str()),
                     ("job", "app"),
+                    ("prometheus", "k8s"),
                     ("prometheus_replica", name),
                     ("zone", replica.zone),
                 ];

@@ -67,7 +67,10 @@ pub fn import(
             print(&format!("destination: tenant {tenant} in bucket {url}"))?;
             let rules = limits(tenant).labels.write_relabel_configs.len();
             if rules > 0 {
-                print(&format!("applying {rules} write_relabel_configs of tenant {tenant}"))?;
+                print(&format!(
+                    "applying {rules} write_relabel_configs of tenant {tenant}; to import the series that \
+                     they drop, remove the rules and repeat the import with --reimport"
+                ))?;
             }
         }
         print(&match dry_run {

@@ -131,7 +131,7 @@ impl SenderMonitor {
             if let Some(resume_ms) = resume_ms {
                 let rest = TimeRange::new(resume_ms, end);
                 self.with_server(id, |server| {
-                    server.gaps.record_search(replicas, rest, holes, now)
+                    server.gaps.record_search(replicas, rest, holes, now);
                 });
             }
         }

@@ -218,7 +218,7 @@ impl Admin for ProcessAdmin {
     }
 
     async fn past_deletions(&self, tenant: TenantId) -> Result<Arc<[Deletion]>, Error> {
-        self.past_deletions.get(&*self.catalog()?, tenant).await
+        self.past_deletions.get(self.catalog()?, tenant).await
     }
 
     async fn sender_gaps(&self, sender: Sender) -> Result<SenderGaps, Error> {

@@ -25,16 +25,18 @@ pub(super) fn spawn(shared: &SharedDeps, ingester: Ingester) {
     let (mut overrides, clock) = (shared.overrides.clone(), Arc::clone(&shared.clock));
     let token = shared.shutdown.register(STAGE_LISTENERS, "dropped-series");
     let follow = async move {
+        let mut previous = Arc::clone(&overrides.borrow());
         loop {
             let limits = Arc::clone(&overrides.borrow_and_update());
             for _ in 0..CHECKS {
                 let idle = TimeRange::new(i64::MIN, clock.now_ms() - MIN_IDLE_MS);
-                deactivate(&ingester, &limits, idle).await;
+                deactivate(&ingester, (&previous, &limits), idle).await;
                 sleep(CHECK_INTERVAL).await;
                 if overrides.has_changed().unwrap_or(false) {
                     break;
                 }
             }
+            previous = limits;
             if overrides.changed().await.is_err() {
                 return;
             }
@@ -45,12 +47,20 @@ pub(super) fn spawn(shared: &SharedDeps, ingester: Ingester) {
     });
 }
 
-async fn deactivate(ingester: &Ingester, overrides: &Arc<Overrides>, idle: TimeRange) {
+async fn deactivate(
+    ingester: &Ingester,
+    (previous, overrides): (&Overrides, &Arc<Overrides>),
+    idle: TimeRange,
+) {
     let tenants: BTreeSet<TenantId> = ingester.tenants_with_series().into_iter().collect();
     for tenant in tenants.iter().filter(|id| !overrides.tenant(id).write_relabel_configs.is_empty())
     {
+        let (old, new) = (previous.tenant(tenant), overrides.tenant(tenant));
+        let may_drop_any = old.write_relabel_configs != new.write_relabel_configs
+            && new.removes_relabeling_input();
         let (overrides, id) = (Arc::clone(overrides), tenant.clone());
-        let is_dropped = move |labels: &Labels| overrides.tenant(&id).relabels(labels);
+        let is_dropped =
+            move |labels: &Labels| may_drop_any || overrides.tenant(&id).relabels(labels);
         ingester.deactivate_dropped_series(tenant, idle, is_dropped).await;
     }
 }

@@ -71,7 +71,7 @@ impl Inner {
             let contents = version.unreadable_leaves.is_empty().then(|| version.contents.clone());
             match &later {
                 Some(later) => {
-                    later_samples = later_samples.union(&added_samples(&manifest, later))
+                    later_samples = later_samples.union(&added_samples(&manifest, later));
                 }
                 None => found.newest = version,
             }

@@ -150,7 +150,7 @@ pub(super) async fn restore_of_bucket(history: &History, backups: &Backups, rng:
         match Restore::plan(point, &site.catalog(), &undo, &ShippingRoles).await {
             // The first attempt has removed the records of the undone deletions, so it was nearly done.
             Err(error) if error.kind == ErrorKind::Invalid && !undo.deletions.is_empty() => {
-                may_be_missing = TimeRange::ALL.into()
+                may_be_missing = TimeRange::ALL.into();
             }
             restore => {
                 let restore = restore.unwrap();

@@ -54,7 +54,7 @@ impl Backups {
             1 if !self.snapshots.is_empty() => self.prune(history, rng).await,
             2 => self.resume(history, None).await,
             _ => {
-                self.resume(history, Some((rng.random_range(0..2), rng.random_range(1..30)))).await
+                self.resume(history, Some((rng.random_range(0..2), rng.random_range(1..30)))).await;
             }
         }
     }
