@@ -72,10 +72,12 @@ class Prometheus(ChartTestCase):
         lost = f"sum(count_over_time(up[2m] @ {time.time():.0f}))"
         self.install("varve-trial.yaml")
 
-        log = ("logs", "prometheus-stack-0", "-c", "varve-repair")
-        wait_until("the gap is repaired", lambda: "rules backfill" in kubectl(*log), seconds=420)
-        stored, scraped = query(lost), query(lost, prometheus_url(0))
-        self.assertEqual(stored[0]["value"][1], scraped[0]["value"][1])
+        def count(url):
+            return query(lost, url)[0]["value"][1]
+
+        scraped = count(prometheus_url(0))
+        self.assertNotEqual(count(URL), scraped)
+        wait_until("the gap is repaired", lambda: count(URL) == scraped, seconds=420)
 
     def wait_for_chart_alerts(self, url):
         alerts = (REPOSITORY / "charts/varve/alerts.yaml").read_text()
