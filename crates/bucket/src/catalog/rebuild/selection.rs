@@ -265,7 +265,11 @@ impl Selector<'_> {
         };
         let (compacted, others): (Vec<_>, Vec<_>) = lost.iter().partition(is_compacted);
         let mut windows = BTreeMap::<i64, (u64, i64)>::new();
-        for block in &contents.blocks {
+        // A later rollup cannot take the place of a raw block, because the horizon that permits this is unknown.
+        let is_later_rollup = |block: &BlockEntry| {
+            block.is_derived_rollup() && block.source_version >= newest.version
+        };
+        for block in contents.blocks.iter().filter(|block| !is_later_rollup(block)) {
             let (count, start) =
                 windows.entry(window_end(block.range.end)).or_insert((0, i64::MAX));
             (*count, *start) = (*count + 1, block.range.start.min(*start));

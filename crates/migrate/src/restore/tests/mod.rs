@@ -15,6 +15,9 @@ use varve_model::format;
 use self::copies::{Backups, PlainCopy};
 use self::history::History;
 
+/// Seeds that have found a fault. In 1169, a copy has later rollups, but neither the raw block nor its leaf.
+const REGRESSIONS: [u64; 1] = [1169];
+
 async fn run_schedule(seed: u64) {
     let rng = &mut StdRng::seed_from_u64(seed);
     let mut history = History::new(rng);
@@ -40,7 +43,7 @@ fn restores_equal_the_model_or_name_the_missing_periods() {
     format::activate(format::NEWEST);
     let first = varve_testkit::seed().unwrap_or(0);
     let mut failed = Vec::new();
-    for seed in first..first + varve_testkit::cases(40, 5000) {
+    for seed in (first..first + varve_testkit::cases(40, 5000)).chain(REGRESSIONS) {
         let run = || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
