@@ -9,7 +9,7 @@ use std::thread::{scope, sleep};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use varve_model::is_stale;
+use varve_model::{is_stale, stale_nan};
 use varve_testkit::dependency;
 use varve_tests::guide;
 use varve_tests::process::Process;
@@ -117,6 +117,9 @@ fn read(url: &str, tenant: &str, cluster: &str, range: &Range<i64>) -> SamplesBy
         .into_iter()
         .filter(|(labels, _)| labels.contains(&format!("cluster={cluster:?}")));
     let normalize = |(labels, mut samples): (String, Samples)| {
+        // Prometheus sends the stale marker of a histogram as a float, but stores it as a histogram.
+        let markers = samples.histograms.extract_if(.., |_, text| text.contains("sum: NaN"));
+        samples.floats.extend(markers.map(|(time, _)| (time, stale_nan().to_bits())));
         // Storage can add empty buckets, which follow the count and the sum.
         samples
             .histograms
@@ -129,14 +132,13 @@ fn read(url: &str, tenant: &str, cluster: &str, range: &Range<i64>) -> SamplesBy
     all.map(normalize).collect()
 }
 
-/// Returns the timestamps of the samples that are not float stale markers.
+/// Returns the timestamps of the samples that are not stale markers.
 fn scrapes(samples: Option<&Samples>) -> Vec<i64> {
     let floats = samples
         .iter()
         .flat_map(|at| &at.floats)
         .filter(|(_, bits)| !is_stale(f64::from_bits(**bits)));
-    let histograms =
-        samples.iter().flat_map(|at| &at.histograms).filter(|(_, text)| !text.contains("NaN"));
+    let histograms = samples.iter().flat_map(|at| &at.histograms);
     floats.map(|(time, _)| *time).chain(histograms.map(|(time, _)| *time)).collect()
 }
 

@@ -159,6 +159,12 @@ impl Leaf {
         Ok((reference, bytes))
     }
 
+    /// Returns whether this leaf encodes to the content that `reference` names.
+    pub(crate) fn has_content_of(&self, reference: &LeafRef) -> bool {
+        let hash = paths::parse_leaf_name(&reference.name).map(|(_, hash)| hash);
+        pack(self).is_ok_and(|bytes| hash == Some(xxh3_128(&bytes)))
+    }
+
     /// Decodes a leaf and verifies that it matches `reference`.
     pub(crate) fn decode(path: &ObjectPath, reference: &LeafRef, bytes: &[u8]) -> Result<Self> {
         let hash = paths::parse_leaf_name(&reference.name).map(|(_, hash)| hash);

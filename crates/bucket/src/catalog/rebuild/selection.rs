@@ -264,20 +264,28 @@ impl Selector<'_> {
                 && (in_newest.contains(&block.id) || block.is_derived_rollup())
         };
         let (compacted, others): (Vec<_>, Vec<_>) = lost.iter().partition(is_compacted);
-        let mut windows = BTreeMap::<i64, (u64, i64)>::new();
+        let mut windows = BTreeMap::<i64, Vec<&BlockEntry>>::new();
         // A later rollup cannot take the place of a raw block, because the horizon that permits this is unknown.
         let is_later_rollup = |block: &BlockEntry| {
             block.is_derived_rollup() && block.source_version >= newest.version
         };
-        for block in contents.blocks.iter().filter(|block| !is_later_rollup(block)) {
-            let (count, start) =
-                windows.entry(window_end(block.range.end)).or_insert((0, i64::MAX));
-            (*count, *start) = (*count + 1, block.range.start.min(*start));
+        for block in
+            contents.blocks.iter().filter(|b| !in_newest.contains(&b.id) && !is_later_rollup(b))
+        {
+            windows.entry(window_end(block.range.end)).or_default().push(block);
         }
+        let of_base = self
+            .base
+            .filter(|_| !unreadable_leaves.is_empty())
+            .map(|base| base.contents.to_leaves());
         let unknown = unreadable_leaves.iter().filter(|leaf| {
-            windows
-                .get(&leaf.window_end)
-                .is_none_or(|(count, start)| *count < leaf.blocks || *start > leaf.start)
+            let blocks = windows.get(&leaf.window_end).map_or(&[][..], Vec::as_slice);
+            let of_base = of_base.as_ref().and_then(|leaves| leaves.get(&leaf.window_end));
+            // Blocks of the base alone are enough only if the leaf has merely taken them over from the manifest.
+            let is_current = blocks.iter().any(|block| !self.in_base.contains(&block.id))
+                || of_base.is_some_and(|of_base| of_base.has_content_of(leaf));
+            let starts = blocks.iter().map(|block| block.range.start);
+            !is_current || blocks.len() as u64 != leaf.blocks || starts.min() != Some(leaf.start)
         });
         let [horizon, expired] = [contents, newest].map(|of| of.raw_horizon.unwrap_or(i64::MIN));
         let doubtful = compacted.into_iter().map(|block| contents.needed_period(block));

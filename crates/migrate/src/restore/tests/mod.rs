@@ -15,8 +15,8 @@ use varve_model::format;
 use self::copies::{Backups, PlainCopy};
 use self::history::History;
 
-/// Seeds that have found a fault. In 1169, a copy has later rollups, but neither the raw block nor its leaf.
-const REGRESSIONS: [u64; 1] = [1169];
+/// Seeds that have found a fault. Their copies lack a leaf, and have other blocks in its window.
+const REGRESSIONS: [u64; 2] = [1169, 1392];
 
 async fn run_schedule(seed: u64) {
     let rng = &mut StdRng::seed_from_u64(seed);
