@@ -49,8 +49,8 @@ impl Backup {
         progress: &Progress,
     ) -> Result<SnapshotInfo> {
         let root = self.bucket.list_dir(&paths::root()).await?;
-        let is_inside =
-            location(&self.bucket).starts_with(&format!("{}/", location(source.bucket())));
+        let is_inside = self.bucket.endpoint() == source.bucket().endpoint()
+            && location(&self.bucket).starts_with(&format!("{}/", location(source.bucket())));
         if is_inside || root.dirs.iter().any(|dir| dir == paths::probe().as_str()) {
             return Err(Error::invalid(format!(
                 "{} is part of a Varve bucket or of a plain copy; back up to another bucket or prefix",

@@ -178,6 +178,11 @@ impl Bucket {
         &self.0.url
     }
 
+    /// Returns the custom endpoint, which distinguishes the buckets with one URL at different providers.
+    pub fn endpoint(&self) -> Option<String> {
+        crate::open::endpoint(&self.0.url, &self.0.config)
+    }
+
     /// Returns whether `bucket.client.single_writer` is set.
     pub fn is_single_writer(&self) -> bool {
         self.0.config.single_writer

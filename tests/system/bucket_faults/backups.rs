@@ -65,14 +65,15 @@ fn delete(varve: &Varve, selector: &str) -> String {
 
 fn upload_rules(varve: &Varve) {
     let client = Client::new(TENANT, TIMEOUT);
-    let group = "{name: g, rules: [{alert: Always, expr: vector(1)}]}";
+    // A firing alert would write series, which keep the head from becoming empty.
+    let group = "{name: g, rules: [{alert: Never, expr: vector(1) > 1}]}";
     let response = client
         .exchange(client.post(&varve.url(RULES_PATH)).header("X-Scope-OrgID", TENANT).body(group));
     assert_eq!(response.status, 202, "{}", response.body);
 }
 
 fn has_rules(varve: &Varve) -> bool {
-    Client::new(TENANT, TIMEOUT).get(&varve.url(RULES_PATH), &[]).body.contains("Always")
+    Client::new(TENANT, TIMEOUT).get(&varve.url(RULES_PATH), &[]).body.contains("Never")
 }
 
 /// Acknowledges the loss of a restore, after checking that queries and the status report it.

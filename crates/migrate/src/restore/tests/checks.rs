@@ -245,7 +245,9 @@ pub(super) async fn restore_of_tenant(history: &History, backups: &Backups, rng:
         assert!(
             !is_lost
                 || !expires
-                || runs[0].refused.values().any(|periods| periods.contains(sample.time))
+                || runs[0].refused.values().any(|periods| periods.contains(sample.time)),
+            "{sample:?} is neither restored nor refused: {:?}",
+            runs[0]
         );
         is_lost && !expires
     });
