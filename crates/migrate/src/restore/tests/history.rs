@@ -161,8 +161,9 @@ impl History {
             Err(MigrateError::Merged { .. }) => {}
             result => {
                 result.unwrap();
+                // The undo also covers the samples that retention has removed already.
                 let samples =
-                    self.current().iter().filter(|sample| sample.write == write).copied().collect();
+                    self.written.iter().filter(|sample| sample.write == write).copied().collect();
                 self.remove(None, samples).await;
             }
         }
