@@ -18,6 +18,9 @@ use varve_tsdb::block::BlockSeries;
 use crate::error::Result;
 use crate::sorter::Fragment;
 
+/// Prometheus' default lookback in milliseconds. A sample cannot replace a more distant one.
+const LOOKBACK_MS: i64 = 300_000;
+
 /// How far the stored samples are read beyond the imported ones. It is twice the longest scrape
 /// interval that deduplication supports.
 pub(super) const CONTEXT_MS: i64 = WINDOW_MS;
@@ -85,7 +88,11 @@ pub(crate) fn lost_samples(earlier: Columns, stored: &Columns) -> Columns {
     let new: Vec<Point> = stored.iter().map(|(point, _)| *point).filter(is_new).collect();
     let mut fills =
         fill_gaps(&new, &Vec::from_iter(lost.iter().map(|(point, _)| *point))).into_iter();
-    lost.retain(|_| fills.next() == Some(true));
+    let is_isolated = |time: i64| {
+        let next = new.partition_point(|point| point.time < time - LOOKBACK_MS);
+        new.get(next).is_none_or(|point| point.time > time + LOOKBACK_MS)
+    };
+    lost.retain(|(point, _)| fills.next() == Some(true) || is_isolated(point.time));
     gather(
         &[earlier],
         &Vec::from_iter(lost.iter().map(|(point, position)| (point.time, 0, *position))),

@@ -144,11 +144,28 @@ impl Evidence<'_> {
             };
             !block.provenance.is_empty() && self.undos.iter().any(removes)
         };
+        // The blocks of one import job share their cut, which has the window of the last block.
+        let is_import = |cut: &CutKey| cut.partition == CutKey::IMPORT_PARTITION;
+        let imported: HashSet<u64> = base
+            .iter()
+            .flat_map(|base| &base.contents.cuts)
+            .filter(|cut| is_import(cut))
+            .map(|cut| cut.cut)
+            .collect();
+        let is_earlier_import = |block: &BlockEntry| {
+            block.level == 0
+                && CutKey::of(block)
+                    .is_some_and(|cut| is_import(&cut) && imported.contains(&cut.cut))
+        };
         let mut is_later = |block: &StoredBlock| match (block.mark(), &block.entry) {
             (Some(mark), _) => {
                 mark.version > version && (base.is_some() || mark.kind != MarkKind::Removed)
             }
-            (None, entry) if settled.contains(&entry.id) || is_undone(entry) => false,
+            (None, entry)
+                if settled.contains(&entry.id) || is_undone(entry) || is_earlier_import(entry) =>
+            {
+                false
+            }
             (None, entry) if compacted.contains(&entry.id) => true,
             (None, entry) => {
                 entry.level == 0 && CutKey::of(entry).is_none_or(|cut| cuts.insert(cut))

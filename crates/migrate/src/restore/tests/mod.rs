@@ -15,8 +15,8 @@ use varve_model::format;
 use self::copies::{Backups, PlainCopy};
 use self::history::History;
 
-/// Seeds that have found a fault. Their copies lack a leaf, and have other blocks in its window.
-const REGRESSIONS: [u64; 2] = [1169, 1392];
+/// Seeds that have found a fault.
+const REGRESSIONS: [u64; 5] = [1169, 1392, 3745, 4121, 4358];
 
 async fn run_schedule(seed: u64) {
     let rng = &mut StdRng::seed_from_u64(seed);
