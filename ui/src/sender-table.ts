@@ -140,9 +140,16 @@ function cells(cluster: Cluster, name: Child, button?: Child): Child[] {
 /** Renders the number of gaps, with their periods in a tooltip. Replicas share their gaps. */
 function gapList(senders: Sender[]): Child {
   const gaps = haGroups(senders).flatMap(([first]) => first?.gaps ?? []);
-  const periods = gaps.map(({ start, end }) => [start, end].map((time) => dateTime(Date.parse(time))).join(" to "));
+  const periods = gaps.map(({ start, end }) =>
+    [start, end].map((time) => dateTime(Date.parse(time))).join(" to "),
+  );
   if (periods.length === 0) return "–";
-  return h("span", { class: "warn-text", title: periods.join("\n") }, long(periods.length), h("small", { class: "below" }, `last at ${dateTime(Date.parse(gaps.at(-1)!.start))}`));
+  return h(
+    "span",
+    { class: "warn-text", title: periods.join("\n") },
+    long(periods.length),
+    h("small", { class: "below" }, `last at ${dateTime(Date.parse(gaps.at(-1)!.start))}`),
+  );
 }
 
 function refusals(senders: Sender[]): Child {
