@@ -169,7 +169,10 @@ impl Traffic {
         }
         let mut samples = Vec::new();
         for id in self.active.clone() {
-            let late = self.random.random_bool(0.1);
+            // Varve drops a late stale marker if the series continues.
+            let is_marker =
+                matches!(sample_value(self.writer, (id, self.tick)), SampleValue::Stale);
+            let late = self.random.random_bool(0.1) && !is_marker;
             if late { &mut self.delayed } else { &mut samples }.push((id, self.tick));
         }
         self.delayed.retain(|(_, tick)| self.tick - tick < MAX_DELAY_TICKS);
