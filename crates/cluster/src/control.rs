@@ -10,7 +10,6 @@ use crate::member::{Member, Phase, bucket_poll_delay, new_id};
 use crate::reconcile::{all_hosts_live, next_table};
 use crate::reports::Report;
 use crate::upgrade::UNSUPPORTED_FORMAT;
-use crate::versions::with_timeout;
 use crate::{ClusterError, Table};
 
 /// The start of the object name of a join request. The ID of the data directory follows.
@@ -86,10 +85,10 @@ impl Member {
             None if !self.may_found_cluster().await? => return Ok(false),
             None => {
                 let (info, now) = (self.info.clone(), self.clock.now_ms());
-                let mut table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
-                // Even the first query of a restored bucket must report its missing periods.
-                table.add_losses(&with_timeout(self.store.pending_losses()).await?);
+                let table = Table::bootstrap(new_id(&*self.clock), info, self.partitions, now);
                 if !self.store.publish(&table).await? {
+                    // The founder adopts the pending losses in its first round, before it places any partition.
+                    self.state.lock().adopted_losses = Some(0);
                     return Ok(true);
                 }
                 tracing::info!(cluster = table.cluster, "bootstrapped a new cluster");
