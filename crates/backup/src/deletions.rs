@@ -1,4 +1,4 @@
-//! Keeps deletions and tenant purges in force when an earlier state is restored.
+//! Keeps deletions and tenant purges in effect when an earlier state is restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -29,7 +29,7 @@ pub struct Restore {
     state: StateObjects,
     /// The effect on each tenant of the restore point or of the target.
     pub differences: BTreeMap<TenantId, Difference>,
-    /// The later deletions that stay in force.
+    /// The later deletions that stay in effect.
     pub enforced: Vec<(TenantId, ListedDeletion)>,
     /// The later deletions that the restore undoes.
     pub undone: Vec<(TenantId, ListedDeletion)>,
@@ -267,7 +267,7 @@ impl Restore {
         let is_undone = |path: &ObjectPath| {
             self.undone.iter().any(|(tenant, listed)| is_record_of(path, tenant, listed.id))
         };
-        // Deletions stay in force, and the longest published retention still applies.
+        // Deletions stay in effect, and the longest published retention still applies.
         let kept: HashSet<_> =
             self.differences.keys().map(paths::deletions).chain([paths::retention()]).collect();
         let is_kept = |path: &ObjectPath| {

@@ -154,7 +154,7 @@ fn guide_backs_up_and_restores_between_s3_buckets() {
     // The bucket and the disk are lost. The original cluster keeps running, and is not contacted.
     fs::write(dir.join("varve.yaml"), config("varve-replica")).expect("use an empty bucket");
     let restored = run([snapshot, ""], r#""$SNAPSHOT" --config-file"#).expect("restore the bucket");
-    assert_contains(&restored, "stays in force");
+    assert_contains(&restored, "stays in effect");
     assert_contains(
         &run([""; 2], "--bucket-url s3://varve-replica").expect("restore in place"),
         "restored",
@@ -230,7 +230,7 @@ fn purge_stays_in_force_unless_it_is_named() {
     let restore = format!("{restore} --tenant t --config-file varve.yaml");
     assert_contains(&shell(dir, &restore).expect_err("the tenant is deleted"), "delet");
     tenants("restore t").expect("release the name");
-    assert_contains(&shell(dir, &restore).expect_err("the purge stays in force"), "--undo-purge");
+    assert_contains(&shell(dir, &restore).expect_err("the purge stays in effect"), "--undo-purge");
     shell(dir, &format!("{restore} --undo-purge t")).expect("restore the tenant");
     assert_count(&varve, "m", 10);
     wait_for("the rules are back", TIMEOUT, || has_rules(&varve).then_some(()));
@@ -322,7 +322,7 @@ fn restore_into_a_bucket_with_another_history_needs_consent_and_keeps_its_deleti
 
     let restore = "varve restore backup --config-file first.yaml";
     assert_contains(&shell(dir, restore).expect_err("samples would be lost"), "--yes");
-    assert_contains(&shell(dir, &format!("{restore} --yes")).expect("restore"), "stays in force");
+    assert_contains(&shell(dir, &format!("{restore} --yes")).expect("restore"), "stays in effect");
     delete_dir(&first.data_dir());
     first.start();
     assert_eq!(["m", "secret"].map(|metric| count_and_warnings(&first, metric).0), [40, 0]);

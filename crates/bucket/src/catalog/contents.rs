@@ -31,7 +31,7 @@ pub struct CatalogContents {
     pub raw_horizon: Option<i64>,
     /// The active deletions.
     pub deletions: Vec<ListedDeletion>,
-    /// The name of the leaf of each window whose blocks and cuts are exactly those of that leaf.
+    /// The name of the leaf of each window whose blocks and cuts equal the contents of that leaf.
     pub(super) leaves: BTreeMap<i64, String>,
 }
 

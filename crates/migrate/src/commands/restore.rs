@@ -24,7 +24,7 @@ pub struct RestoreOptions {
     pub may_discard: bool,
 }
 
-/// Replaces the contents of the bucket of `target` with `point`. Prints what is gained and lost first.
+/// Replaces the contents of the bucket of `target` with `point`. Prints the gains and losses first.
 ///
 /// # Errors
 /// Fails before it changes anything if a process uses the bucket, or if newer data would be discarded
@@ -96,7 +96,7 @@ fn print_plan(restore: &Restore, print: PrintFn) -> Result<bool, CommandError> {
     let (added, replaced) = restore.changed_rule_groups();
     print(&format!("uploaded rule groups: {added} gained, {replaced} replaced or removed"))?;
     for (tenant, deletion) in &restore.enforced {
-        print(&format!("stays in force: {}", describe_deletion(tenant, deletion)))?;
+        print(&format!("stays in effect: {}", describe_deletion(tenant, deletion)))?;
     }
     for (tenant, deletion) in &restore.undone {
         print(&format!("is undone: {}", describe_deletion(tenant, deletion)))?;
@@ -132,7 +132,7 @@ pub async fn restore_tenant(
     let restore = TenantRestore::new(point, selection, undo, destination, dry_run).await?;
     let enforced = restore.enforced_deletions().await?;
     for deletion in &enforced {
-        print(&format!("stays in force: {}", describe_deletion(&tenant, deletion)))?;
+        print(&format!("stays in effect: {}", describe_deletion(&tenant, deletion)))?;
     }
     for import in restore.undone_imports() {
         print(&format!("stays undone: import {import}"))?;

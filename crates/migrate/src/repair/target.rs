@@ -99,7 +99,7 @@ impl Target {
         (sample_count(&sent) > 0).then_some(sent)
     }
 
-    /// Writes a request. Returns the response if Varve has refused some samples for good. All other samples
+    /// Writes a request. Returns the response if Varve has permanently refused some samples. All other samples
     /// are durable on return.
     pub(super) async fn write(&self, request: RequestV2) -> Result<Option<String>, String> {
         let (body, deadline) =

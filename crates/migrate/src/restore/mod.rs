@@ -155,7 +155,7 @@ impl TenantRestore {
         &self.point
     }
 
-    /// Returns the later deletions that stay in force and may cover a part of the selection.
+    /// Returns the later deletions that stay in effect and may cover a part of the selection.
     pub async fn enforced_deletions(&self) -> Result<Vec<ListedDeletion>> {
         let Selection { tenant, matchers, range } = &self.selection;
         let mut later = self.later_deletions().await?;

@@ -27,7 +27,7 @@ pub(crate) struct RestoreFlags {
     #[arg(long, value_name = "ID")]
     snapshot: Option<Ulid>,
     /// ID of a later snapshot that is damaged. The deletions that only this snapshot records do not stay
-    /// in force. Can be repeated.
+    /// in effect. Can be repeated.
     #[arg(long, value_name = "ID")]
     ignore_snapshot: Vec<Ulid>,
     /// Verify the data and print what would be gained and lost, without changing the bucket.
@@ -49,7 +49,7 @@ pub(crate) struct RestoreFlags {
     /// End of that period (exclusive).
     #[arg(long, requires = "tenant")]
     end: Option<String>,
-    /// ID of a deletion whose samples are restored too. All other deletions stay in force. Can be
+    /// ID of a deletion whose samples are restored too. All other deletions stay in effect. Can be
     /// repeated.
     #[arg(long, value_name = "ID")]
     undo_deletion: Vec<Ulid>,

@@ -58,7 +58,7 @@ impl<'a> Replacements<'a> {
     }
 }
 
-/// Returns whether the time and hash ranges of `blocks` together contain those of `block`.
+/// Returns whether the time and hash ranges of `blocks` together contain the ranges of `block`.
 fn cover(blocks: &[&BlockEntry], block: &BlockEntry) -> bool {
     let after = blocks.iter().filter_map(|other| other.max_hash.checked_add(1));
     let mut hashes =

@@ -1,6 +1,6 @@
 //! Chooses the blocks of a rebuilt catalog, and determines the periods that they lack.
 //!
-//! The *current* blocks are those of the base version and those that were committed later. A current
+//! The *current* blocks are listed in the base version, or were committed later. A current
 //! block is omitted only if its replacement is complete. An incomplete one is represented by its
 //! sources, and its period is missing unless these are complete.
 
@@ -52,7 +52,7 @@ struct Selector<'a> {
     evidence: &'a Evidence<'a>,
     base: Option<&'a Base>,
     in_base: HashSet<Ulid>,
-    /// The entries of all known blocks, except for those of undone imports.
+    /// The entries of all known blocks, except for the blocks of undone imports.
     known: BTreeMap<Ulid, BlockEntry>,
     current: BTreeSet<Ulid>,
     /// The known blocks that can be listed.
@@ -253,7 +253,7 @@ impl Selector<'_> {
         for block in &lost {
             for source in complete(block.sources.clone()) {
                 if !replacements.replace(source) && listed.insert(source.id) {
-                    // The samples of a source are not newer than those of its replacement.
+                    // A source has no newer samples than its replacement.
                     let data_version = if source.data_version > 0 {
                         source.data_version
                     } else {
