@@ -92,8 +92,17 @@ struct OtherReplica {
     age: i32,
     /// Number of samples appended since the sample arrived.
     silent_samples: u8,
-    /// Whether the replica still scrapes the series, as far as the sample shows.
-    is_scraping: bool,
+    kind: LastSample,
+}
+
+/// The kind of the last sample from a replica other than the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastSample {
+    /// A value that the replica sent as the source. The replica has missed a scrape since then.
+    #[default]
+    Replaced,
+    Value,
+    Marker,
 }
 
 impl Default for HaDedup {
@@ -180,7 +189,7 @@ impl HaDedup {
 
     /// Returns whether a replica other than the source is known to scrape the series.
     pub fn is_other_scraping(&self) -> bool {
-        self.other.is_scraping
+        self.other.kind == LastSample::Value
     }
 
     /// Records that a stale marker is stored at `time`, which must be after all stored samples.
@@ -228,7 +237,8 @@ impl HaDedup {
             self.interval.step_forward(step);
         }
         if replica != self.source {
-            self.record_other(replica, sample.time, !sample.is_marker());
+            let kind = if sample.is_marker() { LastSample::Marker } else { LastSample::Value };
+            self.record_other(replica, sample.time, kind);
         }
         if sample.time <= self.newest {
             if self.is_only_writer(replica, distance(sample.time, self.newest)) {
@@ -247,20 +257,21 @@ impl HaDedup {
     }
 
     /// Returns the timestamp of the sample that `replica` sent last, or of its newest sample if it
-    /// is the source.
+    /// is the source. Returns `None` after a stale marker, which failed scrapes may follow.
     fn previous_of(&self, replica: u16) -> Option<i64> {
-        if replica == self.source && self.end != End::Marker {
+        if replica == self.source && self.end == End::Value {
             return Some(self.newest);
         }
         let other = self.other;
-        (replica == other.number).then(|| self.newest.saturating_sub(i64::from(other.age)))
+        (replica == other.number && other.kind != LastSample::Marker)
+            .then(|| self.newest.saturating_sub(i64::from(other.age)))
     }
 
-    fn record_other(&mut self, number: u16, time: i64, is_scraping: bool) {
+    fn record_other(&mut self, number: u16, time: i64, kind: LastSample) {
         let other = &mut self.other;
         if [0, number].contains(&other.number) || other.silent_samples >= MAX_SILENT_SAMPLES {
             let age = self.newest.saturating_sub(time).clamp(i32::MIN.into(), i32::MAX.into());
-            *other = OtherReplica { number, age: age as i32, silent_samples: 0, is_scraping };
+            *other = OtherReplica { number, age: age as i32, silent_samples: 0, kind };
         }
     }
 
@@ -278,14 +289,16 @@ impl HaDedup {
         if takes_over && may_be_duplicate && !self.may_take_over(sample, interval, stored) {
             return false;
         }
-        let is_next = self.end != End::Marker && !is_gap(step, interval);
-        self.advance(sample.time, is_next.then_some(interval));
-        self.end = End::Value;
+        let has_ended = std::mem::replace(&mut self.end, End::Value) == End::Marker;
+        self.advance(sample.time, (!has_ended && !is_gap(step, interval)).then_some(interval));
         if takes_over {
             if self.other.number == replica {
                 self.other = OtherReplica::default();
             }
-            self.record_other(self.source, previous, false);
+            // A stored marker can be from any replica, so it may not be on the source's schedule.
+            if !has_ended {
+                self.record_other(self.source, previous, LastSample::Replaced);
+            }
             (self.source, self.source_age) = (replica, 0);
             self.is_behind = reaches(step, 100 + SHORT_TAKEOVER_PERCENT, interval);
         }
@@ -324,7 +337,7 @@ impl HaDedup {
             return false;
         }
         let silence = u32::from(self.other.silent_samples).saturating_mul(interval);
-        if self.other.is_scraping && silence <= interval.max(MIN_LIVENESS_TIMEOUT) {
+        if self.is_other_scraping() && silence <= interval.max(MIN_LIVENESS_TIMEOUT) {
             self.end = End::DroppedMarker;
             return false;
         }
@@ -356,7 +369,7 @@ impl HaDedup {
             // Reordered samples can be evenly spaced while the samples between them are in flight.
             Some(steady) if self.interval.is_reordered() => steady.min(self.interval.get()),
             Some(steady) => steady.min(step),
-            None if step == UNKNOWN => around.median_step().unwrap_or(interval).min(interval),
+            None if step == UNKNOWN => around.own_step(interval).unwrap_or(interval).min(interval),
             None => interval,
         };
         let is_accepted =

@@ -212,16 +212,25 @@ impl Neighbors {
     /// closer together.
     pub(super) fn steady_interval(&self) -> Option<u32> {
         let end = (self.earlier + NEIGHBORS / 2).max(NEIGHBORS).min(self.scrapes.len());
-        let steps = sorted_steps(&self.scrapes[end.saturating_sub(NEIGHBORS)..end]);
+        let closest = &self.scrapes[end.saturating_sub(NEIGHBORS)..end];
+        let steps = sorted_steps(closest);
         let median = lower_median(&steps).filter(|_| steps.len() >= MIN_STEADY_STEPS)?;
-        let regular = steps.iter().filter(|step| step.abs_diff(median) <= median / 10).count();
+        let regular = steps.iter().filter(|step| is_about(**step, median)).count();
         let is_shortest = reaches(steps[0], MIN_STEADY_STEP_PERCENT, median);
-        (2 * regular > steps.len() && is_shortest).then_some(median)
+        (2 * regular > steps.len() && is_shortest && repeats(closest, median)).then_some(median)
     }
 
     /// Returns the median step between the samples, or `None` if there are fewer than two.
     pub(super) fn median_step(&self) -> Option<u32> {
         median_step(&self.scrapes)
+    }
+
+    /// Returns the median step, unless it may be the offset between two replicas that scrape at
+    /// `interval`.
+    pub(super) fn own_step(&self, interval: u32) -> Option<u32> {
+        let may_be_offset =
+            |step| reaches(step, MIN_DISTANCE_PERCENT, interval) && !repeats(&self.scrapes, step);
+        self.median_step().filter(|median| !may_be_offset(*median))
     }
 
     /// Returns whether `sample` is the outermost of `candidates`, and extends the stored samples by
@@ -290,6 +299,17 @@ impl Neighbors {
 /// Returns the median step between sorted samples, or `None` if there are fewer than two.
 pub(super) fn median_step(points: &[Point]) -> Option<u32> {
     lower_median(&sorted_steps(points))
+}
+
+/// Returns whether two consecutive steps are about `step` long. If replicas alternate, the offset
+/// between their schedules is the most common step, but it does not repeat in this way.
+fn repeats(points: &[Point], step: u32) -> bool {
+    let has_step = |two: &[Point]| is_about(distance(two[0].time, two[1].time), step);
+    points.windows(3).any(|three| three.windows(2).all(has_step))
+}
+
+fn is_about(step: u32, interval: u32) -> bool {
+    step.abs_diff(interval) <= interval / 10
 }
 
 fn sorted_steps(points: &[Point]) -> Vec<u32> {

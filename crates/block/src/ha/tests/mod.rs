@@ -1,8 +1,10 @@
-//! Tests for the gap-filling rule. `varve-head` has the property test, which includes storage.
+//! Tests for the gap-filling rule. `varve-head` has a property test that includes storage.
 //!
 //! A sample is written as its replica and its time in seconds. `x` marks a stale marker, and `=`
 //! precedes a value other than the time. A final `@` precedes a start time. `|` is a restart after
 //! which the replica of the newest sample is unknown, and `||` is a restart after which it is known.
+
+mod outages;
 
 use varve_model::stale_nan;
 
