@@ -115,6 +115,7 @@ async fn rebuilt_catalog_equals_lost_catalog() {
         let after = catalog(&bucket, &clock);
         let rebuilt = rebuild_catalog(&after, &tenant()).await.unwrap();
         assert_eq!(rebuilt.blocks, 11, "{name}");
+
         assert_eq!(rebuilt.replaced.len(), 2, "{name}");
         let mut skipped = rebuilt.skipped.clone();
         skipped.sort();
@@ -133,6 +134,33 @@ async fn rebuilt_catalog_equals_lost_catalog() {
         let committed = catalog(&bucket, &clock).commit(&tenant(), next).await.unwrap();
         assert_eq!(committed, CommitOutcome::Applied { version: rebuilt.version + 1 }, "{name}");
     }
+}
+
+/// A copy has the first compacted block of a window and the newest manifest, but nothing in between.
+#[tokio::test]
+async fn outdated_block_does_not_stand_in_for_an_unreadable_leaf() {
+    let store = Arc::new(InMemory::new());
+    let (bucket, clock) = (over(store.clone()), clock());
+    let original = catalog(&bucket, &clock);
+    let mut copy = None;
+    for number in 0..2 {
+        let change = shipment(&bucket, &clock, cut(0, 0, number)).await;
+        original.commit(&tenant(), change).await.unwrap();
+        let blocks = all_blocks(&original).await;
+        let sources =
+            blocks.iter().flat_map(|b| b.sources.iter().chain([&b.id])).copied().collect();
+        let merged = BlockMeta { level: 1, sources, ..meta(new_id(clock.now_ms()), cut(0, 0, 0)) };
+        let change = Change::replace(Cause::Merge, vec![upload(&bucket, &merged).await], &blocks);
+        original.commit(&tenant(), change).await.unwrap();
+        copy.get_or_insert_with(|| over(Arc::new(store.fork())));
+    }
+    let (copy, version) = (copy.unwrap(), original.refresh(&tenant()).await.unwrap().version());
+    lose(&copy, |_| true).await;
+    let manifest = paths::manifest(&tenant(), version);
+    copy.put(&manifest, bucket.get(&manifest, 1 << 20).await.unwrap()).await.unwrap();
+
+    let rebuilt = rebuild_catalog(&catalog(&copy, &clock), &tenant()).await.unwrap();
+    assert_eq!(rebuilt.missing, all_blocks(&original).await[0].range.into());
 }
 
 /// Neither a commit nor garbage collection mistakes a lost catalog for a new tenant.

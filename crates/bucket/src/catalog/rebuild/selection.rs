@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_model::{TimeRange, TimeRanges, window_end};
+use varve_model::{TimeRange, TimeRanges};
 
 use super::blocks::{StoredBlock, StoredBlocks};
 use super::lineage::{Replacements, has_all_sources};
@@ -272,7 +272,7 @@ impl Selector<'_> {
 
     /// Returns the periods in which `contents` may lack committed samples.
     fn missing(&self, contents: &CatalogContents, lost: &[BlockEntry]) -> TimeRanges {
-        let NewestVersion { contents: newest, unreadable_leaves } = self.evidence.newest;
+        let (newest_version, newest) = (self.evidence.newest, &self.evidence.newest.contents);
         let in_newest: HashSet<Ulid> = newest.blocks.iter().map(|block| block.id).collect();
         // The base has the samples of these blocks, except in the periods that received more.
         let is_compacted = |block: &&BlockEntry| {
@@ -281,33 +281,11 @@ impl Selector<'_> {
                 && (in_newest.contains(&block.id) || block.is_derived_rollup())
         };
         let (compacted, others): (Vec<_>, Vec<_>) = lost.iter().partition(is_compacted);
-        let mut windows = BTreeMap::<i64, Vec<&BlockEntry>>::new();
-        // A later rollup cannot take the place of a raw block, because the horizon that permits this is unknown.
-        let is_later_rollup = |block: &BlockEntry| {
-            block.is_derived_rollup() && block.source_version >= newest.version
-        };
-        for block in
-            contents.blocks.iter().filter(|b| !in_newest.contains(&b.id) && !is_later_rollup(b))
-        {
-            windows.entry(window_end(block.range.end)).or_default().push(block);
-        }
-        let of_base = self
-            .base
-            .filter(|_| !unreadable_leaves.is_empty())
-            .map(|base| base.contents.to_leaves());
-        let unknown = unreadable_leaves.iter().filter(|leaf| {
-            let blocks = windows.get(&leaf.window_end).map_or(&[][..], Vec::as_slice);
-            let of_base = of_base.as_ref().and_then(|leaves| leaves.get(&leaf.window_end));
-            // Blocks of the base alone are enough only if the leaf has merely taken them over from the manifest.
-            let is_current = blocks.iter().any(|block| !self.in_base.contains(&block.id))
-                || of_base.is_some_and(|of_base| of_base.has_content_of(leaf));
-            let starts = blocks.iter().map(|block| block.range.start);
-            !is_current || blocks.len() as u64 != leaf.blocks || starts.min() != Some(leaf.start)
-        });
+        let unknown = newest_version.unknown_leaves(contents, &self.evidence.collected_cuts);
         let [horizon, expired] = [contents, newest].map(|of| of.raw_horizon.unwrap_or(i64::MIN));
         let doubtful = compacted.into_iter().map(|block| contents.needed_period(block));
         let doubtful =
-            doubtful.chain(unknown.map(|leaf| TimeRange::new(leaf.start, leaf.window_end)));
+            doubtful.chain(unknown.iter().map(|leaf| TimeRange::new(leaf.start, leaf.window_end)));
         let doubtful: TimeRanges =
             doubtful.chain([TimeRange::new(horizon, expired.max(horizon))]).collect();
         let doubtful =

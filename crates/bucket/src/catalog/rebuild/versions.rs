@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
+use varve_block::BlockEntry;
 use varve_model::{ErrorKind, TenantId, TimeRange, TimeRanges};
 
 use crate::catalog::error::{CatalogError, Result};
@@ -28,7 +29,39 @@ pub(super) struct Base {
 #[derive(Default)]
 pub(super) struct NewestVersion {
     pub(super) contents: CatalogContents,
-    pub(super) unreadable_leaves: Vec<LeafRef>,
+    unreadable_leaves: Vec<LeafRef>,
+    /// The blocks that any manifest lists itself. Unlike a block's directory, an entry has the
+    /// version that committed the block.
+    fresh_blocks: HashMap<Ulid, BlockEntry>,
+    /// The cuts that any manifest lists itself.
+    fresh_cuts: BTreeSet<CutKey>,
+}
+
+impl NewestVersion {
+    /// Returns the unreadable leaves whose blocks `rebuilt` may lack.
+    ///
+    /// Only the hash in a leaf's name shows that `rebuilt` has the same blocks. An outdated block can
+    /// have the same range as its replacement, but lacks the samples that arrived in between.
+    pub(super) fn unknown_leaves(
+        &self,
+        rebuilt: &CatalogContents,
+        collected_cuts: &BTreeSet<CutKey>,
+    ) -> Vec<&LeafRef> {
+        if self.unreadable_leaves.is_empty() {
+            return Vec::new();
+        }
+        let readable: HashSet<Ulid> = self.contents.blocks.iter().map(|block| block.id).collect();
+        let blocks = rebuilt.blocks.iter().filter(|block| !readable.contains(&block.id));
+        let blocks = blocks.map(|block| self.fresh_blocks.get(&block.id).unwrap_or(block).clone());
+        let cuts = rebuilt.cuts.iter().chain(collected_cuts).chain(&self.fresh_cuts);
+        let cuts = cuts.filter(|cut| !self.contents.cuts.contains(cut)).copied().collect();
+        let others = CatalogContents { blocks: blocks.collect(), cuts, ..Default::default() };
+        let leaves = others.to_leaves();
+        let is_known = |reference: &LeafRef| {
+            leaves.get(&reference.window_end).is_some_and(|leaf| leaf.has_content_of(reference))
+        };
+        self.unreadable_leaves.iter().filter(|reference| !is_known(reference)).collect()
+    }
 }
 
 /// A summary of the versions in the bucket.
@@ -59,11 +92,18 @@ impl Inner {
         let mut manifests = stream::iter(numbers).map(read).buffered(IN_FLIGHT);
         let (mut found, mut leaves) = (StoredVersions::default(), Leaves::new());
         let (mut later, mut later_samples, mut is_done) = (None, TimeRanges::default(), false);
+        let (mut fresh_blocks, mut fresh_cuts) = (HashMap::new(), BTreeSet::new());
         while let Some(manifest) = manifests.try_next().await? {
             let Some(manifest) = manifest.flatten() else { continue };
             found
                 .deletions
                 .extend(manifest.deletions.iter().map(|listed| (listed.id, listed.clone())));
+            for fresh in &manifest.fresh {
+                fresh_cuts.extend(&fresh.cuts);
+                for block in &fresh.blocks {
+                    fresh_blocks.entry(block.id).or_insert_with(|| block.clone());
+                }
+            }
             if is_done {
                 continue;
             }
@@ -87,6 +127,7 @@ impl Inner {
                 found.complete = base;
             }
         }
+        found.newest = NewestVersion { fresh_blocks, fresh_cuts, ..found.newest };
         Ok(found)
     }
 
@@ -116,6 +157,7 @@ impl Inner {
         Ok(NewestVersion {
             contents: CatalogContents::new(manifest, leaves.values().flatten()),
             unreadable_leaves: manifest.leaves.iter().filter(is_unreadable).cloned().collect(),
+            ..NewestVersion::default()
         })
     }
 
