@@ -11,6 +11,7 @@ mod site;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use varve_model::format;
+use varve_runtime::SimScheduler;
 
 use self::copies::{Backups, PlainCopy};
 use self::history::History;
@@ -45,9 +46,14 @@ fn restores_equal_the_model_or_name_the_missing_periods() {
     let mut failed = Vec::new();
     for seed in (first..first + varve_testkit::cases(40, 5000)).chain(REGRESSIONS) {
         let run = || {
+            // Block IDs determine the order in which a plain copy reaches the blocks.
+            let scheduler = SimScheduler::new(seed);
+            scheduler.use_threads(true);
+            scheduler.enter();
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .start_paused(true)
+                .on_thread_start(move || scheduler.enter())
                 .build();
             runtime.expect("start a runtime").block_on(run_schedule(seed));
         };
