@@ -34,6 +34,8 @@ pub(crate) struct Tier {
     pub(crate) cpu_budget: Option<f64>,
     /// The number of seconds after which a test is killed.
     pub(crate) timeout: Option<u32>,
+    /// The timeout of background tests, which can wait for the CPU until all other tests have ended.
+    pub(crate) background_timeout: Option<u32>,
     /// Environment variables for the tests.
     #[serde(default)]
     pub(crate) env: BTreeMap<String, String>,

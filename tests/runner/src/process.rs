@@ -78,7 +78,9 @@ fn verdict(status: ExitStatus, output: &str) -> Verdict {
 /// Applies the timeout and the priority of `job` to `command`.
 #[expect(unsafe_code, reason = "the standard library cannot set a child's alarm or priority")]
 fn restrict(command: &mut Command, job: &Job<'_>) {
-    let (timeout, is_background) = (job.tier.timeout.unwrap_or(0), job.lane == Lane::Background);
+    let is_background = job.lane == Lane::Background;
+    let background_timeout = job.tier.background_timeout.filter(|_| is_background);
+    let timeout = background_timeout.or(job.tier.timeout).unwrap_or(0);
     // SAFETY: the closure only makes system calls, which are allowed between `fork` and `exec`.
     unsafe {
         command.pre_exec(move || {
