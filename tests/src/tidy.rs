@@ -229,6 +229,19 @@ fn source_files_contain_no_todo_markers() {
     assert_no_violations(violations);
 }
 
+/// Invariant W-2: the leader's checks must not affect how a log entry is applied.
+#[test]
+fn head_state_does_not_import_the_admission_checks() {
+    let head = root().join("crates/head/src");
+    let allowed = ["admission", "partition", "lib.rs"].map(|name| head.join(name));
+    let import = Regex::new(r"\badmission(::|[,};])").expect("the pattern is valid");
+    let mut others = files("rs");
+    others.retain(|path| path.starts_with(&head) && !allowed.iter().any(|at| path.starts_with(at)));
+    assert!(!others.is_empty());
+    others.retain(|path| import.is_match(&read(path)));
+    assert_no_violations(others.iter().map(|path| path.display().to_string()).collect());
+}
+
 /// Returns the lines of `source` that start a program other than Varve, Cargo or the test itself.
 fn unchecked_programs(source: &str) -> Vec<usize> {
     let own = r#"BINARY|&self\.binary|env!\("CARGO"\)|std::env::current_exe\(\)"#;

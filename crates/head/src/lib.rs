@@ -10,87 +10,50 @@
 //! A [`Partition`] holds series of several tenants and applies its log in order. The effect of an
 //! entry depends only on earlier entries, never on the clock or configuration. docs/formats/seal.md
 //! describes the files and log entries.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `partition` | The public API, and the tasks that propose, apply and replay entries |
+//! | `admission` | The leader's checks before a batch enters the log |
+//! | `read` | Queries, statistics and the samples of a cut |
+//! | `seal` | The files of a seal |
+//! | `state` | The replicated state machine |
+//! | `activity` | The active series, which each replica counts with its own clock |
+//! | `series`, `chunk`, `index` | The data structures of the state |
 
-mod active_counts;
 mod activity;
-mod append;
-mod apply;
-mod buffer;
-mod bulk_read;
-mod cardinality;
+mod admission;
 mod chunk;
 mod codec;
 mod config;
-mod cut;
-mod cut_read;
-mod decoded_batches;
-mod dictionary;
-mod digest;
-mod disk_use;
-mod entry;
 mod error;
-mod exemplars;
-mod file;
-mod footprint;
-mod group_commit;
-mod group_counts;
-mod group_limit;
-mod ha_dedup;
-mod hash_counts;
-mod hash_index;
 mod index;
-mod kind;
-mod label_lookup;
-mod label_sets;
-mod memory_admission;
 mod metrics;
-mod moved_series;
 mod outcome;
-mod page_activity;
 mod partition;
-mod partition_activity;
-mod partition_memory;
-mod pending_proposals;
-mod postings;
-mod prefetch;
 mod read;
-mod recode;
-mod replay;
-mod rule_reserve;
 mod seal;
-mod sealed;
-mod sealing;
-mod select;
-mod sequencer;
 mod series;
-mod series_map;
-mod shared_labels;
-mod skipped;
 mod state;
-mod stats;
-mod sweep;
-mod task;
-mod tenant;
 #[cfg(test)]
 mod tests;
-mod windows;
 
-pub use append::AppendContext;
+pub use admission::{
+    AppendContext, GroupLimits, GroupSetting, MemoryGrant, SeriesMemory, SeriesOrigin,
+    ShippedQuery, ShippedSamples,
+};
 pub use config::{AppendLimits, HeadConfig};
-pub use cut::{Cut, CutKey, ReleasedCuts, ShippedCut};
-pub use cut_read::{CutRead, CutSeries};
-pub use digest::SealDigest;
-pub use disk_use::DiskUse;
 pub use error::{HeadError, Result};
-pub use group_limit::{GroupLimits, GroupSetting};
-pub use ha_dedup::{ShippedQuery, ShippedSamples};
-pub use label_sets::LabelSets;
-pub use memory_admission::{MemoryGrant, SeriesMemory, SeriesOrigin};
 pub use metrics::Metrics;
-pub use moved_series::{MovedSeries, MovedSeriesReader};
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};
 pub use partition::Partition;
+pub use partition::moved_series::{MovedSeries, MovedSeriesReader};
+pub use read::cut::{CutRead, CutSeries};
+pub use read::disk_use::DiskUse;
+pub use read::label_sets::LabelSets;
+pub use read::select::{HeadRead, Selection};
+pub use read::stats::{PartitionStats, TenantStats};
 pub use read::{FamilyMetadata, HeadResult, SeriesExemplars};
-pub use select::{HeadRead, Selection};
-pub use stats::{PartitionStats, TenantStats};
-pub use windows::NOT_IN_CATALOG;
+pub use state::cut::{Cut, CutKey, ReleasedCuts, ShippedCut};
+pub use state::digest::SealDigest;
+pub use state::windows::NOT_IN_CATALOG;

@@ -14,14 +14,14 @@ use varve_model::format;
 use varve_model::{TenantId, window_end};
 
 use super::magic::Magic;
+use crate::chunk::file::SealFile;
+use crate::chunk::kind::Kind;
+use crate::chunk::sealed::{Row, Sections};
 use crate::chunk::{ChunkHeader, ChunkPayload, PayloadRef};
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
-use crate::entry::take_tenant;
-use crate::file::SealFile;
-use crate::kind::Kind;
 use crate::seal::names::malformed;
-use crate::sealed::{Row, Sections};
-use crate::windows::Windows;
+use crate::state::entry::take_tenant;
+use crate::state::windows::Windows;
 use crate::{HeadError, Result};
 
 pub(crate) const MAGIC: Magic = Magic(b"VRVCHNK", format::Data::SealChunks);

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use varve_model::{Metadata, TenantId};
 
-use crate::digest::PartialDigest;
-use crate::ha_dedup::WriterRuns;
 use crate::seal::activity::SealedActivity;
+use crate::series::writer::WriterRuns;
 use crate::state::State;
-use crate::tenant::Tenant;
-use crate::windows::Windows;
+use crate::state::digest::PartialDigest;
+use crate::state::tenant::Tenant;
+use crate::state::windows::Windows;
 
 /// The input of one seal: the partition's state at the `Seal` entry, which the manifest will
 /// record.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use varve_disk::Disk;
 
-use crate::page_activity::INACTIVE;
+use crate::activity::page::INACTIVE;
 use crate::seal::activity::SealedActivity;
 use crate::seal::load_chunks::load_chunk_files;
 use crate::seal::manifest::{self, Manifest};
@@ -20,7 +20,7 @@ use crate::seal::names;
 use crate::seal::series_file;
 use crate::seal::write::{Sealer, SeriesFile};
 use crate::state::State;
-use crate::tenant::Tenant;
+use crate::state::tenant::Tenant;
 use crate::{HeadError, Result};
 
 /// A partition's state as of its last seal.

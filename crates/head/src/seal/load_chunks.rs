@@ -12,13 +12,13 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 use varve_model::TenantId;
 
-use crate::file::SealFile;
-use crate::kind::Kind;
-use crate::page_activity::bit;
+use crate::activity::page::bit;
+use crate::chunk::file::SealFile;
+use crate::chunk::kind::Kind;
+use crate::chunk::sealed::{Row, Sections};
 use crate::seal::chunks::{self, IndexRow};
 use crate::seal::names;
 use crate::seal::write::Sealer;
-use crate::sealed::{Row, Sections};
 use crate::state::State;
 use crate::{HeadError, Result};
 

@@ -12,9 +12,9 @@ use varve_model::{Metadata, MetricType, TenantId};
 use super::activity::SealedActivity;
 use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
-use crate::entry::{put_versions, take_tenant, take_versions};
-use crate::ha_dedup::{Writer, WriterRuns};
-use crate::windows::{CutState, ShippedState, Windows};
+use crate::series::writer::{Writer, WriterRuns};
+use crate::state::entry::{put_versions, take_tenant, take_versions};
+use crate::state::windows::{CutState, ShippedState, Windows};
 
 pub(crate) const MAGIC: Magic = Magic(b"VRVHEAD", Data::SealManifest);
 /// The reference of the items of `newest` that hold a [`SealedActivity`]. No series has this

@@ -2,7 +2,7 @@
 //!
 //! The data is stored in flat vectors, because a seal covers every series of a partition.
 
-use crate::sealed::Row;
+use crate::chunk::sealed::Row;
 
 /// The new chunk locations of several series, in the order they were sealed.
 #[derive(Debug, Default)]

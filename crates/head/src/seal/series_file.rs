@@ -16,9 +16,9 @@ use varve_model::{Labels, TenantId};
 
 use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
-use crate::dictionary::{Dictionary, Pair, PairId};
-use crate::entry::take_tenant;
 use crate::index::Index;
+use crate::index::dictionary::{Dictionary, Pair, PairId};
+use crate::state::entry::take_tenant;
 use crate::{HeadError, Result};
 
 pub(crate) const MAGIC: Magic = Magic(b"VRVSERS", Data::SealSeries);

@@ -12,16 +12,16 @@ use smallvec::SmallVec;
 use varve_model::{Labels, METRIC_NAME, TenantId};
 
 use crate::Result;
-use crate::bulk_read::{self, MAX_PRELOAD_BYTES};
 use crate::chunk::Chunk;
-use crate::dictionary::{Dictionary, PairId, Pairs};
-use crate::kind::Kind;
-use crate::prefetch::{self, GROUP_SERIES, SeriesGroup};
-use crate::recode::Recoder;
+use crate::chunk::bulk_read::{self, MAX_PRELOAD_BYTES};
+use crate::chunk::kind::Kind;
+use crate::chunk::recode::Recoder;
+use crate::chunk::sealed::{Files, Row};
+use crate::index::dictionary::{Dictionary, PairId, Pairs};
 use crate::seal::chunks::Writer;
 use crate::seal::{Job, Placement};
-use crate::sealed::{Files, Row};
 use crate::series::Series;
+use crate::series::prefetch::{self, GROUP_SERIES, SeriesGroup};
 use crate::state::State;
 
 /// Maximum number of 64-series pages in a slice.

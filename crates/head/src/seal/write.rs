@@ -14,8 +14,8 @@ use varve_disk::Disk;
 use varve_model::TenantId;
 use varve_runtime::failpoint;
 
-use crate::file::SealFile;
-use crate::recode::Recoder;
+use crate::chunk::file::SealFile;
+use crate::chunk::recode::Recoder;
 use crate::seal::chunks::Writer;
 use crate::seal::job::Job;
 use crate::seal::manifest::{self, Manifest, TenantManifest};

@@ -13,7 +13,7 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 
 use super::harness::{Fixture, T0, floats, tenant};
 use super::shared_log::ReplicaLog;
-use crate::group_commit::{MAX_WAIT, WIDE_ENTRY_INTERVAL};
+use crate::partition::group_commit::{MAX_WAIT, WIDE_ENTRY_INTERVAL};
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason, Result};
 
 impl Fixture {

@@ -15,7 +15,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use super::harness::{Fixture, HOUR, T0, push, series, tenant, value};
 use super::random::block_on;
 use super::replicas::replicas;
-use crate::buffer::Value;
+use crate::series::buffer::Value;
 use crate::{AppendContext, AppendLimits};
 
 /// Number of scrapes that the first server delivers first, from which the interval is known.

@@ -16,7 +16,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::faulty::{Fault, FaultyDisk};
 use super::shared_log::ReplicaLog;
-use crate::buffer::Value;
+use crate::series::buffer::Value;
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadConfig, Metrics, Partition, Result};
 
 /// A window boundary well after the Unix epoch.

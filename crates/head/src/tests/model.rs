@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use varve_model::{Exemplar, Labels, TenantId, WINDOW_MS, is_stale, window_end};
 
 use super::harness::show;
-use crate::buffer::Value;
+use crate::series::buffer::Value;
 use crate::{AppendOutcome, RefusalReason};
 
 /// A stored sample and the cut it belongs to, if any.
@@ -276,7 +276,7 @@ impl Model {
         for (labels, series) in self.tenants.get(id).iter().flat_map(|t| &t.series) {
             let mut all: Vec<Exemplar> =
                 series.exemplars.iter().map(|e| e.exemplar.clone()).collect();
-            crate::exemplars::sort(&mut all);
+            crate::series::exemplars::sort(&mut all);
             if !all.is_empty() {
                 out.insert(labels.to_string(), all.iter().map(|e| e.timestamp).collect());
             }

@@ -10,7 +10,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 use super::harness::{
     Fixture, HOUR, MINUTE, T0, exemplar, floats, series, tenant, unlimited, value,
 };
-use crate::buffer::Value;
+use crate::series::buffer::Value;
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason};
 
 fn reasons(outcome: &AppendOutcome) -> Vec<(RefusalReason, u32, Option<i64>, u32)> {

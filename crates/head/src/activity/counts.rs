@@ -1,0 +1,319 @@
+//! Counts the active series of a tenant, in total and by group.
+//!
+//! A release removes every series that has no samples left. A deletion releases all samples of a
+//! partition, so it also removes series that are still being written. Such a *released series* keeps
+//! its place in the counts until it is written again or becomes inactive. It also keeps its labels,
+//! which a new grouping and a later deletion need. After a deletion, its whole footprint stays
+//! charged, so that new series cannot take its memory, and the series files keep its labels.
+//!
+//! A series that another head has handed over is recorded like a released series.
+
+use std::num::NonZeroU64;
+
+use hashbrown::HashMap;
+use varve_model::{HashRange, Labels};
+
+use crate::MovedSeries;
+use crate::activity::EndedSeries;
+use crate::activity::group_counts::GroupCounts;
+use crate::activity::page::INACTIVE;
+use crate::index::dictionary::{Dictionary, Pair};
+use crate::index::hash_counts::HashCounts;
+use crate::index::shared_labels::{SharedLabels, SharedPairs};
+use crate::series::Series;
+use crate::series::end::SeriesEnd;
+use crate::series::writer::Writer;
+use crate::state::footprint;
+
+/// Number of periods after the start of a deletion in which a release is attributed to it.
+const DELETION_PERIODS: usize = 2;
+
+/// The counts that a tenant's series limits are compared with.
+#[derive(Debug, Default)]
+pub(crate) struct ActiveCounts {
+    hashes: HashCounts,
+    /// The counts of each grouping that is in use.
+    pub(crate) groupings: Vec<GroupCounts>,
+    /// The recently released series, by [`Labels::hash64`].
+    released: HashMap<u64, ReleasedSeries>,
+    /// The label pairs of `released`.
+    released_pairs: SharedPairs,
+    /// The sum of the footprints in `released`, in bytes.
+    pub(crate) released_footprint: u64,
+    /// The remaining periods in which released series keep their footprint.
+    deletion_periods: usize,
+}
+
+/// An active series that a head has removed or handed over.
+pub(crate) struct RemovedSeries {
+    pub(crate) pairs: Vec<Pair>,
+    pub(crate) age: usize,
+    pub(crate) end: SeriesEnd,
+    /// The memory that the removal has freed, in bytes.
+    pub(crate) footprint: u64,
+}
+
+#[derive(Debug, Default)]
+struct ReleasedSeries {
+    /// The age of an active series, or the number of periods since an inactive series was released.
+    age: u8,
+    is_active: bool,
+    /// The memory that stays charged, in bytes.
+    footprint: u32,
+    /// Whether the series may use the reserve of the series memory when it returns.
+    is_reserved: bool,
+    /// The labels, unless the series is inactive, was loaded without them, or was handed over while
+    /// memory was scarce.
+    labels: Option<SharedLabels>,
+    /// The newest sample, unless the series is inactive or was loaded from a manifest.
+    end: SeriesEnd,
+    /// The former reference of the series, if the series files must keep its labels for a restart.
+    reference: Option<NonZeroU64>,
+}
+
+impl ActiveCounts {
+    /// Returns the number of active series in `range`, in constant time. The result is an upper
+    /// bound if the range has less than 1/256 of all hashes.
+    pub(crate) fn series_in(&self, range: HashRange) -> u64 {
+        self.hashes.get(range)
+    }
+
+    /// Returns the complete counts of the groups by the labels `by` in `range`, if they exist.
+    pub(crate) fn grouping(&self, by: &[String], range: HashRange) -> Option<&GroupCounts> {
+        let grouping = self.groupings.iter().find(|grouping| grouping.is_for(by, range))?;
+        grouping.mark_used();
+        grouping.is_complete().then_some(grouping)
+    }
+
+    /// Records that `series` has become active or inactive.
+    pub(crate) fn update(&mut self, series: &Series, dictionary: &Dictionary, is_active: bool) {
+        match is_active {
+            true => self.hashes.add(series.first_hash()),
+            false => self.hashes.remove(series.first_hash()),
+        }
+        for grouping in &mut self.groupings {
+            grouping.update(series, dictionary, is_active);
+        }
+    }
+
+    /// Records that a deletion of any tenant's series is about to release the head's samples.
+    pub(crate) fn start_deletion(&mut self) {
+        self.deletion_periods = DELETION_PERIODS;
+    }
+
+    /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
+    pub(crate) fn add_released(&mut self, hash: u64, reference: u64, removed: RemovedSeries) {
+        let (is_reserved, freed) = (self.deletion_periods > 0, removed.footprint);
+        let footprint = if is_reserved { freed } else { footprint::of_released(freed) };
+        self.add_with_labels(hash, RemovedSeries { footprint, ..removed }, is_reserved);
+        if is_reserved {
+            self.set_reference(hash, reference);
+        }
+    }
+
+    /// Restores the labels of an active released series from a series file, and ignores other series.
+    /// `newest` is an upper bound of its timestamps.
+    pub(crate) fn restore_labels(
+        &mut self,
+        reference: u64,
+        labels: impl FnOnce() -> Labels,
+        newest: i64,
+    ) {
+        if self.released.is_empty() {
+            return;
+        }
+        let labels = labels();
+        let hash = labels.hash64();
+        if self.released.get(&hash).is_some_and(|series| series.is_active) {
+            let series = MovedSeries { labels, age: Some(0), newest, writer: 0, interval: 0 };
+            self.add_moved(&series, true);
+            self.set_reference(hash, reference);
+        }
+    }
+
+    fn set_reference(&mut self, hash: u64, reference: u64) {
+        if let Some(series) = self.released.get_mut(&hash) {
+            series.reference = NonZeroU64::new(reference);
+        }
+    }
+
+    /// Returns the former reference and the hash of each released series whose labels the series files
+    /// must keep, in no particular order.
+    pub(crate) fn released_references(&self) -> Vec<(u64, u64)> {
+        let all = self.released.iter();
+        all.filter_map(|(hash, series)| Some((series.reference?.get(), *hash))).collect()
+    }
+
+    /// Returns the label pairs of a released series, sorted by name, unless they are unknown.
+    pub(crate) fn pairs_of_released(&self, hash: u64) -> Option<Vec<Pair>> {
+        Some(self.released.get(&hash)?.labels.as_ref()?.to_pairs())
+    }
+
+    /// Records a series that another head has handed over, and that this head lacks. An existing
+    /// record is kept, unless it is active and lacks its labels.
+    pub(crate) fn add_moved(&mut self, moved: &MovedSeries, keeps_labels: bool) {
+        let hash = moved.labels.hash64();
+        let age = moved.age.map(|age| age as usize).filter(|age| *age < INACTIVE);
+        let is_final = |known: &ReleasedSeries| !known.is_active || known.labels.is_some();
+        if self.released.get(&hash).is_some_and(|known| age.is_none() || is_final(known)) {
+            return;
+        }
+        let writer = Writer::from_u32(moved.writer);
+        let end = SeriesEnd { newest: moved.newest, writer, interval: moved.interval };
+        let empty =
+            ReleasedSeries { footprint: footprint::RECORD_BYTES, ..ReleasedSeries::default() };
+        match age {
+            Some(age) if keeps_labels => {
+                let pair =
+                    |(name, value): (&str, &str)| Pair { name: name.into(), value: value.into() };
+                let pairs: Vec<Pair> = moved.labels.iter().map(pair).collect();
+                let distinct = pairs.iter().filter(|pair| !self.released_pairs.contains(pair));
+                let of_pairs: u64 = distinct.map(|pair| footprint::of_pair(&pair.value)).sum();
+                let footprint =
+                    footprint::of_released(footprint::of_series(pairs.len()) + of_pairs);
+                self.add_with_labels(hash, RemovedSeries { pairs, age, end, footprint }, true);
+            }
+            Some(age) => {
+                let age = age as u8;
+                let series =
+                    ReleasedSeries { age, is_active: true, is_reserved: true, end, ..empty };
+                self.replace_released(hash, series);
+            }
+            None => self.replace_released(hash, empty),
+        }
+    }
+
+    /// Records an active series, and charges `removed.footprint` for it.
+    fn add_with_labels(&mut self, hash: u64, removed: RemovedSeries, is_reserved: bool) {
+        let RemovedSeries { pairs, age, end, footprint } = removed;
+        let series = ReleasedSeries {
+            age: age as u8,
+            is_active: true,
+            footprint: u32::try_from(footprint).unwrap_or(u32::MAX),
+            is_reserved,
+            labels: Some(self.released_pairs.add(pairs)),
+            end,
+            reference: None,
+        };
+        self.replace_released(hash, series);
+    }
+
+    /// Records a released series of which only the hash is known. It is not counted in its groups.
+    pub(crate) fn add_released_hash(&mut self, hash: u64, is_active: bool) {
+        self.replace_released(hash, ReleasedSeries { is_active, ..ReleasedSeries::default() });
+    }
+
+    fn replace_released(&mut self, hash: u64, series: ReleasedSeries) {
+        self.remove_released(hash);
+        if series.is_active {
+            self.hashes.add(hash);
+        }
+        self.released_footprint += u64::from(series.footprint);
+        if let Some(labels) = &series.labels {
+            self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, true));
+        }
+        self.released.insert(hash, series);
+    }
+
+    /// Removes the record of the released series with the [`Labels::hash64`] `hash`, if it exists.
+    pub(crate) fn remove_released(&mut self, hash: u64) {
+        let Some(series) = self.released.remove(&hash) else { return };
+        self.released.shrink_to(2 * self.released.len());
+        if series.is_active {
+            self.hashes.remove(hash);
+        }
+        self.released_footprint -= u64::from(series.footprint);
+        if let Some(labels) = series.labels {
+            self.groupings.iter_mut().for_each(|g| g.update_released(&labels, hash, false));
+            self.released_pairs.remove(labels);
+        }
+    }
+
+    /// Deactivates a released series if it has ended.
+    pub(crate) fn deactivate_released(&mut self, hash: u64, ended: EndedSeries<'_>) {
+        if let Some(ReleasedSeries { labels: Some(labels), end, .. }) = self.released.get(&hash)
+            && ended.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+            && ended.includes(end.newest, || labels.to_labels())
+        {
+            self.add_released_hash(hash, false);
+        }
+    }
+
+    /// Returns the hash and the labels of each released series that counts in its groups.
+    pub(crate) fn released_labels(&self) -> impl Iterator<Item = (u64, &SharedLabels)> {
+        self.released.iter().filter_map(|(hash, series)| Some((*hash, series.labels.as_ref()?)))
+    }
+
+    /// Returns whether a released series is active, or `None` if it was not released recently.
+    pub(crate) fn is_released_active(&self, labels: &Labels) -> Option<bool> {
+        self.find_released(labels).map(|series| series.is_active)
+    }
+
+    /// Returns the bytes that are reserved for the return of a released series, or 0.
+    pub(crate) fn released_footprint_of(&self, labels: &Labels) -> u64 {
+        let reserved = self.find_released(labels).filter(|series| series.is_reserved);
+        reserved.map_or(0, |series| series.footprint.into())
+    }
+
+    /// Returns the newest sample of a released series. Its writer has no server if it is unknown.
+    pub(crate) fn released_end(&self, labels: &Labels) -> Option<SeriesEnd> {
+        self.find_released(labels).map(|series| series.end)
+    }
+
+    /// Returns the state to hand over for a released series, unless its labels are unknown.
+    pub(crate) fn to_moved(&self, hash: u64) -> Option<MovedSeries> {
+        let series = self.released.get(&hash)?;
+        Some(MovedSeries {
+            labels: series.labels.as_ref()?.to_labels(),
+            age: Some(series.age.into()),
+            newest: series.end.newest,
+            writer: series.end.writer.to_u32(),
+            interval: series.end.interval,
+        })
+    }
+
+    fn find_released(&self, labels: &Labels) -> Option<&ReleasedSeries> {
+        if self.released.is_empty() {
+            return None;
+        }
+        self.released.get(&labels.hash64())
+    }
+
+    /// Returns the sorted hashes of the released series that are active, or that are inactive.
+    pub(crate) fn released(&self, is_active: bool) -> Vec<u64> {
+        let matching = self.released.iter().filter(|(_, series)| series.is_active == is_active);
+        let mut hashes: Vec<u64> = matching.map(|(hash, _)| *hash).collect();
+        hashes.sort_unstable();
+        hashes
+    }
+
+    /// Adds `periods` to the ages of the released series, and drops the unused groupings. Returns
+    /// the hashes that the caller must pass to [`Self::remove_expired`].
+    pub(crate) fn advance(&mut self, periods: usize) -> Vec<u64> {
+        let mut expired = Vec::new();
+        for (hash, series) in &mut self.released {
+            series.age = (usize::from(series.age) + periods).min(INACTIVE) as u8;
+            if series.has_expired() {
+                expired.push(*hash);
+            }
+        }
+        self.deletion_periods = self.deletion_periods.saturating_sub(periods);
+        self.groupings.retain_mut(|grouping| grouping.advance(periods));
+        expired
+    }
+
+    /// Removes the released series in `hashes` that are still expired.
+    pub(crate) fn remove_expired(&mut self, hashes: &[u64]) {
+        for hash in hashes {
+            if self.released.get(hash).is_some_and(ReleasedSeries::has_expired) {
+                self.remove_released(*hash);
+            }
+        }
+    }
+}
+
+impl ReleasedSeries {
+    fn has_expired(&self) -> bool {
+        usize::from(self.age) >= INACTIVE
+    }
+}

@@ -1,0 +1,539 @@
+//! The inverted label index of one tenant: label name → value → series references.
+//!
+//! References are assigned in increasing order, so adding a series only appends to postings lists.
+//! A matcher is evaluated against the values of its label.
+//!
+//! An absent label counts as the empty value, which has no postings list. Matchers that match the
+//! empty string are therefore applied last, as filters on the series that the other matchers
+//! selected.
+
+pub(crate) mod dictionary;
+pub(crate) mod hash_counts;
+pub(crate) mod hash_index;
+pub(crate) mod postings;
+pub(crate) mod shared_labels;
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
+use varve_block::SORT_LABELS;
+use varve_model::{Labels, Matcher};
+
+use crate::index::dictionary::{Dictionary, Pair, PairId};
+use crate::index::hash_index::HashIndex;
+use crate::index::postings::Postings;
+use crate::state::footprint::{self, PAIR_SLOT_BYTES};
+
+/// Size ratio above which a matcher is evaluated by checking the labels of each candidate series
+/// instead of intersecting postings. The ratio is the length of the matcher's postings divided by
+/// the number of candidates.
+const PAIR_CHECK_RATIO: usize = 16;
+/// Number of checked references at which a call of [`Index::purge`] starts no further list. Tests
+/// use a smaller value.
+const PURGE_REFERENCES: usize = if cfg!(test) { 2 } else { 1 << 16 };
+
+/// An inverted index from label pairs to series.
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    names: BTreeMap<Arc<str>, BTreeMap<Arc<str>, PairId>>,
+    /// Pair IDs by the hash of their name and value. A lookup is much faster than in `names`.
+    ids: HashIndex<PairId>,
+    hasher: DefaultHashBuilder,
+    dictionary: Dictionary,
+    /// Postings lists, indexed by pair ID.
+    postings: Vec<Postings>,
+    /// Pair IDs available for reuse.
+    free: Vec<PairId>,
+    all: Postings,
+    /// Memory used by label names, values and their map entries, in bytes.
+    texts: usize,
+    /// Memory used by the references in `postings`, in bytes.
+    lists: usize,
+    /// The footprint of the series and their distinct names and pairs, in bytes.
+    footprint: u64,
+    /// The pairs whose postings lists may have references of removed series.
+    unpurged: Vec<PairId>,
+}
+
+impl Index {
+    /// Adds a series. Its reference must be higher than all previous ones.
+    pub(crate) fn add(&mut self, reference: u64, pairs: &[PairId]) {
+        self.all.push(reference);
+        self.footprint += footprint::of_series(pairs.len());
+        for id in pairs {
+            if let Some(postings) = self.postings.get_mut(*id as usize) {
+                self.lists -= postings.memory() - size_of::<Postings>();
+                postings.push(reference);
+                self.lists += postings.memory() - size_of::<Postings>();
+            }
+        }
+    }
+
+    /// Returns the number of series.
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Returns the highest reference in the index, or 0 if the index is empty.
+    pub(crate) fn last(&self) -> u64 {
+        self.all.last()
+    }
+
+    /// Returns the ID of a label pair, interning it if necessary. The caller must add a series that
+    /// has the pair.
+    pub(crate) fn intern(&mut self, name: &str, value: &str) -> PairId {
+        let hash = self.hasher.hash_one((name, value));
+        if let Some(id) = self.find_hashed(hash, name, value) {
+            return id;
+        }
+        if !self.names.contains_key(name) {
+            self.names.insert(name.into(), BTreeMap::new());
+            self.texts += text_memory(name);
+            self.footprint += footprint::of_name(name);
+        }
+        self.footprint += footprint::of_pair(value);
+        let value: Arc<str> = value.into();
+        self.texts += text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
+        let name = self.names.get_key_value(name).map_or_else(|| name.into(), |(n, _)| n.clone());
+        let pair = Pair { name: Arc::clone(&name), value: Arc::clone(&value) };
+        let id = match self.free.pop() {
+            Some(id) => {
+                self.dictionary.set(id, Some(pair));
+                id
+            }
+            None => {
+                // The cast cannot overflow: 2^32 pairs would need far more memory than exists.
+                let id = self.dictionary.len() as PairId;
+                self.dictionary.push(pair);
+                self.postings.push(Postings::default());
+                id
+            }
+        };
+        self.names.entry(name).or_default().insert(value, id);
+        self.ids.insert(hash, id);
+        id
+    }
+
+    fn find_hashed(&self, hash: u64, name: &str, value: &str) -> Option<PairId> {
+        let is_pair = |pair: &Pair| *pair.value == *value && *pair.name == *name;
+        self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(is_pair))
+    }
+
+    /// Returns whether a series has the label pair.
+    pub(crate) fn contains(&self, name: &str, value: &str) -> bool {
+        self.find_hashed(self.hasher.hash_one((name, value)), name, value).is_some()
+    }
+
+    /// Returns whether a series has a label with this name.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names.contains_key(name)
+    }
+
+    /// Returns the [footprint] of all series, in bytes.
+    pub(crate) fn footprint(&self) -> u64 {
+        self.footprint + PAIR_SLOT_BYTES * self.dictionary.len() as u64
+    }
+
+    /// Removes the series that has the given pairs, and frees the pairs that no other series has.
+    /// The series' reference stays in the other postings lists until [`Index::purge`] drops it.
+    pub(crate) fn remove(&mut self, pairs: &[PairId]) {
+        self.all.count_removal();
+        self.footprint -= footprint::of_series(pairs.len());
+        for id in pairs {
+            let Some(postings) = self.postings.get_mut(*id as usize) else { continue };
+            let is_first = postings.count_removal();
+            if postings.len() == 0 {
+                self.lists -= std::mem::take(postings).memory() - size_of::<Postings>();
+                self.free_pair(*id);
+            } else if is_first {
+                self.unpurged.push(*id);
+            }
+        }
+    }
+
+    fn free_pair(&mut self, id: PairId) {
+        let Some(Pair { name, value }) = self.dictionary.get(id).cloned() else { return };
+        self.dictionary.set(id, None);
+        self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
+        self.free.push(id);
+        self.footprint -= footprint::of_pair(&value);
+        self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
+        let Some(values) = self.names.get_mut(&name) else { return };
+        values.remove(&value);
+        if values.is_empty() {
+            self.names.remove(&name);
+            self.texts -= text_memory(&name);
+            self.footprint -= footprint::of_name(&name);
+        }
+    }
+
+    /// Drops the references of removed series from a few postings lists. Returns whether lists
+    /// remain.
+    pub(crate) fn purge(&mut self, exists: impl Fn(u64) -> bool) -> bool {
+        if self.len() == 0 {
+            // Free the slots of all pairs.
+            *self = Self::default();
+        }
+        let mut checked = self.all.purge(&exists);
+        while checked < PURGE_REFERENCES {
+            let Some(id) = self.unpurged.pop() else { return false };
+            if let Some(postings) = self.postings.get_mut(id as usize) {
+                self.lists -= postings.memory() - size_of::<Postings>();
+                checked += 1 + postings.purge(&exists);
+                self.lists += postings.memory() - size_of::<Postings>();
+            }
+        }
+        true
+    }
+
+    /// Returns the dictionary. A clone of it can resolve pairs without the lock.
+    pub(crate) fn dictionary(&self) -> &Dictionary {
+        &self.dictionary
+    }
+
+    /// Returns whether `pairs` represents exactly `labels`.
+    pub(crate) fn is(&self, pairs: &[PairId], labels: &Labels) -> bool {
+        self.dictionary.texts(pairs).eq(labels.iter())
+    }
+
+    /// Returns the sorted label names greater than `after`, each with its pair IDs.
+    pub(crate) fn names(
+        &self,
+        after: &str,
+    ) -> impl Iterator<Item = (&str, impl Iterator<Item = PairId>)> {
+        entries_after(&self.names, after).map(|(name, values)| (name, values.values().copied()))
+    }
+
+    /// Returns the sorted values of label `name` greater than `after`, each with its pair ID.
+    pub(crate) fn values(&self, name: &str, after: &str) -> impl Iterator<Item = (&str, PairId)> {
+        let values = self.names.get(name).into_iter();
+        values
+            .flat_map(move |values| entries_after(values, after))
+            .map(|(value, pair)| (value, *pair))
+    }
+
+    /// Returns the ID of a label pair, if a series has it.
+    pub(crate) fn find(&self, name: &str, value: &str) -> Option<PairId> {
+        self.names.get(name)?.get(value).copied()
+    }
+
+    /// Returns the postings list of a pair.
+    pub(crate) fn postings(&self, pair: PairId) -> Option<&Postings> {
+        self.postings.get(pair as usize)
+    }
+
+    /// Returns the series count and memory usage of each value of a label, sorted by value.
+    pub(crate) fn usage(&self, name: &str) -> impl Iterator<Item = Usage<'_>> {
+        self.names.get(name).into_iter().flatten().filter_map(|(value, id)| {
+            let postings = self.postings.get(*id as usize)?;
+            let series = postings.len();
+            let refers = postings.memory() + series * size_of::<PairId>();
+            let memory = text_memory(value) + size_of::<Pair>() + refers;
+            Some(Usage { value, series, memory })
+        })
+    }
+
+    /// Returns a numeric sort rank for each label pair. The ranks sort label sets in the order in
+    /// which blocks store series, without comparing strings.
+    pub(crate) fn ranks(&self) -> Ranks {
+        let mut ranks = vec![(0, 0); self.dictionary.len()];
+        let mut rank = 0;
+        for (name, values) in &self.names {
+            let sort_position = SORT_LABELS.iter().position(|s| *s == &**name);
+            for id in values.values() {
+                rank += 1;
+                if let Some(slot) = ranks.get_mut(*id as usize) {
+                    *slot = (sort_position.map_or(0, |p| p as u8 + 1), rank);
+                }
+            }
+        }
+        Ranks(ranks)
+    }
+
+    /// Returns the sorted references of the series that match all matchers. `pairs` looks up the
+    /// label pairs of a reference.
+    ///
+    /// The result may include the references of removed series that are not purged yet.
+    pub(crate) fn select<'a>(
+        &'a self,
+        matchers: &[Matcher],
+        pairs: impl Fn(u64) -> Option<&'a [PairId]>,
+    ) -> Vec<u64> {
+        // Intersect the postings of the matchers that do not match the empty string, smallest
+        // first.
+        let narrowing = matchers.iter().filter(|m| !m.matches_empty());
+        let mut candidates: Vec<MatcherPostings<'_>> =
+            narrowing.map(|m| self.matching(m)).collect();
+        // A matcher that all series satisfy removes none.
+        candidates.retain(|f| f.size < self.all.len());
+        candidates.sort_by_key(|f| f.size);
+        let mut narrow = candidates.into_iter();
+        let mut refs = match narrow.next() {
+            Some(first) => first.union(),
+            None => self.all.iter().collect(),
+        };
+        for next in narrow {
+            next.filter(&mut refs, true, &pairs);
+        }
+        // Matchers that match the empty string remove the series whose value does not match.
+        for matcher in matchers.iter().filter(|m| m.matches_empty()) {
+            let Some(values) = self.names.get(matcher.name()) else { continue };
+            if values.len() <= refs.len() {
+                let rejected = values.iter().filter(|(value, _)| !matcher.matches(value));
+                self.postings_of(rejected.map(|(_, id)| *id).collect())
+                    .filter(&mut refs, false, &pairs);
+                continue;
+            }
+            let mut verdicts: HashMap<PairId, bool> = HashMap::new();
+            let accepts = |id: &PairId| {
+                let Some(pair) = self.dictionary.get(*id) else { return true };
+                *pair.name != *matcher.name() || matcher.matches(&pair.value)
+            };
+            refs.retain(|r| {
+                let Some(pairs) = pairs(*r) else { return false };
+                pairs.iter().all(|id| *verdicts.entry(*id).or_insert_with(|| accepts(id)))
+            });
+        }
+        refs
+    }
+
+    /// Returns the postings of all label values that match `matcher`.
+    fn matching(&self, matcher: &Matcher) -> MatcherPostings<'_> {
+        let Some(values) = self.names.get(matcher.name()) else {
+            return MatcherPostings::default();
+        };
+        let ids: Vec<PairId> = match matcher.set_matches() {
+            Some(set) => {
+                let mut set: Vec<&str> = set.iter().map(String::as_str).collect();
+                set.sort_unstable();
+                set.dedup();
+                set.into_iter().filter_map(|v| values.get(v).copied()).collect()
+            }
+            None => {
+                let matched = values.iter().filter(|(v, _)| matcher.matches(v));
+                matched.map(|(_, id)| *id).collect()
+            }
+        };
+        self.postings_of(ids)
+    }
+
+    fn postings_of(&self, ids: Vec<PairId>) -> MatcherPostings<'_> {
+        let lists: Vec<&Postings> =
+            ids.iter().filter_map(|id| self.postings.get(*id as usize)).collect();
+        let size = lists.iter().map(|l| l.len()).sum();
+        MatcherPostings { ids, lists, size }
+    }
+
+    /// Returns the index's memory usage in bytes, including postings.
+    pub(crate) fn memory(&self) -> usize {
+        self.texts + self.lists + self.all.memory()
+    }
+}
+
+/// Usage statistics of one label value.
+pub(crate) struct Usage<'a> {
+    pub(crate) value: &'a str,
+    /// Number of series with this value.
+    pub(crate) series: usize,
+    /// Memory used by the value and the references to it, in bytes.
+    pub(crate) memory: usize,
+}
+
+/// Returns the map entries with keys greater than `after`.
+fn entries_after<'a, V>(
+    map: &'a BTreeMap<Arc<str>, V>,
+    after: &str,
+) -> impl Iterator<Item = (&'a str, &'a V)> + use<'a, V> {
+    let entries_after = map.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+    entries_after.map(|(key, value)| (&**key, value))
+}
+
+/// Returns the memory used by an interned string, including its reference counts and map entry.
+fn text_memory(text: &str) -> usize {
+    text.len() + 16 + 24
+}
+
+/// The sort rank of each label pair, indexed by pair ID. Comparing ranks is equivalent to comparing
+/// the pairs' strings.
+pub(crate) struct Ranks(Vec<(u8, u32)>);
+
+impl Ranks {
+    /// Returns the ranks of a series' `SORT_LABELS`, with 0 for an absent label. Blocks store series
+    /// in the order of this key, and then in the order of [`Ranks::compare`].
+    pub(crate) fn key(&self, pairs: &[PairId]) -> [u32; SORT_LABELS.len()] {
+        let mut key = [0; SORT_LABELS.len()];
+        for (sort_position, rank) in pairs.iter().filter_map(|id| self.0.get(*id as usize)) {
+            if let Some(sort_position) = usize::from(*sort_position).checked_sub(1) {
+                key[sort_position] = *rank;
+            }
+        }
+        key
+    }
+
+    /// Compares two series by all their labels.
+    pub(crate) fn compare(&self, a: &[PairId], b: &[PairId]) -> Ordering {
+        let common = a.iter().zip(b).take_while(|(a, b)| a == b).count();
+        let rank = |pairs: &[PairId]| Some(self.0.get(*pairs.get(common)? as usize)?.1);
+        rank(a).cmp(&rank(b))
+    }
+}
+
+/// The postings lists of all label values that one matcher matches. The lists are disjoint.
+#[derive(Default)]
+struct MatcherPostings<'a> {
+    ids: Vec<PairId>,
+    lists: Vec<&'a Postings>,
+    size: usize,
+}
+
+impl MatcherPostings<'_> {
+    fn union(&self) -> Vec<u64> {
+        let mut refs = Vec::with_capacity(self.size);
+        refs.extend(self.lists.iter().flat_map(|l| l.iter()));
+        if self.lists.len() > 1 {
+            refs.sort_unstable();
+        }
+        refs
+    }
+
+    /// Keeps the references that are in one of the lists, or in none of them if `is_listed` is false.
+    /// `refs` must be sorted.
+    fn filter<'a>(
+        &self,
+        refs: &mut Vec<u64>,
+        is_listed: bool,
+        pairs: impl Fn(u64) -> Option<&'a [PairId]>,
+    ) {
+        if refs.is_empty() {
+            return;
+        }
+        if self.size / PAIR_CHECK_RATIO > refs.len() {
+            let ids: HashSet<PairId> = self.ids.iter().copied().collect();
+            let has_pair = |pairs: &[PairId]| pairs.iter().any(|id| ids.contains(id));
+            refs.retain(|r| pairs(*r).map(has_pair) == Some(is_listed));
+        } else if let [list] = self.lists[..] {
+            merge_filter(refs, list.iter(), is_listed);
+        } else {
+            merge_filter(refs, self.union().into_iter(), is_listed);
+        }
+    }
+}
+
+/// Keeps the references whose presence in the sorted `list` equals `is_listed`.
+fn merge_filter(refs: &mut Vec<u64>, list: impl Iterator<Item = u64>, is_listed: bool) {
+    let mut list = list.peekable();
+    refs.retain(|r| {
+        while list.next_if(|other| other < r).is_some() {}
+        (list.peek() == Some(r)) == is_listed
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use varve_block::block_order;
+    use varve_model::MatchOp;
+
+    use crate::index::dictionary::Pairs;
+
+    fn of(pairs: &[(&str, &str)]) -> Labels {
+        Labels::from_pairs(pairs.iter().copied()).expect("labels")
+    }
+
+    fn add(index: &mut Index, reference: u64, labels: &Labels) -> Pairs {
+        let pairs: Pairs = labels.iter().map(|(name, value)| index.intern(name, value)).collect();
+        index.add(reference, &pairs);
+        pairs
+    }
+
+    #[test]
+    fn removing_series_removes_unused_label_names() {
+        let mut index = Index::default();
+        let (a, b) = (of(&[("x", "1"), ("y", "1")]), of(&[("x", "2")]));
+        let empty = index.memory();
+        let pairs = add(&mut index, 1, &a);
+        let before = add(&mut index, 2, &b);
+        index.remove(&pairs);
+        while index.purge(|reference| reference != 1) {}
+        assert_eq!(index.names("").map(|(name, _)| name).collect::<Vec<_>>(), ["x"]);
+        assert_eq!(index.values("x", "").map(|(value, _)| value).collect::<Vec<_>>(), ["2"]);
+        assert_eq!(index.select(&[], |_| None), [2]);
+        // The IDs of removed pairs are reused.
+        let pairs = add(&mut index, 3, &a);
+        assert!(pairs.iter().all(|id| *id < 3), "{pairs:?}");
+        assert_eq!(index.dictionary().labels(&pairs), a);
+        assert!(index.is(&before, &b) && !index.is(&before, &a));
+        index.remove(&before);
+        index.remove(&pairs);
+        while index.purge(|_| false) {}
+        assert_eq!((index.texts, index.memory() - empty), (0, 0));
+    }
+
+    fn matchers() -> impl Strategy<Value = Vec<Matcher>> {
+        let op = prop_oneof![
+            Just(MatchOp::Equal),
+            Just(MatchOp::NotEqual),
+            Just(MatchOp::Regex),
+            Just(MatchOp::NotRegex)
+        ];
+        let value = prop_oneof![
+            Just(""),
+            Just("1"),
+            Just("2"),
+            Just("1|2"),
+            Just("|1"),
+            Just(".+"),
+            Just(".*"),
+            Just("[12]")
+        ];
+        let one = (op, "[abc]", value)
+            .prop_map(|(op, name, value)| Matcher::new(op, &name, value).expect("matcher"));
+        proptest::collection::vec(one, 0..4)
+    }
+
+    fn filled(series: &[Labels]) -> (Index, Vec<Pairs>) {
+        let mut index = Index::default();
+        let pairs = series.iter().zip(0u64..).map(|(l, i)| add(&mut index, i, l)).collect();
+        (index, pairs)
+    }
+
+    proptest! {
+        #[test]
+        fn select_matches_a_linear_scan(
+            series in proptest::collection::vec(proptest::collection::btree_map("[abc]", "[0123]", 0..4), 0..60),
+            matchers in matchers(),
+        ) {
+            let series: Vec<Labels> =
+                series.iter().map(|p| Labels::from_pairs(p.iter()).expect("labels")).collect();
+            let (index, pairs) = filled(&series);
+            let expected: Vec<u64> = (0..series.len())
+                .filter(|i| matchers.iter().all(|m| m.matches(series[*i].get(m.name()))))
+                .map(|i| i as u64)
+                .collect();
+            let of = |r: u64| pairs.get(r as usize).map(|p| &**p);
+            prop_assert_eq!(index.select(&matchers, of), expected);
+        }
+
+        #[test]
+        fn label_pair_ranks_preserve_label_set_order(
+            series in proptest::collection::vec(
+                proptest::collection::btree_map("(__name__|a|cluster|job|z|namespace)", "[0123]", 0..5), 0..20),
+        ) {
+            let series: Vec<Labels> =
+                series.iter().map(|p| Labels::from_pairs(p.iter()).expect("labels")).collect();
+            let (index, pairs) = filled(&series);
+            let ranks = index.ranks();
+            for (a, one) in series.iter().zip(&pairs) {
+                for (b, other) in series.iter().zip(&pairs) {
+                    let order = ranks.key(one).cmp(&ranks.key(other)).then(ranks.compare(one, other));
+                    prop_assert_eq!(order, block_order(a, b), "{} {}", a, b);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Group commit: concurrent batches of a partition share one log entry.
+//!
+//! Replicating an entry has a fixed cost, which exceeds the cost of a small batch. A batch is
+//! proposed at once if the previous entry is durable. Otherwise the batch waits for that entry,
+//! together with the batches that arrive in the meantime. The wait is limited to [`MAX_WAIT`], so
+//! entries are still pipelined if the disk or the network is slow.
+//!
+//! The batches of a *wide* tenant, which has many partitions, are so small that the fixed cost still
+//! dominates. While such batches arrive concurrently, their entries are [`WIDE_ENTRY_INTERVAL`]
+//! apart. A batch of any other tenant ends this pause.
+//!
+//! Batches enter the log in the order in which they were queued.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::join;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+use varve_runtime::trace::Span;
+use varve_wal::{EntryKind, LogError, PartitionLog};
+
+use crate::partition::task::Shared;
+use crate::state::ApplyResult;
+use crate::state::decoded_batches::DecodedBatch;
+use crate::state::entry::BatchesEntry;
+use crate::{AppendOutcome, HeadError, Result};
+
+/// Maximum time between proposing an entry and proposing the batches that were queued after it.
+pub(crate) const MAX_WAIT: Duration = Duration::from_millis(20);
+/// Interval between entries that hold only concurrent batches of wide tenants.
+pub(crate) const WIDE_ENTRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum number of bits in the hash range of a wide tenant's partition.
+const WIDE_RANGE_BITS: u32 = 4;
+/// Maximum payload size of an entry with several batches, in bytes.
+const MAX_GROUP_BYTES: usize = 256 << 10;
+/// Maximum number of samples in an entry with several batches. It bounds the time for which the
+/// entry holds the head's write lock, because a compressed sample can take less than a byte.
+const MAX_GROUP_SAMPLES: usize = 8_192;
+
+/// The queue of one partition's batches that are not proposed yet.
+pub(crate) struct GroupCommit {
+    shared: Arc<Shared>,
+    log: Arc<dyn PartitionLog>,
+    queue: Mutex<Queue>,
+    /// Notified when a batch of a tenant that is not wide is queued.
+    end_pause: Notify,
+}
+
+/// The queued batches. The ingester's admission control bounds their size.
+#[derive(Default)]
+struct Queue {
+    batches: VecDeque<QueuedBatch>,
+    /// Whether a task is responsible for proposing the queued batches.
+    has_task: bool,
+}
+
+struct QueuedBatch {
+    encoded: Bytes,
+    decoded: DecodedBatch,
+    samples: usize,
+    is_wide: bool,
+    /// The span of the batch's append.
+    span: Span,
+    reply: oneshot::Sender<Result<AppendOutcome>>,
+}
+
+impl GroupCommit {
+    pub(crate) fn new(shared: Arc<Shared>, log: Arc<dyn PartitionLog>) -> Arc<Self> {
+        Arc::new(Self { shared, log, queue: Mutex::default(), end_pause: Notify::new() })
+    }
+
+    /// Appends a batch to the log, and waits until the batch is durable and applied. Dropping the
+    /// future does not cancel the append. `range_bits` is [`crate::AppendLimits::range_bits`].
+    pub(crate) async fn append(
+        self: &Arc<Self>,
+        encoded: Bytes,
+        decoded: DecodedBatch,
+        range_bits: u32,
+    ) -> Result<AppendOutcome> {
+        let (reply, outcome) = oneshot::channel();
+        let samples = decoded.batch.samples().max(decoded.batch.series.len());
+        let is_wide = range_bits >= WIDE_RANGE_BITS;
+        let span = Span::current();
+        let has_task = {
+            let mut queue = self.queue.lock();
+            queue.batches.push_back(QueuedBatch {
+                encoded,
+                decoded,
+                samples,
+                is_wide,
+                span,
+                reply,
+            });
+            std::mem::replace(&mut queue.has_task, true)
+        };
+        if !has_task {
+            self.spawn_next();
+        } else if !is_wide {
+            self.end_pause.notify_one();
+        }
+        outcome.await.map_err(|_| self.shared.stopped())?
+    }
+
+    /// Spawns the task of the next entry. The queue must not be empty.
+    fn spawn_next(self: &Arc<Self>) {
+        varve_runtime::spawn(Arc::clone(self).commit_next());
+    }
+
+    /// Proposes the oldest queued batches as one entry, and delivers their outcomes.
+    async fn commit_next(self: Arc<Self>) {
+        let (group, is_full) = self.take_group();
+        let may_pause = !is_full && group.iter().all(|batch| batch.is_wide);
+        let pause_end = Instant::now() + WIDE_ENTRY_INTERVAL;
+        let batches = group.iter().map(|batch| (batch.decoded.server, &batch.encoded[..]));
+        let payload = BatchesEntry(batches.collect()).encode();
+        let spans = entry_spans(&group, payload.len());
+        let (decoded, replies): (Vec<_>, Vec<_>) =
+            group.into_iter().map(|batch| (batch.decoded, batch.reply)).unzip();
+        let _offering = self.shared.offered.offer(&payload, decoded);
+        self.shared.metrics.batches_per_entry.observe(replies.len() as f64);
+
+        // The first poll determines the entry's position, so it must precede the next task.
+        let mut write = pin!(Span::shared(&spans).instrument(self.shared.waiters.append(
+            &*self.log,
+            EntryKind::Batches,
+            payload
+        )));
+        let written = match is_full {
+            true => write.as_mut().now_or_never(),
+            false => timeout(MAX_WAIT, write.as_mut()).await.ok(),
+        };
+        let pauses = may_pause && (replies.len() > 1 || !self.queue.lock().batches.is_empty());
+        let start_next = async {
+            if pauses {
+                let _ = timeout_at(pause_end, self.end_pause.notified()).await;
+            }
+            let has_more = {
+                let mut queue = self.queue.lock();
+                queue.has_task = !queue.batches.is_empty();
+                queue.has_task
+            };
+            if has_more {
+                self.spawn_next();
+            }
+        };
+        let finish = async {
+            let written = match written {
+                Some(written) => written,
+                None => write.await,
+            };
+            for span in spans {
+                written.as_ref().err().into_iter().for_each(|error| span.fail(error));
+            }
+            self.reply(replies, written).await;
+        };
+        join(start_next, finish).await;
+    }
+
+    /// Dequeues the batches of one entry: at least one, and as many as the limits allow. Also
+    /// returns whether a limit was reached.
+    fn take_group(&self) -> (Vec<QueuedBatch>, bool) {
+        let max_bytes = MAX_GROUP_BYTES.min(self.log.max_payload());
+        let mut queue = self.queue.lock();
+        let (mut bytes, mut samples) = (0, 0);
+        let fitting = queue.batches.iter().take_while(|batch| {
+            bytes += batch.encoded.len() + BatchesEntry::MAX_OVERHEAD;
+            samples += batch.samples;
+            bytes <= max_bytes && samples <= MAX_GROUP_SAMPLES
+        });
+        let (count, queued) = (fitting.count(), queue.batches.len());
+        (queue.batches.drain(..count.max(1).min(queued)).collect(), count < queued)
+    }
+
+    /// Waits until an entry is applied, and sends each batch's outcome to its caller. A caller
+    /// that receives no outcome reports that the partition has stopped.
+    async fn reply(
+        &self,
+        replies: Vec<oneshot::Sender<Result<AppendOutcome>>>,
+        written: Result<oneshot::Receiver<ApplyResult>, LogError>,
+    ) {
+        let results: Vec<Result<AppendOutcome>> = match written {
+            Ok(applied) => match applied.await {
+                Ok(ApplyResult::Batches(outcomes)) => outcomes.into_iter().map(Ok).collect(),
+                Ok(ApplyResult::Ended) => {
+                    replies.iter().map(|_| Err(HeadError::Ended(self.shared.partition))).collect()
+                }
+                _ => Vec::new(),
+            },
+            Err(error) => replies.iter().map(|_| Err(error.clone().into())).collect(),
+        };
+        for (reply, result) in replies.into_iter().zip(results) {
+            // The caller may have been canceled.
+            drop(reply.send(result));
+        }
+    }
+}
+
+/// Starts a span for an entry of `bytes` bytes in the trace of each of its traced batches.
+fn entry_spans(group: &[QueuedBatch], bytes: usize) -> Vec<Span> {
+    let start = |batch: &QueuedBatch| {
+        let span = batch.span.child("commit log entry");
+        span.set_number("varve.batches", group.len());
+        span.set_number("varve.bytes", bytes);
+        span
+    };
+    group.iter().filter(|batch| batch.span.is_recording()).map(start).collect()
+}
