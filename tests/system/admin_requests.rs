@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use varve_tests::client::Client;
+use varve_tests::http;
 use varve_tests::process::wait_for;
 
 use crate::cluster::Cluster;
@@ -59,4 +60,29 @@ fn deletion_does_not_wait_for_a_hanging_follower() {
     });
     let found = wait_for("the query succeeds", TIMEOUT, || count(&cluster.all[0], &tenant));
     assert_eq!(found, 2 * (SERIES - 1));
+}
+
+#[test]
+fn shipping_survives_leader_changes_on_a_majority_of_nodes() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "{cluster: {partitions: 4}, server: {admin_api: true}}";
+    let mut cluster = Cluster::of_three(dir.path(), config).with_failpoint_files().started();
+    write(&cluster.all[0], 0);
+    cluster.all.iter().for_each(|varve| varve.set_failpoints("ship.during-build=pause"));
+    let url = cluster.all[0].url("/api/v1/admin/ship");
+    let request = std::thread::spawn(move || http::post(&url, &[]));
+    std::thread::sleep(Duration::from_secs(1));
+    for node in 1..3 {
+        // The write succeeds after the other nodes have taken over the partitions.
+        cluster.all[node].process().signal("STOP");
+        write(&cluster.all[0], node as i64);
+        cluster.all[node].set_failpoints("ship.during-build=off");
+        cluster.all[node].process().signal("CONT");
+    }
+    cluster.all[0].set_failpoints("ship.during-build=off");
+    let response = request.join().expect("send the request");
+    assert_eq!(response.status, 200, "{}", response.body);
+    for tenant in tenants() {
+        assert!(dir.path().join("bucket").join(&tenant).join("blocks").exists(), "{tenant}");
+    }
 }

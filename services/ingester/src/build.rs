@@ -12,7 +12,7 @@ use varve_block::{BlockSpec, BlockWriter, FinishedBlock};
 use varve_cluster::TenantRanges;
 use varve_head::{Cut, Partition};
 use varve_model::{HashRange, TenantId, TimeRange, WINDOW_MS};
-use varve_runtime::random_bytes;
+use varve_runtime::{failpoint, random_bytes};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
@@ -73,6 +73,7 @@ impl Ingester {
         let (partition, tenant) = (Arc::clone(&hosted.partition), tenant.clone());
         blocking("block build", move || {
             let _permit = permit;
+            failpoint!("ship.during-build", |_| Err(IngesterError::Failpoint("during-build")));
             let created = std::fs::create_dir_all(&dir);
             created.map_err(IngesterError::io("create", &dir))?;
             let guard = ScratchDir(dir);

@@ -43,6 +43,11 @@ impl<'a> RequestCoverage<'a> {
         Self { tenant, covered: BTreeSet::new() }
     }
 
+    /// Returns the number of groups that the attempts have covered.
+    pub fn covered_groups(&self) -> usize {
+        self.covered.len()
+    }
+
     /// Records an attempt, and returns `None` if each group is covered by this or an earlier attempt.
     ///
     /// `failures` has the error of each failed ingester. `responses` has the leadership reports of

@@ -17,7 +17,7 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::ingest_client::IngestClient;
 
-/// How long a request waits for a group to elect a leader.
+/// How long a request is repeated without reaching the leader of another group.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two attempts during an election.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -103,9 +103,12 @@ impl Ingesters {
             let mut missing = failures.clone();
             missing
                 .extend(skipped.iter().map(|address| (address.clone(), "not called".to_owned())));
+            let covered_before = coverage.covered_groups();
             let Some(uncovered) = coverage.record(&self.topology(), &missing, &responses) else {
                 return Ok(blocks);
             };
+            // An attempt that ships blocks can take much longer than an election.
+            deadline = deadline.filter(|_| coverage.covered_groups() == covered_before);
             if !std::mem::take(&mut skipped).is_empty() {
                 continue;
             }
