@@ -57,7 +57,8 @@ pub struct Config {
     pub scrub_interval: HumanDuration,
     /// Maximum average number of bytes that the scrub reads per day, on all compactors together.
     /// Each block counts as 16MiB more than its size, which also limits the requests. A pass that
-    /// needs more takes longer than `compactor.scrub_interval`.
+    /// needs more takes longer than `compactor.scrub_interval`. 0 means 32GiB, or as much as a pass
+    /// of 30 days needs.
     pub scrub_bytes_per_day: ByteSize,
 }
 
@@ -78,7 +79,7 @@ impl Default for Config {
             max_bucket_size: ByteSize(0),
             retention_delay: HumanDuration::from_secs(24 * 60 * 60),
             scrub_interval: HumanDuration::from_secs(7 * 24 * 60 * 60),
-            scrub_bytes_per_day: ByteSize(32 << 30),
+            scrub_bytes_per_day: ByteSize(0),
         }
     }
 }
@@ -97,11 +98,6 @@ impl Config {
         }
         if self.max_block_size.0 == 0 {
             return Err("compactor.max_block_size must be greater than 0".to_owned());
-        }
-        if self.scrub_bytes_per_day.0 == 0 {
-            return Err("compactor.scrub_bytes_per_day must be greater than 0; to disable the \
-                        scrub, set compactor.scrub_interval to 0"
-                .to_owned());
         }
         Ok(())
     }

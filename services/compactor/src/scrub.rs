@@ -1,8 +1,11 @@
 //! The *scrub*, which verifies all blocks slowly, so that damage is found while a backup exists.
 //!
-//! A pass visits the blocks in the order of their tenants and IDs. Its position and the time of its
-//! next step are stored in one object, so a pass continues after a restart and all compactors share
-//! one budget. The compactors take turns by day. Two concurrent steps only repeat some work.
+//! A pass visits the blocks that existed at its start, in the order of their tenants and IDs. It
+//! therefore ends even if the bucket grows faster than the scrub reads.
+//!
+//! The position and the time of the next step are stored in one object, so a pass continues after a
+//! restart and all compactors share one budget. The compactors take turns by day. Two concurrent
+//! steps only repeat some work.
 //!
 //! A block that cannot be verified is reported as a failed job, and retried at growing intervals.
 
@@ -22,6 +25,10 @@ use crate::{Compactor, Membership};
 const BLOCK_OVERHEAD_BYTES: u64 = 16 << 20;
 /// Minimum age of a verified block, in milliseconds. Compaction soon replaces most younger blocks.
 const MIN_AGE_MS: i64 = DAY_MS;
+/// Number of days that a pass takes at most with the default budget.
+const MAX_PASS_DAYS: u64 = 30;
+/// Minimum default budget, with which the pass over a small bucket ends sooner.
+const MIN_BYTES_PER_DAY: u64 = 32 << 30;
 /// Maximum size of the stored progress.
 const MAX_PROGRESS_BYTES: u64 = 4096;
 
@@ -34,6 +41,9 @@ struct ScrubProgress {
     spent_until_ms: i64,
     /// The tenant and the ID of the last visited block, or `None` between passes.
     position: Option<(String, String)>,
+    /// The bytes that the current pass counts in total. Release 0.2.0 does not store this value.
+    #[serde(default)]
+    pass_bytes: Option<u64>,
 }
 
 /// A block whose last verification has failed.
@@ -103,15 +113,24 @@ impl Compactor {
     async fn scrub_step(&self, progress: &mut ScrubProgress, now_ms: i64) -> Result<(), Error> {
         let mut tenants = self.catalog.tenants().await?;
         if progress.position.is_none() {
-            progress.started_ms = Some(now_ms);
+            (progress.started_ms, progress.pass_bytes) = (Some(now_ms), None);
         }
+        let started_ms = progress.started_ms.unwrap_or(now_ms);
+        let pass_bytes = match progress.pass_bytes {
+            Some(bytes) => bytes,
+            None => *progress.pass_bytes.insert(self.pass_bytes(&tenants, started_ms).await),
+        };
+        let bytes_per_day = match self.config.scrub_bytes_per_day.0 {
+            0 => MIN_BYTES_PER_DAY.max(pass_bytes / MAX_PASS_DAYS),
+            limit => limit,
+        };
         // Unused budget is saved for one interval at most.
         let earliest_ms = now_ms.saturating_sub(self.config.interval.as_ms());
         progress.spent_until_ms = progress.spent_until_ms.max(earliest_ms);
         let last = progress.position.clone().unwrap_or_default();
         tenants.retain(|tenant| tenant.as_str() >= last.0.as_str());
         for tenant in &tenants {
-            for block in self.blocks_to_scrub(tenant, now_ms).await {
+            for block in self.blocks_to_scrub(tenant, started_ms).await {
                 let position = (tenant.to_string(), block.id.to_string());
                 if position <= last {
                     continue;
@@ -119,8 +138,7 @@ impl Compactor {
                 if progress.spent_until_ms > now_ms {
                     return Ok(());
                 }
-                let bytes = block.size().saturating_add(BLOCK_OVERHEAD_BYTES);
-                let days = bytes as f64 / self.config.scrub_bytes_per_day.0 as f64;
+                let days = counted_bytes(&block) as f64 / bytes_per_day as f64;
                 let cost_ms = (days * DAY_MS as f64) as i64;
                 progress.spent_until_ms = progress.spent_until_ms.saturating_add(cost_ms);
                 progress.position = Some(position);
@@ -131,15 +149,25 @@ impl Compactor {
         Ok(())
     }
 
-    /// Returns the tenant's readable blocks that are old enough, sorted by ID.
-    async fn blocks_to_scrub(&self, tenant: &TenantId, now_ms: i64) -> Vec<BlockEntry> {
+    /// Returns the bytes that the pass from `started_ms` counts.
+    async fn pass_bytes(&self, tenants: &[TenantId], started_ms: i64) -> u64 {
+        let mut bytes = 0;
+        for tenant in tenants {
+            let blocks = self.blocks_to_scrub(tenant, started_ms).await;
+            bytes = blocks.iter().map(counted_bytes).fold(bytes, u64::saturating_add);
+        }
+        bytes
+    }
+
+    /// Returns the tenant's readable blocks that were old enough at `started_ms`, sorted by ID.
+    async fn blocks_to_scrub(&self, tenant: &TenantId, started_ms: i64) -> Vec<BlockEntry> {
         let read = async { self.catalog.newest(tenant).await?.all_blocks().await };
         let mut blocks = read.await.unwrap_or_else(|error| {
             tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
             self.metrics.scrubbed.with_label_values(&["failed"]).inc();
             Vec::new()
         });
-        blocks.retain(|b| b.quarantine_reason.is_none() && b.created_ms <= now_ms - MIN_AGE_MS);
+        blocks.retain(|b| b.quarantine_reason.is_none() && b.created_ms <= started_ms - MIN_AGE_MS);
         blocks.sort_by_key(|block| block.id);
         blocks
     }
@@ -204,4 +232,8 @@ impl Compactor {
             format!("a catalog rebuild would skip it: {reason}"),
         ))
     }
+}
+
+fn counted_bytes(block: &BlockEntry) -> u64 {
+    block.size().saturating_add(BLOCK_OVERHEAD_BYTES)
 }

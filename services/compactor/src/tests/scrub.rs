@@ -94,3 +94,27 @@ async fn missing_data_is_quarantined_and_missing_metadata_is_rewritten() {
     assert!(blocks[0].quarantine_reason.is_some() && blocks[1].quarantine_reason.is_none());
     assert_eq!(catalog.rebuild_obstacle(&tenant, blocks[1].id).await.unwrap(), None);
 }
+
+/// The large blocks have no files, so the scrub quarantines them.
+#[tokio::test(start_paused = true)]
+async fn default_pass_ends_within_30_days_although_the_bucket_grows() {
+    let (fixture, tenant) = (Fixture::with_blocks_to_scrub().await, TenantId::anonymous());
+    let (snapshot, none) = (fixture.catalog().refresh(&tenant).await.unwrap(), Default::default());
+    let mut contents = snapshot.contents(&none).await.unwrap();
+    // The bucket has 4,000 GiB, and grows by 100 GiB per day.
+    for (number, day) in (0..).zip([-1; 40].into_iter().chain(0..30)) {
+        let created_ms = fixture.clock.now_ms() + day * DAY_MS;
+        let id = Ulid::from_parts(created_ms as u64, number);
+        let mut block = BlockEntry { id, created_ms, ..contents.blocks[0].clone() };
+        block.files.get_mut("samples.parquet").unwrap().size = 100 << 30;
+        contents.blocks.push(block);
+    }
+    fixture.catalog().install(&tenant, contents).await.unwrap();
+    let (compactor, interval) = (fixture.compactor("one"), Config::default().interval.0);
+    for _ in 0..30 * DAY.as_secs() / interval.as_secs() + 2 {
+        compactor.scrub().await.unwrap();
+        fixture.clock.advance(interval);
+    }
+    // The next pass has started with the intact blocks.
+    assert_eq!(count(&compactor, "ok"), 2 * 3);
+}
