@@ -163,6 +163,33 @@ async fn outdated_block_does_not_stand_in_for_an_unreadable_leaf() {
     assert_eq!(rebuilt.missing, all_blocks(&original).await[0].range.into());
 }
 
+/// A copy has one of the two blocks into which a compaction has divided their source, and no marks.
+#[tokio::test]
+async fn second_rebuild_keeps_the_source_of_an_incomplete_compaction() {
+    let (bucket, clock) = (over(Arc::new(InMemory::new())), clock());
+    let original = catalog(&bucket, &clock);
+    original.commit(&tenant(), shipment(&bucket, &clock, cut(0, 0, 0)).await).await.unwrap();
+    let (source, mut shards) = (all_blocks(&original).await, Vec::new());
+    for (min_hash, max_hash) in [(0, u64::MAX / 2), (u64::MAX / 2 + 1, u64::MAX)] {
+        let (sources, base) = (vec![source[0].id], meta(new_id(clock.now_ms()), cut(0, 0, 0)));
+        let shard = BlockMeta { level: 1, sources, min_hash, max_hash, ..base };
+        shards.push(upload(&bucket, &shard).await);
+    }
+    let absent = shards[1].id.to_string();
+    original.commit(&tenant(), Change::replace(Cause::Merge, shards, &source)).await.unwrap();
+    for object in bucket.list(&paths::blocks(&tenant())).await.unwrap() {
+        if [&absent, "/listed-", "/removed-"].iter().any(|part| object.path.as_str().contains(part))
+        {
+            bucket.delete(&object.path).await.unwrap();
+        }
+    }
+    for rebuild in 1..=2 {
+        let copy = catalog(&bucket, &clock);
+        assert!(rebuild_catalog(&copy, &tenant()).await.unwrap().missing.is_empty());
+        assert!(all_blocks(&copy).await.contains(&source[0]), "rebuild {rebuild}");
+    }
+}
+
 /// Neither a commit nor garbage collection mistakes a lost catalog for a new tenant.
 #[tokio::test]
 async fn lost_catalog_rejects_commits_until_recovered() {

@@ -166,7 +166,9 @@ impl StoredBlocks {
             if ids.contains(id) {
                 let counts_as_listed =
                     kind.map_or(block.entry.level == 0, |kind| kind == MarkKind::Listed);
-                marks.extend((!counts_as_listed).then_some((*id, MarkKind::Listed)));
+                // Without a new mark, the next rebuild would take a partial replacement for complete.
+                let needs_mark = !counts_as_listed || sources.contains(id);
+                marks.extend(needs_mark.then_some((*id, MarkKind::Listed)));
             } else if let Some(defect) = &block.defect {
                 report.skipped.push((id.to_string(), defect.clone()));
             } else {
