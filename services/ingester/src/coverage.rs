@@ -43,11 +43,6 @@ impl<'a> RequestCoverage<'a> {
         Self { tenant, covered: BTreeSet::new() }
     }
 
-    /// Returns the number of groups that the attempts have covered.
-    pub fn covered_groups(&self) -> usize {
-        self.covered.len()
-    }
-
     /// Records an attempt, and returns `None` if each group is covered by this or an earlier attempt.
     ///
     /// `failures` has the error of each failed ingester. `responses` has the leadership reports of
@@ -72,8 +67,14 @@ impl<'a> RequestCoverage<'a> {
                 may_elect_leader: coverage == Coverage::NoLeader,
             });
         }
-        let partition = skipped_partition(&groups, responses)?;
-        let message = format!("partition {partition} has no leader; see `varve cluster status`");
+        let message = match skipped_partition(&groups, responses) {
+            Some(partition) => format!("partition {partition} has no leader"),
+            None => format!(
+                "the new replica group {} has no leader",
+                skipped_new_group(topology, responses)?
+            ),
+        };
+        let message = format!("{message}; see `varve cluster status`");
         Some(UncoveredGroup { message, may_elect_leader: true })
     }
 }
@@ -108,6 +109,16 @@ fn skipped_partition(groups: &[&Arc<Group>], responses: &Responses) -> Option<u3
         !group.has_shipped && coverage(group, responses) == Coverage::NoLeader
     };
     groups.iter().copied().find(is_skipped).map(|group| group.partition)
+}
+
+/// Returns the number of a group that only a newer table has, and whose leader has not responded.
+fn skipped_new_group(topology: &Topology, responses: &Responses) -> Option<u64> {
+    let replicas = || responses.values().flat_map(|response| &response.replicas);
+    let newer = responses.values().filter(|response| response.version > topology.version());
+    newer.flat_map(|response| &response.replicas).map(|status| status.group).find(|number| {
+        topology.groups().all(|group| group.number() != *number)
+            && !replicas().any(|status| status.group == *number && status.up_to_date)
+    })
 }
 
 /// Returns the groups that may hold samples of `tenant`, or all groups if it is `None`.
@@ -187,6 +198,19 @@ mod tests {
         let message = record(&mut coverage, &topology, &[Some(0), None]).unwrap();
         assert!(message.starts_with("partition 1 has no leader"), "{message}");
         assert_eq!(record(&mut coverage, &topology, &[None, Some(2)]), None);
+    }
+
+    #[test]
+    fn group_of_a_newer_table_needs_a_leader() {
+        let (topology, mut coverage) = (topology(), RequestCoverage::new(None));
+        for up_to_date in [false, true] {
+            let mut responses = attempt(&topology, &[Some(0), Some(0)]);
+            let response = responses.get_mut(&address(1)).unwrap();
+            response.version = topology.version() + 1;
+            response.replicas.push(v1::ReplicaStatus { replica: 99, group: 99, up_to_date });
+            let uncovered = coverage.record(&topology, &BTreeMap::new(), &responses);
+            assert_eq!(uncovered.is_none(), up_to_date);
+        }
     }
 
     #[test]

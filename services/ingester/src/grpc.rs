@@ -12,6 +12,7 @@ use varve_wire::v1::store_server::Store;
 
 use crate::error::Result as IngesterResult;
 use crate::series_handover::HandoverFrames;
+use crate::ship::ShipOutcome;
 use crate::{Ingester, append_many};
 
 impl Ingester {
@@ -58,7 +59,13 @@ impl Ingest for Ingester {
         request: Request<v1::ShipRequest>,
     ) -> Result<Response<v1::ShipResponse>, Status> {
         let shipped = self.with_leadership(Box::pin(self.run_ship(request.into_inner()))).await;
-        let response = |(blocks, led)| v1::ShipResponse { blocks, leadership: Some(led) };
+        let response = |(outcome, mut led): (ShipOutcome, v1::ReplicasResponse)| {
+            // The sender repeats the request for these groups, which it does not do after an error.
+            for status in &mut led.replicas {
+                status.up_to_date &= !outcome.interrupted.contains(&status.replica);
+            }
+            v1::ShipResponse { blocks: outcome.blocks, leadership: Some(led) }
+        };
         self.respond("ship", shipped.map(response))
     }
 

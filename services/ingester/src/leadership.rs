@@ -3,34 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use varve_head::HeadError;
-use varve_wal::LogError;
 use varve_wire::v1;
 
 use crate::Ingester;
-use crate::error::{IngesterError, Result};
+use crate::error::Result;
 use crate::hosted::HostedReplica;
 
 impl Ingester {
     /// Runs `work`, which applies to the groups that this ingester leads, and also returns the local
     /// replicas. A replica is marked as up to date only if it had all acknowledged writes before
     /// `work` started, and led its group until `work` ended.
-    ///
-    /// If a leader change interrupts `work`, the result is empty and no replica is marked. The sender
-    /// then repeats the request, which it does not do after an error.
-    pub(crate) async fn with_leadership<T: Default>(
+    pub(crate) async fn with_leadership<T>(
         &self,
         work: impl Future<Output = Result<T>>,
     ) -> Result<(T, v1::ReplicasResponse)> {
         let before = self.leader_terms();
         let mut response = self.run_replicas(v1::ReplicasRequest::default()).await;
-        let (result, after) = match work.await {
-            Ok(result) => (result, self.leader_terms()),
-            Err(IngesterError::Head(HeadError::Log(LogError::NotLeader { .. }))) => {
-                Default::default()
-            }
-            Err(error) => return Err(error),
-        };
+        let result = work.await?;
+        let after = self.leader_terms();
         for status in &mut response.replicas {
             let term = before.get(&status.replica);
             status.up_to_date &= term.is_some() && term == after.get(&status.replica);

@@ -15,15 +15,16 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use ulid::Ulid;
 use varve_bucket::{Change, CommitOutcome, CutKey, paths};
-use varve_head::Cut;
+use varve_head::{Cut, HeadError};
 use varve_model::TenantId;
 use varve_runtime::{Backoff, Watchdog, failpoint};
+use varve_wal::LogError;
 use varve_wire::v1;
 
 use crate::Ingester;
 use crate::build::BuiltBlock;
 use crate::delete::SelectedSamples;
-use crate::error::Result;
+use crate::error::{IngesterError, Result};
 use crate::hosted::{HostedReplica, RetirementStage};
 
 /// How long a round of the background task may take before it is reported as stalled.
@@ -44,18 +45,26 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// A partition's blocks that are built but not committed.
 pub(crate) type PendingBlocks = BTreeMap<(Cut, TenantId), BuiltBlock>;
 
+/// The result of a ship request on one ingester.
+#[derive(Default)]
+pub(crate) struct ShipOutcome {
+    /// The IDs of the new blocks.
+    pub(crate) blocks: Vec<String>,
+    /// The replicas that have lost their leadership before all their samples were shipped.
+    pub(crate) interrupted: Vec<u64>,
+}
+
 impl Ingester {
     /// Ships all samples, regardless of age, of the partitions that this ingester leads. If the
-    /// request selects samples, ships only the partitions that hold them. Returns the IDs of the new
-    /// blocks.
-    pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<Vec<String>> {
+    /// request selects samples, ships only the partitions that hold them.
+    pub(crate) async fn run_ship(&self, request: v1::ShipRequest) -> Result<ShipOutcome> {
         let mut hosted = self.hosted();
         // A group that is electing a leader would otherwise be skipped by all its replicas.
         let deadline = Instant::now() + LEADER_TIMEOUT;
         for hosted in hosted.iter().filter(|hosted| !hosted.is(RetirementStage::Shipped)) {
             if let Some(group) = &hosted.group {
                 let elected = timeout_at(deadline, group.has_leader()).await;
-                elected.map_err(|_| crate::IngesterError::NoLeader(hosted.id))?;
+                elected.map_err(|_| IngesterError::NoLeader(hosted.id))?;
             }
         }
         if let Some(only) = request.only {
@@ -63,8 +72,17 @@ impl Ingester {
         }
         // Ship concurrently, so that the commits can share catalog versions.
         let shipped = join_all(hosted.iter().map(|hosted| self.ship_all(hosted))).await;
-        let shipped = shipped.into_iter().collect::<Result<Vec<_>>>()?;
-        Ok(shipped.iter().flatten().map(Ulid::to_string).collect())
+        let mut outcome = ShipOutcome::default();
+        for (hosted, shipped) in hosted.iter().zip(shipped) {
+            match shipped {
+                Ok(blocks) => outcome.blocks.extend(blocks.iter().map(Ulid::to_string)),
+                Err(IngesterError::Head(HeadError::Log(LogError::NotLeader { .. }))) => {
+                    outcome.interrupted.push(hosted.replica);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(outcome)
     }
 
     /// Returns the backoff between failed attempts to ship.
@@ -217,12 +235,10 @@ impl Ingester {
         if let Some(error) = first_error {
             return Err(error);
         }
-        failpoint!("ship.before-shipped", |_| Err(crate::IngesterError::Failpoint(
-            "before-shipped"
-        )));
+        failpoint!("ship.before-shipped", |_| Err(IngesterError::Failpoint("before-shipped")));
         hosted.partition.shipped(&cut, versions).await?;
         self.check_catalogs_soon(hosted);
-        failpoint!("ship.after-shipped", |_| Err(crate::IngesterError::Failpoint("after-shipped")));
+        failpoint!("ship.after-shipped", |_| Err(IngesterError::Failpoint("after-shipped")));
         tracing::info!(
             partition = hosted.id,
             window_end = cut.window_end,
@@ -255,9 +271,7 @@ impl Ingester {
         let mut built = match existing {
             Some(built) => built,
             None => {
-                failpoint!("ship.before-build", |_| Err(crate::IngesterError::Failpoint(
-                    "before-build"
-                )));
+                failpoint!("ship.before-build", |_| Err(IngesterError::Failpoint("before-build")));
                 self.build(hosted, cut, tenant, newest.version()).await?
             }
         };
@@ -302,16 +316,16 @@ impl Ingester {
             self.catalog.bucket().put_file(&path, file).await?;
             built.uploaded += 1;
             if built.uploaded == 1 {
-                failpoint!("ship.after-upload-some", |_| Err(crate::IngesterError::Failpoint(
+                failpoint!("ship.after-upload-some", |_| Err(IngesterError::Failpoint(
                     "after-upload-some"
                 )));
             }
         }
         drop(permit);
-        failpoint!("ship.before-commit", |_| Err(crate::IngesterError::Failpoint("before-commit")));
+        failpoint!("ship.before-commit", |_| Err(IngesterError::Failpoint("before-commit")));
         let change = Change::ship(self.key(hosted, cut), vec![entry.clone()]);
         let committed = self.catalog.commit(tenant, change).await?;
-        failpoint!("ship.after-commit", |_| Err(crate::IngesterError::Failpoint("after-commit")));
+        failpoint!("ship.after-commit", |_| Err(IngesterError::Failpoint("after-commit")));
         Ok(committed)
     }
 

@@ -17,7 +17,7 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 use varve_wire::v1::ingest_client::IngestClient;
 
-/// How long a request is repeated without reaching the leader of another group.
+/// How long a request waits for a group to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two attempts during an election.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -80,7 +80,7 @@ impl Ingesters {
             let mut addresses = self.topology().ingesters().clone();
             addresses
                 .retain(|address| !failures.contains_key(address) && !skipped.contains(address));
-            let mut calls = Vec::new();
+            let (started, mut calls) = (Instant::now(), Vec::new());
             for address in &addresses {
                 let response = self.pool.channel(address).map(|to| call(IngestClient::new(to)));
                 calls.push(async move {
@@ -103,17 +103,15 @@ impl Ingesters {
             let mut missing = failures.clone();
             missing
                 .extend(skipped.iter().map(|address| (address.clone(), "not called".to_owned())));
-            let covered_before = coverage.covered_groups();
             let Some(uncovered) = coverage.record(&self.topology(), &missing, &responses) else {
                 return Ok(blocks);
             };
-            // An attempt that ships blocks can take much longer than an election.
-            deadline = deadline.filter(|_| coverage.covered_groups() == covered_before);
             if !std::mem::take(&mut skipped).is_empty() {
                 continue;
             }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + ELECTION_TIMEOUT);
-            if !uncovered.may_elect_leader || Instant::now() >= deadline {
+            // An attempt that began during the election can take much longer, because it ships blocks.
+            if !uncovered.may_elect_leader || started >= deadline {
                 return Err(Error::new(ErrorKind::Unavailable, uncovered.message));
             }
             sleep(RETRY_INTERVAL).await;
