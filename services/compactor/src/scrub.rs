@@ -116,10 +116,7 @@ impl Compactor {
             (progress.started_ms, progress.pass_bytes) = (Some(now_ms), None);
         }
         let started_ms = progress.started_ms.unwrap_or(now_ms);
-        let pass_bytes = match progress.pass_bytes {
-            Some(bytes) => bytes,
-            None => *progress.pass_bytes.insert(self.pass_bytes(&tenants, started_ms).await),
-        };
+        let pass_bytes = self.pass_bytes(progress, &tenants, started_ms).await;
         let bytes_per_day = match self.config.scrub_bytes_per_day.0 {
             0 => MIN_BYTES_PER_DAY.max(pass_bytes / MAX_PASS_DAYS),
             limit => limit,
@@ -130,7 +127,12 @@ impl Compactor {
         let last = progress.position.clone().unwrap_or_default();
         tenants.retain(|tenant| tenant.as_str() >= last.0.as_str());
         for tenant in &tenants {
-            for block in self.blocks_to_scrub(tenant, started_ms).await {
+            let blocks = self.blocks_to_scrub(tenant, started_ms).await.unwrap_or_else(|error| {
+            tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
+            self.metrics.scrubbed.with_label_values(&["failed"]).inc();
+            Vec::new()
+        });
+            for block in blocks {
                 let position = (tenant.to_string(), block.id.to_string());
                 if position <= last {
                     continue;
@@ -149,27 +151,37 @@ impl Compactor {
         Ok(())
     }
 
-    /// Returns the bytes that the pass from `started_ms` counts.
-    async fn pass_bytes(&self, tenants: &[TenantId], started_ms: i64) -> u64 {
-        let mut bytes = 0;
+    /// Returns the bytes that the pass from `started_ms` counts. The result is stored in `progress`,
+    /// unless it lacks a tenant whose catalog is unreadable.
+    async fn pass_bytes(
+        &self,
+        progress: &mut ScrubProgress,
+        tenants: &[TenantId],
+        started_ms: i64,
+    ) -> u64 {
+        if let Some(bytes) = progress.pass_bytes {
+            return bytes;
+        }
+        let (mut bytes, mut is_complete) = (0, true);
         for tenant in tenants {
             let blocks = self.blocks_to_scrub(tenant, started_ms).await;
-            bytes = blocks.iter().map(counted_bytes).fold(bytes, u64::saturating_add);
+            is_complete &= blocks.is_ok();
+            bytes = blocks.iter().flatten().map(counted_bytes).fold(bytes, u64::saturating_add);
         }
+        progress.pass_bytes = is_complete.then_some(bytes);
         bytes
     }
 
     /// Returns the tenant's readable blocks that were old enough at `started_ms`, sorted by ID.
-    async fn blocks_to_scrub(&self, tenant: &TenantId, started_ms: i64) -> Vec<BlockEntry> {
-        let read = async { self.catalog.newest(tenant).await?.all_blocks().await };
-        let mut blocks = read.await.unwrap_or_else(|error| {
-            tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
-            self.metrics.scrubbed.with_label_values(&["failed"]).inc();
-            Vec::new()
-        });
+    async fn blocks_to_scrub(
+        &self,
+        tenant: &TenantId,
+        started_ms: i64,
+    ) -> Result<Vec<BlockEntry>, Error> {
+        let mut blocks = self.catalog.newest(tenant).await?.all_blocks().await?;
         blocks.retain(|b| b.quarantine_reason.is_none() && b.created_ms <= started_ms - MIN_AGE_MS);
         blocks.sort_by_key(|block| block.id);
-        blocks
+        Ok(blocks)
     }
 
     /// Verifies the blocks again whose verification has failed, unless they are no longer listed.
