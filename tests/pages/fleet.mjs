@@ -46,7 +46,8 @@ await run(async () => {
 
   await step("blocking a rule's query shows a warning", async () => {
     await go("Activity");
-    await press("Block…", page.locator("[aria-label^='Heaviest rules'] tr", { hasText: /http_requests_total.*rule/s }));
+    // Each cluster has a copy of the rule, and several copies can be among the heaviest rules.
+    await press("Block…", page.locator("[aria-label^='Heaviest rules'] tr", { hasText: /http_requests_total.*rule/s }).first());
     await see("dialog .warning", "disables the rule");
   });
 
