@@ -9,9 +9,9 @@ use clap::{Parser, Subcommand};
 use varve_benches::cost::bench::Bench;
 use varve_benches::cost::setup::Kind;
 use varve_benches::cost::{
-    alerts, backup, bucket, bytes, cancellation, clusters, consensus, containers, fleet, freshness,
-    history, idle, labels, large_bucket, lifecycle, memory, outage, queries, recent, refresh,
-    replicas, restart, rules, slos, tenants, wide, write,
+    alerts, backup, bucket, bytes, cancellation, capacity, clusters, consensus, containers, fleet,
+    freshness, history, idle, labels, large_bucket, lifecycle, memory, outage, queries, recent,
+    refresh, replicas, restart, rules, slos, tenants, wide, write,
 };
 
 /// Benchmark Varve against another build of Varve and against similar systems.
@@ -81,6 +81,8 @@ enum Benchmark {
     Cancellation,
     /// Measure memory under container limits. Requires root.
     Containers(containers::Params),
+    /// Measure the series that fit into a memory limit, and their cost in real time. Requires root.
+    Capacity(capacity::Params),
     /// Measure how the cost of writes grows with the number of partitions.
     FleetWrites(fleet::writes::Params),
     /// Measure the CPU time and memory of sharded queries.
@@ -132,6 +134,7 @@ fn main() -> io::Result<()> {
         Benchmark::Dashboard(params) => refresh::run(builds, params),
         Benchmark::Cancellation => cancellation::run(builds),
         Benchmark::Containers(params) => containers::run(builds, &params),
+        Benchmark::Capacity(params) => capacity::run(builds, params),
         Benchmark::FleetWrites(params) => fleet::writes::run(builds, params),
         Benchmark::FleetQueries(params) => fleet::queries::run(builds, params),
         Benchmark::FleetCompaction(params) => fleet::compaction::run(builds, params),

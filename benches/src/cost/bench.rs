@@ -73,6 +73,18 @@ pub struct Bench {
 pub struct LoadSummary(Value);
 
 impl LoadSummary {
+    /// Waits for the load generator to exit and returns its summary, also if samples were refused.
+    ///
+    /// # Errors
+    /// Fails if the load generator failed.
+    pub fn wait_for(child: Child) -> io::Result<Self> {
+        let output = child.wait_with_output()?;
+        if !output.status.success() {
+            return Err(io::Error::other(format!("load generator failed: {}", output.status)));
+        }
+        serde_json::from_slice(&output.stdout).map(Self).map_err(io::Error::other)
+    }
+
     /// Returns the numeric field `key`, or 0 if there is none.
     pub fn number(&self, key: &str) -> f64 {
         self.0[key].as_f64().unwrap_or(0.0)
@@ -213,15 +225,11 @@ impl Bench {
     /// Fails if the load generator failed. Also fails if the server refused samples, because the
     /// measurement would not cover the intended workload.
     pub fn wait_for_load(child: Child) -> io::Result<LoadSummary> {
-        let output = child.wait_with_output()?;
-        if !output.status.success() {
-            return Err(io::Error::other(format!("load generator failed: {}", output.status)));
+        let summary = LoadSummary::wait_for(child)?;
+        if summary.0["refused"].as_u64() != Some(0) {
+            return Err(io::Error::other(format!("server refused samples: {}", summary.0)));
         }
-        let value: Value = serde_json::from_slice(&output.stdout).map_err(io::Error::other)?;
-        if value["refused"].as_u64() != Some(0) {
-            return Err(io::Error::other(format!("server refused samples: {value}")));
-        }
-        Ok(LoadSummary(value))
+        Ok(summary)
     }
 
     /// Starts a server, sends the load described by `flags`, flushes the server, and returns the

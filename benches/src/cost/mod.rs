@@ -19,6 +19,7 @@ pub mod bucket;
 pub mod bucket_server;
 pub mod bytes;
 pub mod cancellation;
+pub mod capacity;
 pub mod client;
 pub mod clusters;
 pub mod consensus;

@@ -94,7 +94,7 @@ pub(super) fn load_flags(
 
 /// Returns the first value of an instant query and its latency in seconds. Both are NaN if the query
 /// fails.
-pub(super) fn query(server: &Server, expr: &str, time_ms: i64) -> (f64, f64) {
+pub(crate) fn query(server: &Server, expr: &str, time_ms: i64) -> (f64, f64) {
     let started = Instant::now();
     let body = server.client().get(&instant_path(expr, time_ms));
     let value = body.inspect_err(|error| log_progress(&error.to_string())).ok().and_then(|body| {
