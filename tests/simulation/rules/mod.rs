@@ -177,8 +177,12 @@ fn run_schedules(entry: &str, cases: u64, regressions: &[u64], checks: &[&str]) 
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "tests are configured through the environment")]
 fn rules_page_on_time_and_never_falsely() {
-    let cases = varve_testkit::cases(30, 10_000);
+    let cases = match std::env::var("VARVE_RULE_CASES") {
+        Ok(cases) => cases.parse().expect("VARVE_RULE_CASES is a number"),
+        Err(_) => varve_testkit::cases(30, 10_000),
+    };
     run_schedules("rule_schedule", cases, REGRESSION_SEEDS, &oracle::CHECKS);
 }
 
