@@ -234,7 +234,7 @@ fn source_files_contain_no_todo_markers() {
 fn head_state_does_not_import_the_admission_checks() {
     let head = root().join("crates/head/src");
     let allowed = ["admission", "partition", "lib.rs"].map(|name| head.join(name));
-    let import = Regex::new(r"\badmission(::|[,};])").expect("the pattern is valid");
+    let import = Regex::new(r"\badmission::|::admission\b").expect("the pattern is valid");
     let mut others = files("rs");
     others.retain(|path| path.starts_with(&head) && !allowed.iter().any(|at| path.starts_with(at)));
     assert!(!others.is_empty());
