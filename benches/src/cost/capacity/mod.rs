@@ -1,4 +1,4 @@
-//! Measures whether nodes hold a number of series within a memory limit, and at what cost.
+//! Measures whether nodes hold a number of series within a memory limit, and the CPU time they need.
 //!
 //! A run sends paced scrapes with churn, while a client refreshes a dashboard and rules are evaluated.
 //! It ships and compacts during the load. It then kills one node, and counts the stored samples.

@@ -138,7 +138,7 @@ async fn rebuilt_catalog_equals_lost_catalog() {
 
 /// A copy has the first compacted block of a window and the newest manifest, but nothing in between.
 #[tokio::test]
-async fn outdated_block_does_not_stand_in_for_an_unreadable_leaf() {
+async fn unreadable_leaf_is_reported_despite_an_outdated_block() {
     let store = Arc::new(InMemory::new());
     let (bucket, clock) = (over(store.clone()), clock());
     let original = catalog(&bucket, &clock);
