@@ -116,9 +116,11 @@ impl Compactor {
             (progress.started_ms, progress.pass_bytes) = (Some(now_ms), None);
         }
         let started_ms = progress.started_ms.unwrap_or(now_ms);
-        let pass_bytes = self.pass_bytes(progress, &tenants, started_ms).await;
         let bytes_per_day = match self.config.scrub_bytes_per_day.0 {
-            0 => MIN_BYTES_PER_DAY.max(pass_bytes / MAX_PASS_DAYS),
+            0 => {
+                let pass_bytes = self.pass_bytes(progress, &tenants, started_ms).await;
+                MIN_BYTES_PER_DAY.max(pass_bytes / MAX_PASS_DAYS)
+            }
             limit => limit,
         };
         // Unused budget is saved for one interval at most.
@@ -128,10 +130,10 @@ impl Compactor {
         tenants.retain(|tenant| tenant.as_str() >= last.0.as_str());
         for tenant in &tenants {
             let blocks = self.blocks_to_scrub(tenant, started_ms).await.unwrap_or_else(|error| {
-            tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
-            self.metrics.scrubbed.with_label_values(&["failed"]).inc();
-            Vec::new()
-        });
+                tracing::warn!(%tenant, %error, "failed to read the catalog, the scrub skips the tenant");
+                self.metrics.scrubbed.with_label_values(&["failed"]).inc();
+                Vec::new()
+            });
             for block in blocks {
                 let position = (tenant.to_string(), block.id.to_string());
                 if position <= last {
