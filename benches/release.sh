@@ -18,6 +18,7 @@ all=(
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
   tenants large-bucket backup idle dashboard containers
+  capacity-churn capacity-rollout capacity-restart capacity-replicas
   chunk rollup head large-cluster
 )
 
@@ -43,6 +44,9 @@ run() { # BENCHMARK
     clusters) cost clusters "${thanos[@]}" ;;
     fleet-queries) cost fleet-queries --series 20000 ;;
     fleet-series) cost --servers varve,victoria fleet-series ;;
+    # Release 0.2.0 refuses these series, so the baseline is omitted.
+    capacity-churn | capacity-rollout) baseline='' cost --servers varve capacity "${1#capacity-}" ;;
+    capacity-*) cost --servers varve capacity "${1#capacity-}" ;;
     dashboard) cost dashboard --browser ;;
     # Cargo builds these benchmarks from the working tree, so they do not use VARVE_BINARY.
     chunk | rollup) record cargo bench -q --profile dist -p varve-benches --bench "$1" ;;

@@ -114,11 +114,11 @@ fn warning_precedes_refusals_and_shipping_frees_the_memory() {
         let metric = |name| varve.metric(&format!("varve_ingester_series_memory_{name}"));
         metric("bytes") / metric("threshold_bytes")
     };
-    assert_eq!(write(&varve, "a", 0..2600).status, 204);
+    assert_eq!(write(&varve, "a", 0..3900).status, 204);
     wait_for("the metrics show a high usage", TIMEOUT, || (usage() > 0.8).then_some(()));
     wait_for_problem(&varve, "new series are refused from 2.0 MiB");
 
-    fill(&varve, "a", 2600);
+    fill(&varve, "a", 3900);
     varve.ship();
     wait_for("the memory is free", TIMEOUT, || (usage() < 0.5).then_some(()));
     assert_eq!(write(&varve, "a", 10_000..11_000).status, 204);

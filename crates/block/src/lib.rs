@@ -22,7 +22,6 @@ mod files;
 mod filter;
 pub mod ha;
 mod json;
-mod label_bytes;
 pub mod merge;
 mod meta;
 mod order;

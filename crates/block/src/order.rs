@@ -5,8 +5,6 @@ use std::cmp::Ordering;
 
 use varve_model::{Labels, METRIC_NAME};
 
-use crate::label_bytes::byte_pairs;
-
 /// The labels by which the series of a block are sorted first, most significant first.
 pub const SORT_LABELS: [&str; 4] = [METRIC_NAME, "cluster", "namespace", "job"];
 
@@ -24,7 +22,7 @@ pub fn block_order(a: &Labels, b: &Labels) -> Ordering {
 /// Returns the values of the [`SORT_LABELS`]. An absent label has an empty value.
 fn sort_values(labels: &Labels) -> [&[u8]; SORT_LABELS.len()] {
     let mut values = [&[][..]; SORT_LABELS.len()];
-    for (name, value) in byte_pairs(labels) {
+    for (name, value) in labels.byte_pairs() {
         if let Some(at) = SORT_LABELS.iter().position(|sorted| sorted.as_bytes() == name) {
             values[at] = value;
         }

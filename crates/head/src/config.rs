@@ -37,6 +37,10 @@ pub struct HeadConfig {
     pub series_memory: MemoryPool,
     /// The pool to which the head charges the data that is not sealed yet.
     pub open_samples: MemoryPool,
+    /// Returns the current cluster format.
+    pub cluster_format: fn() -> u32,
+    /// Whether the log is replicated. Batches of a large head then wait to share an entry.
+    pub is_replicated: bool,
 }
 
 impl Default for HeadConfig {
@@ -51,6 +55,8 @@ impl Default for HeadConfig {
             verify_on_open: true,
             series_memory: MemoryPool::new(u64::MAX),
             open_samples: MemoryPool::new(u64::MAX),
+            cluster_format: varve_model::format::active,
+            is_replicated: false,
         }
     }
 }

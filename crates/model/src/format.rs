@@ -19,8 +19,11 @@ pub const PREVIOUS_RELEASE: u32 = 5;
 pub const RANGE_ROLLUPS: u32 = 5;
 /// The first cluster format with imported rollups, which release 0.1.0 would mistake for its own.
 pub const IMPORTED_ROLLUPS: u32 = 5;
+/// The first cluster format in which seals write an index file, and in which an ingester accepts more
+/// series than release 0.2.0 could replay in the same memory.
+pub const COMPACT_SERIES: u32 = 6;
 /// The newest cluster format of this release.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 /// A format for upgrade tests, which raises the version of all data and changes no layout.
 pub const TEST: u32 = NEWEST + 1;
 
@@ -77,11 +80,13 @@ pub enum Data {
     SealSeries,
     /// A chunk file of a seal.
     SealChunks,
+    /// The index file of a seal, which exists from [`COMPACT_SERIES`] on.
+    SealIndex,
 }
 
 impl Data {
     /// All kinds of data.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Batch,
         Self::LogEntry,
         Self::Chunk,
@@ -93,6 +98,7 @@ impl Data {
         Self::SealManifest,
         Self::SealSeries,
         Self::SealChunks,
+        Self::SealIndex,
     ];
 
     /// Returns the version of this data in a cluster format from [`FIRST`] to [`TEST`].
@@ -108,7 +114,8 @@ impl Data {
             | Self::PushedGroup
             | Self::TenantDeletion
             | Self::WalSegment
-            | Self::SealManifest => 1,
+            | Self::SealManifest
+            | Self::SealIndex => 1,
         };
         released + u8::from(format == TEST)
     }

@@ -135,21 +135,23 @@ impl Labels {
 
     /// Checks that the bytes are the canonical encoding of a label set.
     pub(crate) fn validate(bytes: &[u8]) -> Result<(), LabelsError> {
-        let mut at = 0;
-        let mut previous = "";
+        let (mut at, mut previous) = (0, &[][..]);
+        // Most label sets are ASCII, including their length prefixes, so one check covers all strings.
+        let is_ascii = bytes.is_ascii();
+        let text = |string: &[u8]| String::from_utf8_lossy(string).into_owned();
         while at < bytes.len() {
-            let name = take_checked(bytes, &mut at)?;
-            let value = take_checked(bytes, &mut at)?;
+            let name = take_checked(bytes, &mut at, is_ascii)?;
+            let value = take_checked(bytes, &mut at, is_ascii)?;
             if name.is_empty() {
-                return Err(LabelsError::EmptyName(value.to_owned()));
+                return Err(LabelsError::EmptyName(text(value)));
             }
             if value.is_empty() {
-                return Err(LabelsError::EmptyValue(name.to_owned()));
+                return Err(LabelsError::EmptyValue(text(name)));
             }
-            match previous.cmp(name) {
+            match previous.iter().cmp(name) {
                 Ordering::Less => previous = name,
-                Ordering::Equal => return Err(LabelsError::Duplicate(name.to_owned())),
-                Ordering::Greater => return Err(LabelsError::Unsorted(name.to_owned())),
+                Ordering::Equal => return Err(LabelsError::Duplicate(text(name))),
+                Ordering::Greater => return Err(LabelsError::Unsorted(text(name))),
             }
         }
         Ok(())
@@ -163,6 +165,18 @@ impl Labels {
     /// Returns the name-value pairs, sorted by name.
     pub fn iter(&self) -> Iter<'_> {
         Iter { rest: &self.0 }
+    }
+
+    /// Like [`Self::iter`], but returns bytes. This is faster, because it validates no string.
+    #[inline]
+    pub fn byte_pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let (name, after) = split(rest)?;
+            let (value, after) = split(after)?;
+            rest = after;
+            Some((name, value))
+        })
     }
 
     /// Returns the value of a label, or an empty string if it is absent.
@@ -186,7 +200,7 @@ impl Labels {
 
     /// Returns the number of labels.
     pub fn len(&self) -> usize {
-        self.iter().count()
+        self.byte_pairs().count()
     }
 
     /// Returns whether the set has no labels.
@@ -291,7 +305,12 @@ pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(len)
 }
 
-fn take_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<&'a str, LabelsError> {
+#[inline]
+fn take_checked<'a>(
+    bytes: &'a [u8],
+    at: &mut usize,
+    is_ascii: bool,
+) -> Result<&'a [u8], LabelsError> {
     let start = *at;
     let (s, rest) = split(&bytes[start..]).ok_or(LabelsError::Truncated(start))?;
     // The long length prefix is canonical only for strings of 255 bytes or more.
@@ -299,7 +318,11 @@ fn take_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<&'a str, LabelsEr
         return Err(LabelsError::Truncated(start));
     }
     *at = bytes.len() - rest.len();
-    std::str::from_utf8(s).map_err(|_| LabelsError::NotUtf8(start))
+    if is_ascii || std::str::from_utf8(s).is_ok() {
+        Ok(s)
+    } else {
+        Err(LabelsError::NotUtf8(start))
+    }
 }
 
 /// An iterator over the name-value pairs of a label set, sorted by name.

@@ -10,7 +10,7 @@ use varve_runtime::memory::MemoryUse;
 #[serde(deny_unknown_fields, default)]
 pub struct QueryConfig {
     /// Maximum total memory of all queries in this process. A query that would exceed the limit
-    /// fails, and the process keeps running. Half of this memory is guaranteed. The other half is
+    /// fails, and the process keeps running. A quarter of this memory is guaranteed. The rest is
     /// available unless series and other requests use it.
     pub max_memory: ByteSize,
     /// Maximum total memory of one tenant's queries. A query that would exceed the limit fails. A

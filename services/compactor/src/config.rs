@@ -22,7 +22,7 @@ pub struct Config {
     /// equal share of the memory and the disk space for compaction.
     pub compaction_concurrency: usize,
     /// Maximum memory for the read buffers of all compactions. Smaller buffers need more requests to
-    /// the bucket. Half of this memory is guaranteed, and the other half is used if it is free.
+    /// the bucket. A quarter of this memory is guaranteed, and the rest is used if it is free.
     pub max_buffer_memory: ByteSize,
     /// Maximum memory for the labels of all compactions, in addition to the labels of one block that
     /// each is reading. A job that needs more is divided by series hash, and writes more blocks.

@@ -45,9 +45,17 @@ impl Config {
 
     /// Returns the bytes that are guaranteed to the included uses of this process's roles.
     pub fn guaranteed_memory(&self, is_included: impl Fn(MemoryUse) -> bool) -> u64 {
+        self.sum_of_uses(is_included, MemoryUse::guaranteed)
+    }
+
+    fn sum_of_uses(
+        &self,
+        is_included: impl Fn(MemoryUse) -> bool,
+        part: fn(MemoryUse, u64) -> u64,
+    ) -> u64 {
         let roles = self.role_names();
         let uses = MemoryUse::ALL.into_iter().filter(|u| u.applies_to(&roles) && is_included(*u));
-        uses.map(|u| u.guaranteed(self.memory_limit_of(u))).fold(0, u64::saturating_add)
+        uses.map(|u| part(u, self.memory_limit_of(u))).fold(0, u64::saturating_add)
     }
 
     /// Gives the series the memory that no other use needs, unless their limit is set. Returns a
@@ -55,9 +63,12 @@ impl Config {
     pub fn divide_memory(&mut self) -> Option<String> {
         let usable = usable_memory();
         if self.ingester.max_series_memory.0 == 0 {
-            let others = self.guaranteed_memory(|purpose| purpose != MemoryUse::Series);
-            let rest = usable.saturating_sub(others).max(usable / MIN_SERIES_SHARE_DIVISOR);
-            self.ingester.max_series_memory = ByteSize(rest >> 20 << 20);
+            let [limit, rollback_limit] = [MemoryUse::guaranteed, MemoryUse::planned].map(|part| {
+                let others = self.sum_of_uses(|purpose| purpose != MemoryUse::Series, part);
+                usable.saturating_sub(others).max(usable / MIN_SERIES_SHARE_DIVISOR) >> 20 << 20
+            });
+            self.ingester.max_series_memory = ByteSize(limit);
+            self.ingester.rollback_series_memory = Some(rollback_limit);
         }
         let guaranteed = self.guaranteed_memory(|_| true);
         (guaranteed > usable).then(|| {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use varve_cluster::{ReplicaReport, TenantRanges, Topology};
+
 use varve_model::TenantId;
 
 use crate::hosted::HostedReplica;
@@ -21,6 +22,16 @@ const ACTIVE_MS: i64 = 10 * 60_000;
 
 /// The number of inactive series of each large tenant in one partition.
 pub(crate) type InactiveSeries = BTreeMap<TenantId, u64>;
+
+/// Two estimates of the memory that ended series use, in bytes.
+#[derive(Default)]
+pub(crate) struct EndedMemory {
+    /// The series that have a stale marker, have moved away, or have not been written for 20 minutes.
+    pub inactive: u64,
+    /// The series that the last scan has found. During a backlog, they include the series that have
+    /// ended without a stale marker.
+    pub behind: u64,
+}
 
 impl HostedReplica {
     /// Updates the counts of inactive series.
@@ -37,6 +48,18 @@ impl HostedReplica {
         if let Ok(inactive) = blocking("active series count", count).await {
             *self.inactive.lock() = Some(inactive);
         }
+    }
+
+    /// Estimates the series memory of the ended series.
+    pub(crate) fn memory_of_ended_series(&self) -> EndedMemory {
+        let (scanned, mut ended) = (self.inactive.lock().clone(), EndedMemory::default());
+        for (id, stats) in self.partition.stats().tenants {
+            let average = stats.series_memory / stats.series.max(1);
+            let behind = scanned.as_ref().and_then(|counts| counts.get(&id)).copied().unwrap_or(0);
+            ended.inactive += average * stats.series.saturating_sub(stats.active_series);
+            ended.behind += average * behind.min(stats.series);
+        }
+        EndedMemory { inactive: ended.inactive.max(self.moved_away.lock().series), ..ended }
     }
 
     /// Adds the replica's active series to `report`, unless the first scan is still running.

@@ -85,7 +85,7 @@ impl Ingester {
 
     /// Returns the tenant's hash range in a partition. The result can be too large if the tenant's
     /// `partitions` limit is set, because ingesters do not know the limit.
-    fn assigned_range(&self, hosted: &HostedReplica, tenant: &TenantId) -> HashRange {
+    pub(crate) fn assigned_range(&self, hosted: &HostedReplica, tenant: &TenantId) -> HashRange {
         let (topology, tenant) = (Arc::clone(&self.topology.borrow()), tenant.as_str());
         let largest = || {
             TenantRanges::ending_with(tenant, topology.partitions(), hosted.id).range_of(hosted.id)

@@ -16,12 +16,17 @@ pub struct Config {
     pub seal_interval: HumanDuration,
     /// Amount of unsealed data in memory, across all partitions, that triggers an early seal. It
     /// bounds the memory used by a burst of samples or series, and the data replayed at a restart.
-    /// At twice this amount, the tenants that write most get 503 until a seal has completed.
+    /// Half of the used or of the free series memory is added, whichever is less. If the data exceeds
+    /// the sum by this amount, the tenants that write most get 503 until a seal has completed.
     pub seal_memory_threshold: ByteSize,
     /// Maximum memory for the series of all replicas on this node. From two thirds of it, new series
     /// of the tenants that have grown are refused with 400. 0 means all memory that is not
     /// guaranteed to another use.
     pub max_series_memory: ByteSize,
+    /// The bytes of `max_series_memory` that release 0.2.0 would have, if they differ. They are the
+    /// limit while a rollback is possible.
+    #[serde(skip)]
+    pub rollback_series_memory: Option<u64>,
     /// Interval between checks for two-hour windows whose samples are ready to be shipped to the
     /// bucket.
     pub ship_check_interval: HumanDuration,
@@ -88,6 +93,7 @@ impl Default for Config {
             seal_interval: HumanDuration::from_secs(10 * 60),
             seal_memory_threshold: MemoryUse::OpenSamples.default_size(),
             max_series_memory: ByteSize(0),
+            rollback_series_memory: None,
             ship_check_interval: HumanDuration::from_secs(10),
             cut_delay: HumanDuration::from_secs(10 * 60),
             cut_spread: HumanDuration::from_secs(20 * 60),

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use varve_block::EncodedSeries;
 use varve_cluster::{Group, GroupMember, MAX_MESSAGE, TenantRanges};
-use varve_head::ShippedQuery;
-use varve_model::{Labels, TimeRange};
+use varve_model::{Labels, TenantId, TimeRange};
 use varve_store_rpc::frames::{read_frame, write_frame};
 use varve_store_rpc::in_process::SelectPart;
 use varve_wire::v1::ingest_client::IngestClient;
@@ -28,6 +27,9 @@ use crate::shipped_reads::MAX_READ_BYTES;
 /// Time after a split during which a sample may be a duplicate of a sample in an earlier head, in
 /// milliseconds. A duplicate follows its original by up to about half of the scrape interval.
 const SPLIT_MARGIN_MS: i64 = 2 * 60_000;
+
+/// A tenant and the label sets to read.
+type SeriesQuery<'a> = (&'a TenantId, &'a [Labels]);
 
 impl Ingester {
     /// Returns the time up to which a sample of `tenant` may have its original in an earlier head
@@ -80,7 +82,7 @@ impl Ingester {
     pub(crate) async fn read_heads(
         &self,
         groups: &[Arc<Group>],
-        query: &ShippedQuery,
+        query: SeriesQuery<'_>,
         range: TimeRange,
     ) -> Result<Vec<EncodedSeries>, ReadError> {
         let found = try_join_all(groups.iter().map(|group| self.read_leader(group, query, range)));
@@ -90,7 +92,7 @@ impl Ingester {
     async fn read_leader(
         &self,
         group: &Group,
-        query: &ShippedQuery,
+        query: SeriesQuery<'_>,
         range: TimeRange,
     ) -> Result<Vec<EncodedSeries>, ReadError> {
         let mut failure: ReadError = IngesterError::NoLeader(group.partition).into();
@@ -106,13 +108,13 @@ impl Ingester {
     async fn read_member(
         &self,
         GroupMember { replica, address }: &GroupMember,
-        query: &ShippedQuery,
+        query: SeriesQuery<'_>,
         range: TimeRange,
     ) -> Result<Vec<EncodedSeries>, ReadError> {
         let request = v1::LookupRequest {
-            scope: Some(convert::scope(&query.tenant, range)),
+            scope: Some(convert::scope(query.0, range)),
             replica: *replica,
-            series: query.series.iter().map(convert::labels).collect(),
+            series: query.1.iter().map(convert::labels).collect(),
         };
         let frame = if *address == self.address {
             self.run_lookup(request).await?

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use varve_cluster::Group as Replicas;
 use varve_disk::Disk;
-use varve_head::{HeadConfig, Partition, ShippedCut};
+use varve_head::{HeadConfig, MovedAwayMemory, Partition, ShippedCut};
 use varve_model::WINDOW_MS;
 use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::memory::MemoryPool;
@@ -23,6 +23,7 @@ use crate::active::InactiveSeries;
 use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
 use crate::series_handover::TenantHandovers;
+use crate::series_memory::EarlyShipment;
 use crate::ship::PendingBlocks;
 
 /// Maximum bytes of unapplied log entries that are checked for samples at shutdown.
@@ -49,6 +50,9 @@ pub(crate) struct HostedReplica {
     pub pending_blocks: Mutex<PendingBlocks>,
     /// The latest counts of inactive series, or `None` before the first count.
     pub inactive: parking_lot::Mutex<Option<InactiveSeries>>,
+    /// The memory of the series that a split has moved away, at the last report.
+    pub moved_away: parking_lot::Mutex<MovedAwayMemory>,
+    pub early_shipment: parking_lot::Mutex<EarlyShipment>,
     /// Set once the partition's former groups have confirmed the move to this group.
     pub handed_over: OnceCell<()>,
     /// Whether the replica has caught up with all acknowledged entries at least once since it was
@@ -101,6 +105,12 @@ impl HostedReplica {
         let uncut = self.partition.uncut().into_iter().map(|cut| cut.window_end);
         let cut = self.partition.unfinished_cuts().into_iter().map(|cut| cut.window_end);
         uncut.chain(cut).min().map(|end| end.saturating_sub(WINDOW_MS))
+    }
+
+    /// Returns the series memory without the series that a split has moved away, in bytes.
+    pub(crate) fn current_series_memory(&self) -> u64 {
+        let MovedAwayMemory { series, released } = *self.moved_away.lock();
+        self.partition.series_memory().saturating_sub(series + released)
     }
 
     /// Returns whether this replica is the leader, which accepts appends and ships.
@@ -208,6 +218,7 @@ impl Opener {
             first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
             series_memory: self.series_memory.clone(),
             open_samples: self.open_samples.clone(),
+            is_replicated: replicas.members.len() > 1,
             ..HeadConfig::default()
         };
         let members: Vec<u64> = replicas.members.iter().map(|member| member.replica).collect();
@@ -239,6 +250,8 @@ impl Opener {
             opened_ms: self.clock.now_ms(),
             pending_blocks: Mutex::default(),
             inactive: parking_lot::Mutex::default(),
+            moved_away: parking_lot::Mutex::default(),
+            early_shipment: EarlyShipment::Idle { retained: 0 }.into(),
             handed_over: OnceCell::new(),
             is_readable: AtomicBool::new(false),
             caught_up_term: AtomicU64::new(0),

@@ -28,6 +28,8 @@ pub(crate) struct Metrics {
     pub seal_failures: IntCounter,
     /// Shipped cuts.
     pub cuts_shipped: IntCounter,
+    /// Shipments that free the memory of ended series.
+    pub early_shipments: IntCounter,
     /// Committed blocks.
     pub blocks_shipped: IntCounter,
     /// Total size of the committed blocks in bytes.
@@ -133,6 +135,10 @@ impl Metrics {
             cuts_shipped: counter(
                 "varve_ingester_cuts_shipped_total",
                 "Total number of cuts shipped to the bucket.",
+            )?,
+            early_shipments: counter(
+                "varve_ingester_early_shipments_total",
+                "Total number of times that a partition was shipped early to free the memory of ended series.",
             )?,
             blocks_shipped: counter(
                 "varve_ingester_blocks_shipped_total",

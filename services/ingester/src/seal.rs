@@ -24,11 +24,13 @@ impl Ingester {
     /// Refuses an append while the seals do not keep up with the tenant's writes.
     ///
     /// # Errors
-    /// `SealsBehind` if the node has twice its threshold of unsealed data, a seal of the partition
+    /// `SealsBehind` if the node's unsealed data is far above its threshold, a seal of the partition
     /// is due, and the tenant has written much of the partition's data.
     pub(crate) fn check_unsealed(&self, hosted: &HostedReplica, tenant: &str) -> Result<()> {
         let pool = &self.opener.open_samples;
-        let (used, limit) = (pool.used(), pool.limit().saturating_mul(2).max(MIN_UNSEALED_LIMIT));
+        let limit =
+            pool.limit().saturating_mul(2).saturating_add(self.series_memory.spare_for_samples());
+        let (used, limit) = (pool.used(), limit.max(MIN_UNSEALED_LIMIT));
         if used > limit
             && hosted.partition.unsealed_bytes() >= self.memory_share()
             && hosted.partition.has_much_unsealed(tenant)
@@ -70,9 +72,11 @@ impl Ingester {
         }
     }
 
-    /// Returns each partition's share of `ingester.seal_memory_threshold`, in bytes.
+    /// Returns each partition's share of the memory for unsealed data, in bytes.
     fn memory_share(&self) -> u64 {
-        self.config.seal_memory_threshold.0 / self.replicas.read().len().max(1) as u64
+        let spare = self.series_memory.spare_for_samples();
+        self.config.seal_memory_threshold.0.saturating_add(spare)
+            / self.replicas.read().len().max(1) as u64
     }
 
     /// Seals all partitions sequentially.

@@ -132,8 +132,10 @@ impl Ingester {
         for key in hosted.partition.due(self.clock.now_ms()) {
             hosted.partition.cut(key.window_end, false).await?;
         }
+        self.start_early_shipment(hosted).await?;
         let checked = self.check_catalogs(hosted).await;
         let shipped = self.ship_cuts(hosted, &mut pending_blocks).await?;
+        self.finish_early_shipment(hosted).await?;
         checked.map(|()| shipped)
     }
 

@@ -23,6 +23,11 @@ const READ_BEFORE_MS: i64 = WINDOW_MS / 2;
 /// Time read after the requested range, so that the head finds shipped samples beyond a gap.
 const READ_AFTER_MS: i64 = 2 * WINDOW_MS;
 
+/// Time before a handover in which each sample of an earlier head belongs to a handed-over series.
+const HANDED_OVER_MS: i64 = 10 * 60_000;
+/// Minimum time for which the head keeps the records of these series.
+const RECORD_LIFETIME_MS: i64 = 5 * 60_000;
+
 /// The limits on an ingester's reads for HA deduplication.
 #[derive(Default)]
 pub(crate) struct ShippedReads {
@@ -96,13 +101,20 @@ impl EarlierSamples {
     ) -> Result<Option<Vec<EncodedSeries>>, HeadError> {
         let mut groups = self.ingester.earlier_groups(&self.hosted, query.tenant.as_str());
         groups.retain(|group| !group.has_shipped);
-        if groups.is_empty() {
+        // The handover has shown that the earlier heads have no recent samples of the other series.
+        let handed_over = self.hosted.handed_over_at(query.tenant.as_str());
+        let is_recent = handed_over.is_some_and(|at_ms| {
+            query.range.start > at_ms - HANDED_OVER_MS
+                && self.ingester.clock.now_ms() < at_ms + RECORD_LIFETIME_MS
+        });
+        let series = if is_recent { &query.series[..query.known] } else { &query.series };
+        if groups.is_empty() || series.is_empty() {
             return Ok(Some(Vec::new()));
         }
         let limiter = &self.ingester.shipped_reads.heads;
         let read = async {
             let permit = limiter.acquire(&query.tenant, self.is_backlog(query)).await?;
-            let found = self.ingester.read_heads(&groups, query, range).await?;
+            let found = self.ingester.read_heads(&groups, (&query.tenant, series), range).await?;
             permit.succeed();
             Ok::<_, ReadError>(found)
         };

@@ -26,6 +26,7 @@ fn file_versions(path: &str, bytes: &[u8]) -> Option<Vec<(Data, u8)>> {
     match &bytes[..7] {
         b"VRVHEAD" => Some(vec![(Data::SealManifest, digit)]),
         b"VRVSERS" => Some(vec![(Data::SealSeries, digit)]),
+        b"VRVINDX" => Some(vec![(Data::SealIndex, digit)]),
         b"VRVCHNK" => {
             let index = u64::from_le_bytes(*bytes.last_chunk::<36>()?.first_chunk()?);
             let chunk = first_column(bytes.get(8..index as usize)?)

@@ -142,7 +142,8 @@ fn start_nodes(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Nod
 fn ship_and_compact(server: &Server, workload: &Workload, started: Instant) -> io::Result<()> {
     for minute in workload.shipments {
         sleep(workload.real_time(*minute).saturating_sub(started.elapsed()));
-        server.flush()?;
+        // In release 0.2.0, the request fails if a leader changes.
+        server.flush().or_else(|_| server.flush()).or_else(|_| server.flush())?;
     }
     match workload.shipments {
         [] => Ok(()),

@@ -6,7 +6,7 @@ pub(super) const MINUTE_MS: i64 = 60_000;
 /// A workload of the capacity benchmark.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum Scenario {
-    /// 1.5 million series in 2 GiB, with 33% churn per hour, for six hours at 20 times real time.
+    /// 1.5 million series in 2 GiB, with 33% churn per hour, for 200 minutes at 15 times real time.
     Churn,
     /// 1 million series in 2 GiB, while all pods are replaced within 15 minutes, at 4 times real time.
     Rollout,
@@ -43,10 +43,10 @@ impl Scenario {
             series: 1_500_000,
             is_ha_pair: false,
             churn: 0.33,
-            minutes: 370,
-            speed: 20,
+            minutes: 200,
+            speed: 15,
             // With default settings, the head holds up to three hours of samples.
-            shipments: &[180, 360],
+            shipments: &[180, 195],
         };
         let large = Workload { memory_mib: 8192, series: 2_000_000, ..single };
         match self {
@@ -66,7 +66,6 @@ impl Scenario {
             Self::Replicas => Workload {
                 name: "replicas",
                 nodes: 3,
-
                 is_ha_pair: true,
                 minutes: 7,
                 speed: 1,

@@ -16,7 +16,6 @@ use super::Layout;
 use super::interner::Interner;
 use super::parquet::{FileWriter, delta, path, properties};
 use crate::digests::{DIGESTED_LABELS, digest};
-use crate::label_bytes::byte_pairs;
 use crate::schema::{self, LABEL_PREFIX, MAX_LABEL_COLUMNS};
 use crate::{Digests, FileMeta, Result, SORT_LABELS};
 
@@ -50,7 +49,7 @@ impl Vocabulary {
     /// to `out`.
     pub(super) fn add(&mut self, labels: &Labels, hash: u64, out: &mut Vec<(u32, u32)>) {
         self.series = self.series.wrapping_add(hash);
-        for (name, value) in byte_pairs(labels) {
+        for (name, value) in labels.byte_pairs() {
             let name_id = self.names.add(name);
             if name_id as usize == self.values.len() {
                 self.values.push(Interner::default());

@@ -15,6 +15,7 @@ use varve_model::{HashRange, Labels};
 
 use crate::MovedSeries;
 use crate::activity::EndedSeries;
+use crate::activity::ended::EndedHashes;
 use crate::activity::group_counts::GroupCounts;
 use crate::activity::page::INACTIVE;
 use crate::index::dictionary::{Dictionary, Pair};
@@ -27,6 +28,9 @@ use crate::state::footprint;
 
 /// Number of periods after the start of a deletion in which a release is attributed to it.
 const DELETION_PERIODS: usize = 2;
+/// Distance from the tenant's newest sample at which a released series has ended, in milliseconds.
+/// During a backlog, series end much faster than their ages advance.
+const MAX_LAG_MS: i64 = 30 * 60_000;
 
 /// The counts that a tenant's series limits are compared with.
 #[derive(Debug, Default)]
@@ -34,38 +38,41 @@ pub(crate) struct ActiveCounts {
     hashes: HashCounts,
     /// The counts of each grouping that is in use.
     pub(crate) groupings: Vec<GroupCounts>,
-    /// The recently released series, by [`Labels::hash64`].
+    /// The active released series, by [`Labels::hash64`].
     released: HashMap<u64, ReleasedSeries>,
+    /// The number of series in `released` by hash range.
+    released_hashes: HashCounts,
+    ended: EndedHashes,
     /// The label pairs of `released`.
     released_pairs: SharedPairs,
     /// The sum of the footprints in `released`, in bytes.
-    pub(crate) released_footprint: u64,
+    released_footprint: u64,
     /// The remaining periods in which released series keep their footprint.
     deletion_periods: usize,
 }
 
 /// An active series that a head has removed or handed over.
 pub(crate) struct RemovedSeries {
-    pub(crate) pairs: Vec<Pair>,
+    pub(crate) labels: Labels,
     pub(crate) age: usize,
     pub(crate) end: SeriesEnd,
-    /// The memory that the removal has freed, in bytes.
+    /// The footprint that the removal has freed, in bytes.
     pub(crate) footprint: u64,
+    /// The part of `footprint` for names and pairs.
+    pub(crate) of_pairs: u64,
 }
 
 #[derive(Debug, Default)]
 struct ReleasedSeries {
-    /// The age of an active series, or the number of periods since an inactive series was released.
     age: u8,
-    is_active: bool,
     /// The memory that stays charged, in bytes.
     footprint: u32,
     /// Whether the series may use the reserve of the series memory when it returns.
     is_reserved: bool,
-    /// The labels, unless the series is inactive, was loaded without them, or was handed over while
+    /// The labels, unless the series was loaded without them, or was handed over while
     /// memory was scarce.
     labels: Option<SharedLabels>,
-    /// The newest sample, unless the series is inactive or was loaded from a manifest.
+    /// The newest sample, unless the series was loaded from a manifest.
     end: SeriesEnd,
     /// The former reference of the series, if the series files must keep its labels for a restart.
     reference: Option<NonZeroU64>,
@@ -76,6 +83,16 @@ impl ActiveCounts {
     /// bound if the range has less than 1/256 of all hashes.
     pub(crate) fn series_in(&self, range: HashRange) -> u64 {
         self.hashes.get(range)
+    }
+
+    /// Returns the memory that is charged for released series, in bytes.
+    pub(crate) fn footprint(&self) -> u64 {
+        self.released_footprint + self.ended.footprint()
+    }
+
+    /// Estimates the part of [`Self::footprint`] for the active series outside `range`.
+    pub(crate) fn footprint_outside(&self, range: HashRange) -> u64 {
+        self.released_hashes.part_outside(range, self.released_footprint)
     }
 
     /// Returns the complete counts of the groups by the labels `by` in `range`, if they exist.
@@ -103,9 +120,12 @@ impl ActiveCounts {
 
     /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
     pub(crate) fn add_released(&mut self, hash: u64, reference: u64, removed: RemovedSeries) {
-        let (is_reserved, freed) = (self.deletion_periods > 0, removed.footprint);
-        let footprint = if is_reserved { freed } else { footprint::of_released(freed) };
-        self.add_with_labels(hash, RemovedSeries { footprint, ..removed }, is_reserved);
+        let RemovedSeries { labels, age, end, footprint: freed, of_pairs } = removed;
+        let (is_reserved, labels) =
+            (self.deletion_periods > 0, self.released_pairs.add(&labels, |_| {}));
+        let reserved = if is_reserved { freed } else { 0 };
+        let footprint = footprint::of_released(of_pairs, labels.len()).max(reserved);
+        self.add_with_labels(hash, labels, (age, end), (footprint, is_reserved));
         if is_reserved {
             self.set_reference(hash, reference);
         }
@@ -124,7 +144,7 @@ impl ActiveCounts {
         }
         let labels = labels();
         let hash = labels.hash64();
-        if self.released.get(&hash).is_some_and(|series| series.is_active) {
+        if self.released.contains_key(&hash) {
             let series = MovedSeries { labels, age: Some(0), newest, writer: 0, interval: 0 };
             self.add_moved(&series, true);
             self.set_reference(hash, reference);
@@ -154,8 +174,8 @@ impl ActiveCounts {
     pub(crate) fn add_moved(&mut self, moved: &MovedSeries, keeps_labels: bool) {
         let hash = moved.labels.hash64();
         let age = moved.age.map(|age| age as usize).filter(|age| *age < INACTIVE);
-        let is_final = |known: &ReleasedSeries| !known.is_active || known.labels.is_some();
-        if self.released.get(&hash).is_some_and(|known| age.is_none() || is_final(known)) {
+        let is_final = |known: &ReleasedSeries| age.is_none() || known.labels.is_some();
+        if self.released.get(&hash).is_some_and(is_final) || self.ended.contains(hash) {
             return;
         }
         let writer = Writer::from_u32(moved.writer);
@@ -164,34 +184,34 @@ impl ActiveCounts {
             ReleasedSeries { footprint: footprint::RECORD_BYTES, ..ReleasedSeries::default() };
         match age {
             Some(age) if keeps_labels => {
-                let pair =
-                    |(name, value): (&str, &str)| Pair { name: name.into(), value: value.into() };
-                let pairs: Vec<Pair> = moved.labels.iter().map(pair).collect();
-                let distinct = pairs.iter().filter(|pair| !self.released_pairs.contains(pair));
-                let of_pairs: u64 = distinct.map(|pair| footprint::of_pair(&pair.value)).sum();
-                let footprint =
-                    footprint::of_released(footprint::of_series(pairs.len()) + of_pairs);
-                self.add_with_labels(hash, RemovedSeries { pairs, age, end, footprint }, true);
+                let mut of_pairs = 0;
+                let count = |pair: &Pair| of_pairs += footprint::of_pair(pair.value.len());
+                let labels = self.released_pairs.add(&moved.labels, count);
+                let footprint = footprint::of_released(of_pairs, labels.len());
+                self.add_with_labels(hash, labels, (age, end), (footprint, true));
             }
             Some(age) => {
                 let age = age as u8;
-                let series =
-                    ReleasedSeries { age, is_active: true, is_reserved: true, end, ..empty };
+                let series = ReleasedSeries { age, is_reserved: true, end, ..empty };
                 self.replace_released(hash, series);
             }
-            None => self.replace_released(hash, empty),
+            None => self.ended.insert(hash),
         }
     }
 
-    /// Records an active series, and charges `removed.footprint` for it.
-    fn add_with_labels(&mut self, hash: u64, removed: RemovedSeries, is_reserved: bool) {
-        let RemovedSeries { pairs, age, end, footprint } = removed;
+    /// Records an active series, and charges `footprint` bytes for it.
+    fn add_with_labels(
+        &mut self,
+        hash: u64,
+        labels: SharedLabels,
+        (age, end): (usize, SeriesEnd),
+        (footprint, is_reserved): (u64, bool),
+    ) {
         let series = ReleasedSeries {
             age: age as u8,
-            is_active: true,
             footprint: u32::try_from(footprint).unwrap_or(u32::MAX),
             is_reserved,
-            labels: Some(self.released_pairs.add(pairs)),
+            labels: Some(labels),
             end,
             reference: None,
         };
@@ -200,14 +220,19 @@ impl ActiveCounts {
 
     /// Records a released series of which only the hash is known. It is not counted in its groups.
     pub(crate) fn add_released_hash(&mut self, hash: u64, is_active: bool) {
-        self.replace_released(hash, ReleasedSeries { is_active, ..ReleasedSeries::default() });
+        if is_active {
+            let footprint = footprint::RECORD_BYTES;
+            self.replace_released(hash, ReleasedSeries { footprint, ..ReleasedSeries::default() });
+        } else {
+            self.remove_released(hash);
+            self.ended.insert(hash);
+        }
     }
 
     fn replace_released(&mut self, hash: u64, series: ReleasedSeries) {
         self.remove_released(hash);
-        if series.is_active {
-            self.hashes.add(hash);
-        }
+        self.hashes.add(hash);
+        self.released_hashes.add(hash);
         self.released_footprint += u64::from(series.footprint);
         if let Some(labels) = &series.labels {
             self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, true));
@@ -217,11 +242,10 @@ impl ActiveCounts {
 
     /// Removes the record of the released series with the [`Labels::hash64`] `hash`, if it exists.
     pub(crate) fn remove_released(&mut self, hash: u64) {
-        let Some(series) = self.released.remove(&hash) else { return };
+        let Some(series) = self.released.remove(&hash) else { return self.ended.remove(hash) };
         self.released.shrink_to(2 * self.released.len());
-        if series.is_active {
-            self.hashes.remove(hash);
-        }
+        self.hashes.remove(hash);
+        self.released_hashes.remove(hash);
         self.released_footprint -= u64::from(series.footprint);
         if let Some(labels) = series.labels {
             self.groupings.iter_mut().for_each(|g| g.update_released(&labels, hash, false));
@@ -246,7 +270,12 @@ impl ActiveCounts {
 
     /// Returns whether a released series is active, or `None` if it was not released recently.
     pub(crate) fn is_released_active(&self, labels: &Labels) -> Option<bool> {
-        self.find_released(labels).map(|series| series.is_active)
+        if self.released.is_empty() && self.ended.is_empty() {
+            return None;
+        }
+        let hash = labels.hash64();
+        let is_active = self.released.contains_key(&hash);
+        (is_active || self.ended.contains(hash)).then_some(is_active)
     }
 
     /// Returns the bytes that are reserved for the return of a released series, or 0.
@@ -257,7 +286,14 @@ impl ActiveCounts {
 
     /// Returns the newest sample of a released series. Its writer has no server if it is unknown.
     pub(crate) fn released_end(&self, labels: &Labels) -> Option<SeriesEnd> {
-        self.find_released(labels).map(|series| series.end)
+        let is_active = self.is_released_active(labels)?;
+        Some(
+            is_active
+                .then(|| self.find_released(labels))
+                .flatten()
+                .map(|s| s.end)
+                .unwrap_or_default(),
+        )
     }
 
     /// Returns the state to hand over for a released series, unless its labels are unknown.
@@ -281,38 +317,51 @@ impl ActiveCounts {
 
     /// Returns the sorted hashes of the released series that are active, or that are inactive.
     pub(crate) fn released(&self, is_active: bool) -> Vec<u64> {
-        let matching = self.released.iter().filter(|(_, series)| series.is_active == is_active);
-        let mut hashes: Vec<u64> = matching.map(|(hash, _)| *hash).collect();
+        let mut hashes: Vec<u64> = match is_active {
+            true => self.released.keys().copied().collect(),
+            false => self.ended.iter().collect(),
+        };
         hashes.sort_unstable();
         hashes
     }
 
     /// Adds `periods` to the ages of the released series, and drops the unused groupings. Returns
-    /// the hashes that the caller must pass to [`Self::remove_expired`].
-    pub(crate) fn advance(&mut self, periods: usize) -> Vec<u64> {
+    /// the hashes that the caller must pass to [`Self::remove_expired`]. `max_time` is the
+    /// tenant's newest timestamp.
+    pub(crate) fn advance(&mut self, periods: usize, max_time: i64) -> Vec<u64> {
         let mut expired = Vec::new();
         for (hash, series) in &mut self.released {
             series.age = (usize::from(series.age) + periods).min(INACTIVE) as u8;
-            if series.has_expired() {
+            if series.has_expired() || series.is_behind(max_time) {
                 expired.push(*hash);
             }
         }
+        self.ended.advance(periods);
         self.deletion_periods = self.deletion_periods.saturating_sub(periods);
         self.groupings.retain_mut(|grouping| grouping.advance(periods));
         expired
     }
 
-    /// Removes the released series in `hashes` that are still expired.
-    pub(crate) fn remove_expired(&mut self, hashes: &[u64]) {
+    /// Removes the released series in `hashes` that are still expired, and deactivates those that are
+    /// still behind.
+    pub(crate) fn remove_expired(&mut self, hashes: &[u64], max_time: i64) {
         for hash in hashes {
-            if self.released.get(hash).is_some_and(ReleasedSeries::has_expired) {
-                self.remove_released(*hash);
+            match self.released.get(hash) {
+                Some(series) if series.has_expired() => self.remove_released(*hash),
+                Some(series) if series.is_behind(max_time) => self.add_released_hash(*hash, false),
+                _ => {}
             }
         }
     }
 }
 
 impl ReleasedSeries {
+    fn is_behind(&self, max_time: i64) -> bool {
+        !self.is_reserved
+            && self.labels.is_some()
+            && self.end.newest.saturating_add(MAX_LAG_MS) < max_time
+    }
+
     fn has_expired(&self) -> bool {
         usize::from(self.age) >= INACTIVE
     }

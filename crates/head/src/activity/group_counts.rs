@@ -100,10 +100,10 @@ impl GroupCounts {
         if series.reference >= self.counted_until || !self.range.contains(series.first_hash()) {
             return;
         }
-        let mut key = [ABSENT; MAX_LABELS];
+        let (mut key, pairs) = ([ABSENT; MAX_LABELS], series.record.pairs());
         for (item, name) in key.iter_mut().zip(&self.by) {
             let has_name = |id: &PairId| dictionary.get(*id).is_some_and(|p| *p.name == **name);
-            *item = series.pairs.iter().copied().find(has_name).unwrap_or(ABSENT);
+            *item = pairs.iter().copied().find(has_name).unwrap_or(ABSENT);
         }
         update_count(&mut self.series, key, is_active);
     }

@@ -8,13 +8,16 @@
 //! checks before a proposal read them. They never affect how an entry is applied (invariant W-2).
 
 pub(crate) mod counts;
+mod ended;
 pub(crate) mod group_counts;
 pub(crate) mod page;
+pub(crate) mod written_range;
 
 use parking_lot::RwLock;
 use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
 
 use crate::activity::page::{INACTIVE, age_at};
+use crate::series::Series;
 use crate::series::map::PAGES_PER_LOCK;
 use crate::state::State;
 use crate::state::sweep::step;
@@ -56,11 +59,9 @@ impl Tenant {
     /// Derives the age of each active series from its newest timestamp. The times of the writes
     /// before a restart are unknown.
     pub(crate) fn estimate_ages(&mut self, now_ms: i64) {
-        for pages in self.series.pages().chunks(PAGES_PER_LOCK) {
-            let active = self.series.in_pages(pages).filter(|s| self.series.is_active(s.reference));
-            let ages: Vec<_> = active.map(|s| (s.reference, age_at(now_ms, s.newest))).collect();
-            ages.into_iter().for_each(|(reference, age)| self.set_age(reference, age));
-        }
+        let Self { series, index, active, .. } = self;
+        let on_inactive = |idle: &Series| active.update(idle, index.dictionary(), false);
+        series.set_ages(|series| age_at(now_ms, series.newest), on_inactive);
     }
 }
 
@@ -80,11 +81,13 @@ pub(crate) fn advance(state: &RwLock<State>, id: &TenantId, periods: usize) {
 
 /// Adds `periods` to the ages of a tenant's released series, and removes the expired series.
 pub(crate) fn advance_released(state: &RwLock<State>, id: &TenantId, periods: usize) {
-    let expired = step(state, |state| state.tenants.get_mut(id).map(|t| t.active.advance(periods)));
+    let expired = step(state, |state| {
+        state.tenants.get_mut(id).map(|t| t.active.advance(periods, t.max_time))
+    });
     for hashes in expired.unwrap_or_default().chunks(SERIES_PER_LOCK) {
         step(state, |state| {
             if let Some(tenant) = state.tenants.get_mut(id) {
-                tenant.active.remove_expired(hashes);
+                tenant.active.remove_expired(hashes, tenant.max_time);
             }
         });
     }

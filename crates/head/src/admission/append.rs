@@ -2,6 +2,7 @@
 //! to the log and waits until it is applied.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -77,7 +78,7 @@ pub(crate) async fn append(
     if let Some(memory) = memory {
         let origin = if limits.is_rule_result { SeriesOrigin::Rule } else { SeriesOrigin::Sender };
         let content = (&mut batch, &mut checked.skipped);
-        admitted = admit(inner, content, origin, (memory, shipped)).await?;
+        admitted = admit(inner, content, (origin, ha_server.is_some()), (memory, shipped)).await?;
     }
     let out_of_order_window = limits.out_of_order_window_ms.max(0);
     if checked.out_of_order != out_of_order_window || checked.first_reference.is_some() {
@@ -113,8 +114,9 @@ pub(crate) async fn append(
     if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
         let encoded = if is_unmodified { bytes } else { batch.encode() };
         let server = ha_server.map(ServerId::of);
+        let delay = if limits.is_rule_result { Duration::ZERO } else { inner.entry_delay(&batch) };
         let decoded = DecodedBatch { batch, server, removals: Some(checked.removals) };
-        outcome = inner.group_commit.append(encoded, decoded, limits.range_bits).await?;
+        outcome = inner.group_commit.append(encoded, decoded, (limits.range_bits, delay)).await?;
     }
     if let Some(positions) = positions {
         positions.restore(&mut outcome);

@@ -15,7 +15,8 @@ use varve_model::{HashRange, Labels, TenantId};
 use varve_wire::batch::WriteBatch;
 
 use crate::activity::group_counts::{group_hash, group_name, quote};
-use crate::state::tenant::{Tenant, label_hash};
+use crate::index::hash::label_hash;
+use crate::state::tenant::Tenant;
 use crate::{AppendLimits, RefusalReason};
 
 /// The setting from which a [`GroupLimits`] is derived.

@@ -12,7 +12,7 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 use super::ha_dedup::ShippedSamples;
 use super::skipped::{SkipReason, SkippedSeries};
 use crate::partition::Inner;
-use crate::state::footprint::{self, PAIR_SLOT_BYTES};
+use crate::state::footprint::{self, PAIR_SLOT_BYTES, SeriesCosts};
 use crate::{RefusalReason, Result};
 
 static METADATA_LOG: RateLimitedLog = RateLimitedLog::new(Duration::from_secs(60));
@@ -91,19 +91,20 @@ impl AdmittedSeries {
 pub(crate) async fn admit(
     inner: &Inner,
     (batch, skipped): (&mut WriteBatch, &mut SkippedSeries),
-    origin: SeriesOrigin,
+    (origin, is_ha): (SeriesOrigin, bool),
     (memory, shipped): (&dyn SeriesMemory, &dyn ShippedSamples),
 ) -> Result<AdmittedSeries> {
     let mut admitted = AdmittedSeries::default();
-    let costs = series_costs(inner, batch, |position, _| skipped.get(position).is_none());
+    let costs = series_costs(inner, (batch, is_ha), |position, _| skipped.get(position).is_none());
     let mut refused = admitted.request(memory, (&batch.tenant, origin), costs)?;
     if !refused.is_empty() {
         let is_refused = |position| refused.binary_search(&position).is_ok();
         if let Some(handover) = shipped.pending_handover() {
             handover.await?;
         }
-        let costs =
-            series_costs(inner, batch, |position, is_reserved| is_reserved && is_refused(position));
+        let costs = series_costs(inner, (batch, is_ha), |position, is_reserved| {
+            is_reserved && is_refused(position)
+        });
         let candidates: HashSet<usize> = costs.iter().map(|(position, _)| *position).collect();
         refused.retain(|position| !candidates.contains(position));
         refused.extend(admitted.request(memory, (&batch.tenant, SeriesOrigin::Moved), costs)?);
@@ -133,7 +134,7 @@ pub(crate) async fn admit(
 /// The last argument of `is_included` is whether the series has the origin [`SeriesOrigin::Moved`].
 fn series_costs(
     inner: &Inner,
-    batch: &WriteBatch,
+    (batch, is_ha): (&WriteBatch, bool),
     is_included: impl Fn(usize, bool) -> bool,
 ) -> Vec<(usize, u64)> {
     if batch.series.iter().all(|series| matches!(series.id, SeriesId::Known(_))) {
@@ -142,6 +143,7 @@ fn series_costs(
     let state = inner.shared.state.read();
     let tenant = state.tenants.get(&batch.tenant);
     let index = tenant.map(|tenant| &tenant.index);
+    let unit_costs = SeriesCosts::in_format((inner.config.cluster_format)());
     let (mut names, mut pairs) = (hashbrown::HashSet::new(), hashbrown::HashSet::new());
     let mut costs = Vec::new();
     for (position, series) in batch.series.iter().enumerate() {
@@ -150,14 +152,16 @@ fn series_costs(
         if !is_included(position, charged > 0) || tenant.is_some_and(|t| t.find(labels).is_some()) {
             continue;
         }
-        let mut cost = footprint::of_series(labels.len());
-        for (name, value) in labels {
-            if index.is_some_and(|i| i.contains(name, value)) || !pairs.insert((name, value)) {
+        let mut cost =
+            unit_costs.of(1, labels.len() as u64) + unit_costs.ha_summary * u64::from(is_ha);
+        for pair @ (name, value) in labels.byte_pairs() {
+            if index.is_some_and(|i| i.contains(pair)) || !pairs.insert(pair) {
                 continue;
             }
-            cost += PAIR_SLOT_BYTES + footprint::of_pair(value);
-            if !index.is_some_and(|i| i.has_name(name)) && names.insert(name) {
-                cost += footprint::of_name(name);
+            cost += PAIR_SLOT_BYTES + footprint::of_pair(value.len());
+            let is_known = index.is_some_and(|i| i.has_name(&String::from_utf8_lossy(name)));
+            if !is_known && names.insert(name) {
+                cost += footprint::of_name(name.len());
             }
         }
         costs.push((position, cost.saturating_sub(charged)));

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use varve_model::{Labels, TenantId};
 
 use crate::AppendLimits;
+use crate::index::hash::label_hash;
 use crate::state::State;
-use crate::state::tenant::label_hash;
 
 /// The [`label_hash`] of each series in the reserve, by tenant.
 #[derive(Default)]

@@ -1,8 +1,9 @@
 //! Checks the references of a batch, and refuses the new series that exceed a series limit.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use hashbrown::HashSet;
 use parking_lot::Mutex;
 use varve_model::{HashRange, Labels, TenantId};
 use varve_wire::batch::{SeriesId, WriteBatch};
@@ -118,7 +119,7 @@ fn check(
     let held = tenant.zip(range).map_or(0, |(tenant, range)| tenant.active.series_in(range));
     let mut series = held.saturating_add(in_flight);
     let before = series;
-    let mut new: HashSet<&Labels> = HashSet::new();
+    let mut new: HashSet<&Labels> = HashSet::default();
     let mut skipped = SkippedSeries::default();
     let (proposed, range) = (&inner.admission.proposed_series, range.unwrap_or_default());
     let mut refusing_limits = HashMap::new();

@@ -1,4 +1,5 @@
-//! The compact in-memory representation of sealed chunks: a 24-byte `Row` per chunk.
+//! The compact in-memory representation of sealed chunks: one `Row` per chunk, which
+//! takes about 15 bytes in the record of its series.
 //!
 //! Many chunks of a file have the same kind, window and cut. These attributes are stored once, in a
 //! *section* of the file, and each row refers to its section. Timestamps are relative to the start
@@ -11,6 +12,7 @@ use varve_model::WINDOW_MS;
 use crate::chunk::file::{SealFile, Section};
 use crate::chunk::kind::Kind;
 use crate::chunk::{Chunk, ChunkHeader, Data, SealedLocation};
+use crate::codec::{Scratch, put_short, take_short};
 use crate::state::windows::Windows;
 
 /// The location and metadata of a chunk in a sealed file.
@@ -19,9 +21,8 @@ pub(crate) struct Row {
     /// First (`from`) and last (`to`) timestamp, in milliseconds after the window's start.
     from: u32,
     to: u32,
-    offset_low: u32,
+    offset: u64,
     len: u32,
-    offset_high: u16,
     /// Slot of the file in [`Files`].
     file: u16,
     /// Index of the section in the file.
@@ -44,13 +45,36 @@ impl Row {
         Some(Self {
             from: u32::try_from(chunk.min.checked_sub(start)?).ok()?,
             to: u32::try_from(chunk.max.checked_sub(start)?).ok()?,
-            offset_low: offset as u32,
-            offset_high: u16::try_from(offset >> 32).ok()?,
+            offset: (offset >> 48 == 0).then_some(offset)?,
             len,
             file,
             section,
             count: u16::try_from(chunk.count).ok()?,
         })
+    }
+
+    /// Appends the row as seven varints.
+    #[inline]
+    pub(crate) fn put(&self, out: &mut Scratch) {
+        let Self { from, to, offset, len, file, section, count } = *self;
+        for field in [file.into(), section.into(), from, to.wrapping_sub(from), count.into(), len] {
+            put_short(out, field.into());
+        }
+        put_short(out, offset);
+    }
+
+    /// Removes the result of [`Self::put`] from the front of `bytes`.
+    #[inline]
+    pub(crate) fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let mut next = || take_short(bytes);
+        let (file, section, from) = (next()? as u16, next()? as u16, next()? as u32);
+        let (to, count) = (from.wrapping_add(next()? as u32), next()? as u16);
+        Some(Self { from, to, file, section, count, len: next()? as u32, offset: next()? })
+    }
+
+    /// Returns the slot of the chunk's file, and the position of its section in that file.
+    pub(crate) fn section(&self) -> (usize, usize) {
+        (self.file.into(), self.section.into())
     }
 
     pub(crate) fn count(&self) -> u32 {
@@ -59,7 +83,7 @@ impl Row {
 
     /// Returns the position of the chunk in its file.
     pub(crate) fn offset(&self) -> u64 {
-        u64::from(self.offset_high) << 32 | u64::from(self.offset_low)
+        self.offset
     }
 
     /// Returns the encoded size in bytes.
@@ -178,18 +202,8 @@ impl Files {
         })
     }
 
-    /// Reconstructs the chunks for `rows`.
-    pub(crate) fn chunks<'a>(&'a self, rows: &'a [Row]) -> impl Iterator<Item = Chunk> + 'a {
-        rows.iter().filter_map(|row| self.chunk(row))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn row_is_24_bytes() {
-        assert_eq!(size_of::<Row>(), 24);
+    /// Returns each file with its slot.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = (u16, &SealFile)> {
+        (0..=u16::MAX).zip(&self.0).filter_map(|(slot, file)| Some((slot, &**file.as_ref()?)))
     }
 }

@@ -1,18 +1,19 @@
 //! Interns the label pairs of one tenant and identifies each by a number.
 //!
-//! A series needs four bytes per label, regardless of label length. Pages are copy-on-write, so
+//! A series needs at most four bytes per label, regardless of label length. Pages are copy-on-write, so
 //! readers resolve the pairs of a snapshot without a lock.
 
 use std::hint::black_box;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use varve_model::Labels;
 
 /// The ID of a label pair. It is reused after the pair's last series is removed.
 pub(crate) type PairId = u32;
 
 /// The label pair IDs of one series, sorted by label name.
-pub(crate) type Pairs = Arc<[PairId]>;
+pub(crate) type Pairs = SmallVec<[PairId; 24]>;
 
 /// Number of pairs per page.
 const PAGE: usize = 1024;
@@ -22,6 +23,13 @@ const PAGE: usize = 1024;
 pub(crate) struct Pair {
     pub(crate) name: Arc<str>,
     pub(crate) value: Arc<str>,
+}
+
+impl Pair {
+    #[inline]
+    pub(crate) fn as_bytes(&self) -> (&[u8], &[u8]) {
+        (self.name.as_bytes(), self.value.as_bytes())
+    }
 }
 
 /// A table of interned label pairs, indexed by pair ID. Cloning it is cheap, because clones share
@@ -49,14 +57,17 @@ impl Dictionary {
         values.for_each(|value| _ = black_box((value.first().copied(), value.last().copied())));
     }
 
-    /// Appends a pair. Its ID is the previous length.
-    pub(crate) fn push(&mut self, pair: Pair) {
+    /// Allocates the next ID, which has no pair yet.
+    pub(crate) fn grow(&mut self) -> PairId {
+        // The cast cannot overflow: 2^32 pairs would need far more memory than exists.
+        let id = self.len() as PairId;
         if self.pages.last().is_none_or(|page| page.len() == PAGE) {
             self.pages.push(Arc::default());
         }
         if let Some(page) = self.pages.last_mut() {
-            Arc::make_mut(page).push(Some(pair));
+            Arc::make_mut(page).push(None);
         }
+        id
     }
 
     /// Replaces or clears the pair at `id`.
@@ -73,11 +84,6 @@ impl Dictionary {
         pairs: &'a [PairId],
     ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
         pairs.iter().filter_map(|id| self.get(*id)).map(|p| (&*p.name, &*p.value))
-    }
-
-    /// Returns copies of `pairs` that stay valid after their IDs are freed.
-    pub(crate) fn cloned(&self, pairs: &[PairId]) -> Vec<Pair> {
-        pairs.iter().filter_map(|id| self.get(*id)).cloned().collect()
     }
 
     /// Builds the label set for a series' pairs.

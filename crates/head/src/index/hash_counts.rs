@@ -32,6 +32,12 @@ impl HashCounts {
         counts.iter().map(|count| u64::from(*count)).sum()
     }
 
+    /// Returns the part of `total` that corresponds to the series outside `range`.
+    pub(crate) fn part_outside(&self, range: HashRange, total: u64) -> u64 {
+        let all = self.get(HashRange::ALL);
+        total / all.max(1) * (all - self.get(range))
+    }
+
     /// Returns a range that contains all series, or `None` if there are no series.
     pub(crate) fn covering(&self) -> Option<HashRange> {
         let hash = |position: usize| (position as u64) << (u64::BITS - BITS);

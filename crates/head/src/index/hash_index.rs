@@ -24,6 +24,11 @@ impl<T: Copy + PartialEq> HashIndex<T> {
         Some(slot.value)
     }
 
+    /// Allocates space for `count` more values.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.0.reserve(count, |slot| widen(slot.hash));
+    }
+
     /// Adds a value, which must not be present.
     pub(crate) fn insert(&mut self, hash: u64, value: T) {
         let hash = hash as u32;

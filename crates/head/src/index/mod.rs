@@ -8,25 +8,28 @@
 //! selected.
 
 pub(crate) mod dictionary;
+pub(crate) mod hash;
 pub(crate) mod hash_counts;
 pub(crate) mod hash_index;
 pub(crate) mod postings;
+pub(crate) mod ranks;
 pub(crate) mod shared_labels;
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
-use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
-use varve_block::SORT_LABELS;
+use hashbrown::{HashMap, HashSet};
+
 use varve_model::{Labels, Matcher};
 
-use crate::index::dictionary::{Dictionary, Pair, PairId};
+use crate::index::dictionary::{Dictionary, Pair, PairId, Pairs};
+use crate::index::hash::pair_hash;
 use crate::index::hash_index::HashIndex;
 use crate::index::postings::Postings;
-use crate::state::footprint::{self, PAIR_SLOT_BYTES};
+use crate::index::ranks::Ranks;
+use crate::state::footprint::{self, PAIR_SLOT_BYTES, SeriesCosts};
 
 /// Size ratio above which a matcher is evaluated by checking the labels of each candidate series
 /// instead of intersecting postings. The ratio is the length of the matcher's postings divided by
@@ -42,7 +45,7 @@ pub(crate) struct Index {
     names: BTreeMap<Arc<str>, BTreeMap<Arc<str>, PairId>>,
     /// Pair IDs by the hash of their name and value. A lookup is much faster than in `names`.
     ids: HashIndex<PairId>,
-    hasher: DefaultHashBuilder,
+
     dictionary: Dictionary,
     /// Postings lists, indexed by pair ID.
     postings: Vec<Postings>,
@@ -53,8 +56,10 @@ pub(crate) struct Index {
     texts: usize,
     /// Memory used by the references in `postings`, in bytes.
     lists: usize,
-    /// The footprint of the series and their distinct names and pairs, in bytes.
+    /// The footprint of the distinct names and pairs, in bytes.
     footprint: u64,
+    /// The total number of labels of all series.
+    labels: u64,
     /// The pairs whose postings lists may have references of removed series.
     unpurged: Vec<PairId>,
 }
@@ -62,8 +67,7 @@ pub(crate) struct Index {
 impl Index {
     /// Adds a series. Its reference must be higher than all previous ones.
     pub(crate) fn add(&mut self, reference: u64, pairs: &[PairId]) {
-        self.all.push(reference);
-        self.footprint += footprint::of_series(pairs.len());
+        self.add_listed(reference, pairs.len());
         for id in pairs {
             if let Some(postings) = self.postings.get_mut(*id as usize) {
                 self.lists -= postings.memory() - size_of::<Postings>();
@@ -71,6 +75,32 @@ impl Index {
                 self.lists += postings.memory() - size_of::<Postings>();
             }
         }
+    }
+
+    /// Adds a series with `labels` labels, whose reference is already in the postings of its pairs.
+    pub(crate) fn add_listed(&mut self, reference: u64, labels: usize) {
+        self.all.push(reference);
+        self.labels += labels as u64;
+    }
+
+    /// Adds a new pair with its postings, and returns the pair's hash. `id` must be higher than all
+    /// previous IDs. The skipped IDs become free.
+    pub(crate) fn restore(
+        &mut self,
+        id: PairId,
+        name: &str,
+        value: &str,
+        postings: Postings,
+    ) -> u64 {
+        while self.dictionary.len() < id as usize {
+            let skipped = self.allocate();
+            self.free.push(skipped);
+        }
+        let (id, hash) = (self.allocate(), pair_hash((name.as_bytes(), value.as_bytes())));
+        self.insert(id, hash, name, value);
+        self.lists += postings.memory() - size_of::<Postings>();
+        self.postings[id as usize] = postings;
+        hash
     }
 
     /// Returns the number of series.
@@ -83,49 +113,45 @@ impl Index {
         self.all.last()
     }
 
-    /// Returns the ID of a label pair, interning it if necessary. The caller must add a series that
-    /// has the pair.
-    pub(crate) fn intern(&mut self, name: &str, value: &str) -> PairId {
-        let hash = self.hasher.hash_one((name, value));
-        if let Some(id) = self.find_hashed(hash, name, value) {
-            return id;
-        }
-        if !self.names.contains_key(name) {
-            self.names.insert(name.into(), BTreeMap::new());
-            self.texts += text_memory(name);
-            self.footprint += footprint::of_name(name);
-        }
-        self.footprint += footprint::of_pair(value);
-        let value: Arc<str> = value.into();
-        self.texts += text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
-        let name = self.names.get_key_value(name).map_or_else(|| name.into(), |(n, _)| n.clone());
-        let pair = Pair { name: Arc::clone(&name), value: Arc::clone(&value) };
-        let id = match self.free.pop() {
-            Some(id) => {
-                self.dictionary.set(id, Some(pair));
-                id
-            }
-            None => {
-                // The cast cannot overflow: 2^32 pairs would need far more memory than exists.
-                let id = self.dictionary.len() as PairId;
-                self.dictionary.push(pair);
-                self.postings.push(Postings::default());
-                id
-            }
-        };
-        self.names.entry(name).or_default().insert(value, id);
-        self.ids.insert(hash, id);
-        id
+    /// Returns the ID of a label pair, interning it if necessary. The strings must be UTF-8. The caller
+    /// must add a series that has the pair.
+    pub(crate) fn intern(&mut self, pair @ (name, value): (&[u8], &[u8])) -> PairId {
+        let hash = pair_hash(pair);
+        self.find_hashed(hash, pair).unwrap_or_else(|| {
+            let id = self.free.pop().unwrap_or_else(|| self.allocate());
+            self.insert(id, hash, &String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
+            id
+        })
     }
 
-    fn find_hashed(&self, hash: u64, name: &str, value: &str) -> Option<PairId> {
-        let is_pair = |pair: &Pair| *pair.value == *value && *pair.name == *name;
-        self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(is_pair))
+    /// Returns an ID that has never been used.
+    fn allocate(&mut self) -> PairId {
+        self.postings.push(Postings::default());
+        self.dictionary.grow()
+    }
+
+    fn insert(&mut self, id: PairId, hash: u64, name: &str, value: &str) {
+        let known = self.names.get_key_value(name).map(|(name, _)| Arc::clone(name));
+        let name = known.unwrap_or_else(|| {
+            self.texts += text_memory(name);
+            self.footprint += footprint::of_name(name.len());
+            name.into()
+        });
+        self.footprint += footprint::of_pair(value.len());
+        self.texts += text_memory(value) + size_of::<Pair>() + size_of::<Postings>();
+        let pair = Pair { name, value: value.into() };
+        self.dictionary.set(id, Some(pair.clone()));
+        self.names.entry(pair.name).or_default().insert(pair.value, id);
+        self.ids.insert(hash, id);
+    }
+
+    fn find_hashed(&self, hash: u64, pair: (&[u8], &[u8])) -> Option<PairId> {
+        self.ids.find(hash, |id| self.dictionary.get(id).is_some_and(|p| p.as_bytes() == pair))
     }
 
     /// Returns whether a series has the label pair.
-    pub(crate) fn contains(&self, name: &str, value: &str) -> bool {
-        self.find_hashed(self.hasher.hash_one((name, value)), name, value).is_some()
+    pub(crate) fn contains(&self, pair: (&[u8], &[u8])) -> bool {
+        self.find_hashed(pair_hash(pair), pair).is_some()
     }
 
     /// Returns whether a series has a label with this name.
@@ -134,15 +160,16 @@ impl Index {
     }
 
     /// Returns the [footprint] of all series, in bytes.
-    pub(crate) fn footprint(&self) -> u64 {
-        self.footprint + PAIR_SLOT_BYTES * self.dictionary.len() as u64
+    pub(crate) fn footprint(&self, costs: SeriesCosts) -> u64 {
+        let pairs = self.footprint + PAIR_SLOT_BYTES * self.dictionary.len() as u64;
+        pairs + costs.of(self.len() as u64, self.labels)
     }
 
     /// Removes the series that has the given pairs, and frees the pairs that no other series has.
     /// The series' reference stays in the other postings lists until [`Index::purge`] drops it.
     pub(crate) fn remove(&mut self, pairs: &[PairId]) {
         self.all.count_removal();
-        self.footprint -= footprint::of_series(pairs.len());
+        self.labels -= pairs.len() as u64;
         for id in pairs {
             let Some(postings) = self.postings.get_mut(*id as usize) else { continue };
             let is_first = postings.count_removal();
@@ -158,16 +185,16 @@ impl Index {
     fn free_pair(&mut self, id: PairId) {
         let Some(Pair { name, value }) = self.dictionary.get(id).cloned() else { return };
         self.dictionary.set(id, None);
-        self.ids.remove(self.hasher.hash_one((&*name, &*value)), id);
+        self.ids.remove(pair_hash((name.as_bytes(), value.as_bytes())), id);
         self.free.push(id);
-        self.footprint -= footprint::of_pair(&value);
+        self.footprint -= footprint::of_pair(value.len());
         self.texts -= text_memory(&value) + size_of::<Pair>() + size_of::<Postings>();
         let Some(values) = self.names.get_mut(&name) else { return };
         values.remove(&value);
         if values.is_empty() {
             self.names.remove(&name);
             self.texts -= text_memory(&name);
-            self.footprint -= footprint::of_name(&name);
+            self.footprint -= footprint::of_name(name.len());
         }
     }
 
@@ -197,7 +224,11 @@ impl Index {
 
     /// Returns whether `pairs` represents exactly `labels`.
     pub(crate) fn is(&self, pairs: &[PairId], labels: &Labels) -> bool {
-        self.dictionary.texts(pairs).eq(labels.iter())
+        pairs
+            .iter()
+            .filter_map(|id| self.dictionary.get(*id))
+            .map(Pair::as_bytes)
+            .eq(labels.byte_pairs())
     }
 
     /// Returns the sorted label names greater than `after`, each with its pair IDs.
@@ -237,31 +268,20 @@ impl Index {
         })
     }
 
-    /// Returns a numeric sort rank for each label pair. The ranks sort label sets in the order in
-    /// which blocks store series, without comparing strings.
+    /// Returns a numeric sort rank for each label pair.
     pub(crate) fn ranks(&self) -> Ranks {
-        let mut ranks = vec![(0, 0); self.dictionary.len()];
-        let mut rank = 0;
-        for (name, values) in &self.names {
-            let sort_position = SORT_LABELS.iter().position(|s| *s == &**name);
-            for id in values.values() {
-                rank += 1;
-                if let Some(slot) = ranks.get_mut(*id as usize) {
-                    *slot = (sort_position.map_or(0, |p| p as u8 + 1), rank);
-                }
-            }
-        }
-        Ranks(ranks)
+        let names = self.names.iter().map(|(name, values)| (&**name, values.values().copied()));
+        Ranks::new(self.dictionary.len(), names)
     }
 
     /// Returns the sorted references of the series that match all matchers. `pairs` looks up the
     /// label pairs of a reference.
     ///
     /// The result may include the references of removed series that are not purged yet.
-    pub(crate) fn select<'a>(
-        &'a self,
+    pub(crate) fn select(
+        &self,
         matchers: &[Matcher],
-        pairs: impl Fn(u64) -> Option<&'a [PairId]>,
+        pairs: impl Fn(u64) -> Option<Pairs>,
     ) -> Vec<u64> {
         // Intersect the postings of the matchers that do not match the empty string, smallest
         // first.
@@ -357,31 +377,6 @@ fn text_memory(text: &str) -> usize {
     text.len() + 16 + 24
 }
 
-/// The sort rank of each label pair, indexed by pair ID. Comparing ranks is equivalent to comparing
-/// the pairs' strings.
-pub(crate) struct Ranks(Vec<(u8, u32)>);
-
-impl Ranks {
-    /// Returns the ranks of a series' `SORT_LABELS`, with 0 for an absent label. Blocks store series
-    /// in the order of this key, and then in the order of [`Ranks::compare`].
-    pub(crate) fn key(&self, pairs: &[PairId]) -> [u32; SORT_LABELS.len()] {
-        let mut key = [0; SORT_LABELS.len()];
-        for (sort_position, rank) in pairs.iter().filter_map(|id| self.0.get(*id as usize)) {
-            if let Some(sort_position) = usize::from(*sort_position).checked_sub(1) {
-                key[sort_position] = *rank;
-            }
-        }
-        key
-    }
-
-    /// Compares two series by all their labels.
-    pub(crate) fn compare(&self, a: &[PairId], b: &[PairId]) -> Ordering {
-        let common = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-        let rank = |pairs: &[PairId]| Some(self.0.get(*pairs.get(common)? as usize)?.1);
-        rank(a).cmp(&rank(b))
-    }
-}
-
 /// The postings lists of all label values that one matcher matches. The lists are disjoint.
 #[derive(Default)]
 struct MatcherPostings<'a> {
@@ -402,18 +397,13 @@ impl MatcherPostings<'_> {
 
     /// Keeps the references that are in one of the lists, or in none of them if `is_listed` is false.
     /// `refs` must be sorted.
-    fn filter<'a>(
-        &self,
-        refs: &mut Vec<u64>,
-        is_listed: bool,
-        pairs: impl Fn(u64) -> Option<&'a [PairId]>,
-    ) {
+    fn filter(&self, refs: &mut Vec<u64>, is_listed: bool, pairs: impl Fn(u64) -> Option<Pairs>) {
         if refs.is_empty() {
             return;
         }
         if self.size / PAIR_CHECK_RATIO > refs.len() {
             let ids: HashSet<PairId> = self.ids.iter().copied().collect();
-            let has_pair = |pairs: &[PairId]| pairs.iter().any(|id| ids.contains(id));
+            let has_pair = |pairs: Pairs| pairs.iter().any(|id| ids.contains(id));
             refs.retain(|r| pairs(*r).map(has_pair) == Some(is_listed));
         } else if let [list] = self.lists[..] {
             merge_filter(refs, list.iter(), is_listed);
@@ -439,14 +429,12 @@ mod tests {
     use varve_block::block_order;
     use varve_model::MatchOp;
 
-    use crate::index::dictionary::Pairs;
-
     fn of(pairs: &[(&str, &str)]) -> Labels {
         Labels::from_pairs(pairs.iter().copied()).expect("labels")
     }
 
     fn add(index: &mut Index, reference: u64, labels: &Labels) -> Pairs {
-        let pairs: Pairs = labels.iter().map(|(name, value)| index.intern(name, value)).collect();
+        let pairs: Pairs = labels.byte_pairs().map(|pair| index.intern(pair)).collect();
         index.add(reference, &pairs);
         pairs
     }
@@ -515,25 +503,27 @@ mod tests {
                 .filter(|i| matchers.iter().all(|m| m.matches(series[*i].get(m.name()))))
                 .map(|i| i as u64)
                 .collect();
-            let of = |r: u64| pairs.get(r as usize).map(|p| &**p);
+            let of = |r: u64| pairs.get(r as usize).cloned();
             prop_assert_eq!(index.select(&matchers, of), expected);
         }
 
         #[test]
         fn label_pair_ranks_preserve_label_set_order(
             series in proptest::collection::vec(
-                proptest::collection::btree_map("(__name__|a|cluster|job|z|namespace)", "[0123]", 0..5), 0..20),
+                proptest::collection::btree_map("(__name__|a|b|c|cluster|job|y|z|namespace)", "[01]", 0..20), 0..60),
         ) {
             let series: Vec<Labels> =
                 series.iter().map(|p| Labels::from_pairs(p.iter()).expect("labels")).collect();
             let (index, pairs) = filled(&series);
             let ranks = index.ranks();
-            for (a, one) in series.iter().zip(&pairs) {
-                for (b, other) in series.iter().zip(&pairs) {
-                    let order = ranks.key(one).cmp(&ranks.key(other)).then(ranks.compare(one, other));
-                    prop_assert_eq!(order, block_order(a, b), "{} {}", a, b);
+            let mut keyed: Vec<_> = pairs.iter().map(|pairs| ranks.first_key(pairs)).zip(0..).collect();
+            ranks::sort(&mut keyed, |run, position| {
+                for (key, number) in run {
+                    *key = ranks.key_at(&pairs[*number as usize], position);
                 }
-            }
+            });
+            let sorted = keyed.iter().map(|(_, number)| &series[*number as usize]);
+            prop_assert!(sorted.is_sorted_by(|a, b| block_order(a, b).is_le()));
         }
     }
 }

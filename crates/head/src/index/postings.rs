@@ -4,7 +4,7 @@
 //! appends to the list. A removed series is first only counted. Its reference stays in the list
 //! until [`Postings::purge`] re-encodes the list.
 
-use crate::codec::put_u64;
+use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
 
 /// A sorted list of references.
 #[derive(Clone, Debug, Default)]
@@ -81,9 +81,44 @@ impl Postings {
         old.count as usize
     }
 
+    /// Returns the part of a purged list that has the references below `end`, unless it is empty.
+    pub(crate) fn before(&self, end: u64) -> Option<EncodedPostings<'_>> {
+        debug_assert_eq!(self.removed, 0, "the list is not purged");
+        let (mut bytes, mut last, mut count) = (&self.bytes[..], self.last, self.count);
+        while count > 0 && last >= end {
+            // Only the last byte of a varint lacks the high bit.
+            let start = bytes[..bytes.len() - 1].iter().rposition(|byte| *byte < 0x80);
+            let (rest, step) = bytes.split_at(start.map_or(0, |previous| previous + 1));
+            last -= step.iter().rfold(0, |all, byte| all << 7 | u64::from(byte & 0x7f));
+            (bytes, count) = (rest, count - 1);
+        }
+        (count > 0).then_some(EncodedPostings { bytes, last, count })
+    }
+
+    /// Reads the result of [`EncodedPostings::put`].
+    pub(crate) fn take(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { count: r.u32()?, last: r.u64()?, bytes: r.bytes()?.to_vec(), removed: 0 })
+    }
+
     /// Returns the list's memory usage in bytes, including the struct itself.
     pub(crate) fn memory(&self) -> usize {
         size_of::<Self>() + self.bytes.capacity()
+    }
+}
+
+/// The first references of a list.
+pub(crate) struct EncodedPostings<'a> {
+    bytes: &'a [u8],
+    last: u64,
+    count: u32,
+}
+
+impl EncodedPostings<'_> {
+    /// Appends the references in the format of the index file.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.count.into());
+        put_u64(out, self.last);
+        put_bytes(out, self.bytes);
     }
 }
 
@@ -103,6 +138,11 @@ mod tests {
             present.iter().for_each(|r| list.push(*r));
             prop_assert_eq!(&list.iter().collect::<BTreeSet<_>>(), &present);
             prop_assert_eq!(list.len(), present.len());
+            let mut encoded = Vec::new();
+            list.before(keep).inspect(|first| first.put(&mut encoded));
+            let first = Postings::take(&mut Reader::new(&encoded)).unwrap_or_default();
+            prop_assert!(first.iter().eq(present.range(..keep).copied()));
+            prop_assert_eq!(first.last(), present.range(..keep).last().copied().unwrap_or(0));
             let removed: BTreeSet<u64> =
                 present.iter().copied().filter(|r| r % 3 == keep % 3).collect();
             for _ in &removed {

@@ -129,6 +129,7 @@ impl Inner {
             let tenants: Vec<TenantId> = shared.state.read().tenants.keys().cloned().collect();
             tenants.iter().for_each(|tenant| activity::advance(&shared.state, tenant, periods));
             self.admission.rule_reserves.remove_inactive(&shared.state.read());
+            self.admission.ha_dedup.prune_released(&shared.state);
             shared.recount_memory();
         }
         self.aged_at_ms.store(now_ms, Ordering::Release);

@@ -9,6 +9,11 @@
 //! dominates. While such batches arrive concurrently, their entries are [`WIDE_ENTRY_INTERVAL`]
 //! apart. A batch of any other tenant ends this pause.
 //!
+//! Senders that keep up send too few requests for batches to meet. In a large replicated head, a
+//! batch of current scrapes therefore waits for the next multiple of [`TICK_MS`] on the clock. All
+//! partitions use the same ticks, so their entries also share syncs and messages. A sender that falls
+//! behind no longer waits, because its samples are not current.
+//!
 //! Batches enter the log in the order in which they were queued.
 
 use std::collections::VecDeque;
@@ -24,7 +29,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 use varve_runtime::trace::Span;
 use varve_wal::{EntryKind, LogError, PartitionLog};
+use varve_wire::batch::WriteBatch;
 
+use crate::partition::Inner;
 use crate::partition::task::Shared;
 use crate::state::ApplyResult;
 use crate::state::decoded_batches::DecodedBatch;
@@ -35,6 +42,12 @@ use crate::{AppendOutcome, HeadError, Result};
 pub(crate) const MAX_WAIT: Duration = Duration::from_millis(20);
 /// Interval between entries that hold only concurrent batches of wide tenants.
 pub(crate) const WIDE_ENTRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between the entries that hold only current scrapes of a large head, in milliseconds.
+pub(crate) const TICK_MS: i64 = 100;
+/// Maximum distance between the clock and a current sample, in milliseconds.
+const CURRENT_MS: u64 = 10_000;
+/// Minimum number of series of a tenant in a large head. Tests use a smaller value.
+const LARGE_HEAD_SERIES: usize = if cfg!(test) { 3 } else { 50_000 };
 /// Minimum number of bits in the hash range of a wide tenant's partition.
 const WIDE_RANGE_BITS: u32 = 4;
 /// Maximum payload size of an entry with several batches, in bytes.
@@ -50,6 +63,8 @@ pub(crate) struct GroupCommit {
     queue: Mutex<Queue>,
     /// Notified when a batch of a tenant that is not wide is queued.
     end_pause: Notify,
+    /// Notified when a batch is queued.
+    queued: Notify,
 }
 
 /// The queued batches. The ingester's admission control bounds their size.
@@ -65,6 +80,8 @@ struct QueuedBatch {
     decoded: DecodedBatch,
     samples: usize,
     is_wide: bool,
+    /// The time until which the batch may wait for others.
+    due: Instant,
     /// The span of the batch's append.
     span: Span,
     reply: oneshot::Sender<Result<AppendOutcome>>,
@@ -72,16 +89,23 @@ struct QueuedBatch {
 
 impl GroupCommit {
     pub(crate) fn new(shared: Arc<Shared>, log: Arc<dyn PartitionLog>) -> Arc<Self> {
-        Arc::new(Self { shared, log, queue: Mutex::default(), end_pause: Notify::new() })
+        Arc::new(Self {
+            shared,
+            log,
+            queue: Mutex::default(),
+            end_pause: Notify::new(),
+            queued: Notify::new(),
+        })
     }
 
     /// Appends a batch to the log, and waits until the batch is durable and applied. Dropping the
-    /// future does not cancel the append. `range_bits` is [`crate::AppendLimits::range_bits`].
+    /// future does not cancel the append. `range_bits` is [`crate::AppendLimits::range_bits`]. The
+    /// batch waits up to `delay` for other batches.
     pub(crate) async fn append(
         self: &Arc<Self>,
         encoded: Bytes,
         decoded: DecodedBatch,
-        range_bits: u32,
+        (range_bits, delay): (u32, Duration),
     ) -> Result<AppendOutcome> {
         let (reply, outcome) = oneshot::channel();
         let samples = decoded.batch.samples().max(decoded.batch.series.len());
@@ -94,6 +118,7 @@ impl GroupCommit {
                 decoded,
                 samples,
                 is_wide,
+                due: Instant::now() + delay,
                 span,
                 reply,
             });
@@ -101,8 +126,11 @@ impl GroupCommit {
         };
         if !has_task {
             self.spawn_next();
-        } else if !is_wide {
-            self.end_pause.notify_one();
+        } else {
+            self.queued.notify_one();
+            if !is_wide {
+                self.end_pause.notify_one();
+            }
         }
         outcome.await.map_err(|_| self.shared.stopped())?
     }
@@ -114,6 +142,7 @@ impl GroupCommit {
 
     /// Proposes the oldest queued batches as one entry, and delivers their outcomes.
     async fn commit_next(self: Arc<Self>) {
+        self.wait_until_due().await;
         let (group, is_full) = self.take_group();
         let may_pause = !is_full && group.iter().all(|batch| batch.is_wide);
         let pause_end = Instant::now() + WIDE_ENTRY_INTERVAL;
@@ -162,6 +191,14 @@ impl GroupCommit {
         join(start_next, finish).await;
     }
 
+    /// Waits until any queued batch is due.
+    async fn wait_until_due(&self) {
+        let first_due = || self.queue.lock().batches.iter().map(|batch| batch.due).min();
+        while let Some(due) = first_due().filter(|due| *due > Instant::now()) {
+            let _ = timeout_at(due, self.queued.notified()).await;
+        }
+    }
+
     /// Dequeues the batches of one entry: at least one, and as many as the limits allow. Also
     /// returns whether a limit was reached.
     fn take_group(&self) -> (Vec<QueuedBatch>, bool) {
@@ -198,6 +235,21 @@ impl GroupCommit {
             // The caller may have been canceled.
             drop(reply.send(result));
         }
+    }
+}
+
+impl Inner {
+    /// Returns how long a sender's batch waits to share an entry.
+    pub(crate) fn entry_delay(&self, batch: &WriteBatch) -> Duration {
+        let now_ms = self.clock.now_ms();
+        let mut times = batch.series.iter().flat_map(|series| series.floats.iter().map(|s| s.time));
+        let is_large = || {
+            let state = self.shared.state.read();
+            state.tenants.get(&batch.tenant).is_some_and(|t| t.series.len() >= LARGE_HEAD_SERIES)
+        };
+        let is_current = times.next().is_some_and(|time| time.abs_diff(now_ms) <= CURRENT_MS);
+        let waits = self.config.is_replicated && is_current && is_large();
+        Duration::from_millis(if waits { (-now_ms).rem_euclid(TICK_MS).unsigned_abs() } else { 0 })
     }
 }
 

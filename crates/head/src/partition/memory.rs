@@ -1,8 +1,18 @@
 //! The methods of [`Partition`] that report its memory usage. See [`crate::state::footprint`].
 
-use varve_model::TenantId;
+use varve_model::{HashRange, TenantId};
 
 use crate::Partition;
+use crate::state::footprint::SeriesCosts;
+
+/// The part of [`Partition::series_memory`] for the series that a split has moved away, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MovedAwayMemory {
+    /// The series that still have samples in the head. Shipping and releasing them frees this memory.
+    pub series: u64,
+    /// The records of released series, which expire within 20 minutes.
+    pub released: u64,
+}
 
 impl Partition {
     /// Returns the growth in memory usage since the last seal, in bytes. This approximates the
@@ -29,9 +39,31 @@ impl Partition {
         self.inner.shared.leases.series.bytes()
     }
 
+    /// Estimates the memory of the series that a split has moved away. These series are outside the range
+    /// that `assigned` returns for their tenant, and outside the range of the recent writes.
+    pub fn moved_away_memory(&self, assigned: impl Fn(&TenantId) -> HashRange) -> MovedAwayMemory {
+        let (state, mut moved) = (self.inner.shared.state.read(), MovedAwayMemory::default());
+        let costs = SeriesCosts::in_format(state.format);
+        for (id, tenant) in &state.tenants {
+            let written = tenant.written.get();
+            if written == HashRange::ALL {
+                continue;
+            }
+            let assigned = assigned(id);
+            let range = HashRange::covering(
+                written.first().min(assigned.first()),
+                written.last().max(assigned.last()),
+            );
+            moved.series += tenant.hash_counts.part_outside(range, tenant.series_footprint(costs));
+            moved.released += tenant.active.footprint_outside(range);
+        }
+        moved
+    }
+
     /// Returns one tenant's part of [`Partition::series_memory`].
     pub fn series_memory_of(&self, tenant: &TenantId) -> u64 {
-        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.head_memory().series)
+        let state = self.inner.shared.state.read();
+        state.tenants.get(tenant).map_or(0, |t| t.head_memory(state.format).series)
     }
 
     /// Returns the part of [`Partition::series_memory`] that the metadata of one tenant uses, and

@@ -102,16 +102,18 @@ impl Partition {
         let load = move || seal::load(disk, dir, partition, verify);
         let LoadedSeal { mut state, sealer } = blocking(partition, load).await??;
         let now_ms = clock.now_ms();
+        state.follow_format((config.cluster_format)());
         for tenant in state.tenants.values_mut() {
             tenant.estimate_ages(now_ms);
-            let expired = tenant.active.advance(age_at(now_ms, tenant.max_time));
-            tenant.active.remove_expired(&expired);
+            let expired = tenant.active.advance(age_at(now_ms, tenant.max_time), tenant.max_time);
+            tenant.active.remove_expired(&expired, tenant.max_time);
         }
         let from = state.applied;
         let (failure, _) = watch::channel(None);
         let (applied, _) = watch::channel(from);
         let shared = Arc::new(Shared {
             partition,
+            cluster_format: config.cluster_format,
             leases: HeadLeases::new(&config, &state),
             state: RwLock::new(state),
             applied,
@@ -432,16 +434,13 @@ impl Partition {
 
     /// Returns the windows that are due to be cut at `now_ms`, oldest first.
     pub fn due(&self, now_ms: i64) -> Vec<CutKey> {
-        let after = millis(self.inner.config.cut_delay) + cut_offset(&self.inner.config);
+        let after = regular_cut_delay(&self.inner.config);
         let state = self.inner.shared.state.read();
         let max_time = state.max_time().unwrap_or(i64::MIN);
         let uncut = state.windows.by_end.iter().filter(|(_, w)| w.uncut > 0);
         let due = uncut.filter(|(end, window)| match window.cuts.last() {
-            None => {
-                let at = end.saturating_add(after);
-                at <= max_time || at <= now_ms
-            }
-            Some(last) => self.inner.may_cut_again(last.at_ms, now_ms),
+            None => end.saturating_add(after) <= max_time.max(now_ms),
+            Some(last) => self.inner.may_cut_again((**end, last.at_ms), now_ms),
         });
         due.map(|(end, _)| CutKey { window_end: *end }).collect()
     }
@@ -463,7 +462,8 @@ impl Partition {
             let state = inner.shared.state.read();
             let window = state.windows.by_end.get(&window_end);
             let Some(window) = window.filter(|w| w.uncut > 0) else { return Ok(None) };
-            let too_soon = window.cuts.last().filter(|c| !inner.may_cut_again(c.at_ms, now));
+            let too_soon =
+                window.cuts.last().filter(|c| !inner.may_cut_again((window_end, c.at_ms), now));
             if too_soon.is_some() && !force {
                 return Ok(None);
             }
@@ -565,9 +565,17 @@ impl Inner {
         task.await.map_err(|_| self.shared.stopped())?
     }
 
-    fn may_cut_again(&self, last_ms: i64, now_ms: i64) -> bool {
-        now_ms >= last_ms.saturating_add(millis(self.config.late_cut_interval))
+    /// Returns whether a window may be cut again. An early cut does not postpone the regular one.
+    fn may_cut_again(&self, (window_end, last_ms): (i64, i64), now_ms: i64) -> bool {
+        let regular_ms = window_end.saturating_add(regular_cut_delay(&self.config));
+        let late_ms = last_ms.saturating_add(millis(self.config.late_cut_interval));
+        now_ms >= if last_ms < regular_ms { late_ms.min(regular_ms) } else { late_ms }
     }
+}
+
+/// Returns the time from the end of a window to its regular cut, in milliseconds.
+fn regular_cut_delay(config: &HeadConfig) -> i64 {
+    millis(config.cut_delay) + cut_offset(config)
 }
 
 /// Returns how long this partition's cuts are delayed within `cut_spread`, in milliseconds. The

@@ -119,7 +119,7 @@ impl Tenant {
         let age = self.series.age(series.reference);
         let may_return = age < INACTIVE || age_at(self.max_time, series.newest) < INACTIVE;
         may_return.then(|| MovedSeries {
-            labels: self.index.dictionary().labels(&series.pairs),
+            labels: self.index.dictionary().labels(&series.record.pairs()),
             age: (age < INACTIVE).then_some(age as u32),
             newest: series.newest,
             writer: series.writer.to_u32(),
@@ -159,11 +159,11 @@ impl Partition {
             step(&shared.state, |state| {
                 // An entry has the same effect on an absent tenant and on a new one.
                 let receiver = state.tenants.entry(tenant.clone()).or_default();
-                let before = receiver.head_memory();
+                let before = receiver.head_memory(state.format);
                 for moved in chunk {
                     receiver.add_moved(moved, keeps_labels);
                 }
-                state.memory.replace(before, receiver.head_memory());
+                state.memory.replace(before, receiver.head_memory(state.format));
                 shared.leases.follow(state);
             });
         }

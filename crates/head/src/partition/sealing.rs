@@ -94,6 +94,7 @@ impl Inner {
         varve_runtime::spawn(async move {
             let index = job.index;
             let sealed = inner.write_seal(sealer, job).await;
+            inner.admission.ha_dedup.prune_released(&inner.shared.state);
             inner.shared.recount_memory();
             let (partition, waiters) = (inner.shared.partition, &inner.shared.waiters);
             *inner.shared.seal_failure.lock() = sealed.as_ref().err().and_then(SealFailure::new);

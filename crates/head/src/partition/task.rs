@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     /// The error of the last seal, if it failed.
     pub(crate) seal_failure: Mutex<Option<SealFailure>>,
     pub(crate) leases: HeadLeases,
+    /// See [`crate::HeadConfig::cluster_format`].
+    pub(crate) cluster_format: fn() -> u32,
     pub(crate) metrics: Metrics,
 }
 
@@ -45,6 +47,7 @@ impl Shared {
     /// Updates the leases after a seal or the aging of series has freed memory.
     pub(crate) fn recount_memory(&self) {
         let mut state = self.state.write();
+        state.format = (self.cluster_format)();
         state.recount_memory();
         self.leases.follow(&state);
     }
@@ -146,6 +149,7 @@ pub(crate) fn apply_command(
         }
     }
     let mut state = RwLockUpgradableReadGuard::upgrade(state);
+    state.follow_format((shared.cluster_format)());
     let applied = state.apply((term, index), command, &loaded)?;
     shared.leases.follow(&state);
     drop(state);

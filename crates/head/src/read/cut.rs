@@ -17,6 +17,7 @@ use crate::chunk::bulk_read::{self, MAX_PRELOAD_BYTES};
 use crate::chunk::kind::Kind;
 use crate::chunk::recode::Recoder;
 use crate::index::dictionary::{Dictionary, Pairs};
+use crate::index::ranks;
 use crate::partition::task::Shared;
 use crate::series::Series;
 use crate::series::exemplars;
@@ -73,7 +74,7 @@ impl CutBounds {
     }
 
     fn contains_any(&self, state: &State, series: &Series) -> bool {
-        let sealed = series.sealed.iter().filter_map(|row| state.files.section(row));
+        let sealed = series.record.rows().filter_map(|row| state.files.section(&row));
         let of_cut = |c: &Chunk| self.contains(c.window(), c.last_index);
         sealed.into_iter().any(|s| self.contains(s.window, s.index))
             || series.unsealed().iter().any(of_cut)
@@ -103,7 +104,7 @@ impl CutRead {
             let chunks = series.closed(&state.files).chain(series.buffers_before(bounds.before));
             self.chunks.extend(chunks.filter(of_cut));
             bytes += self.chunks[first..].iter().map(Chunk::sealed_len).sum::<usize>();
-            slice.push((Arc::clone(&series.pairs), first..self.chunks.len()));
+            slice.push((series.record.pairs(), first..self.chunks.len()));
         }
         (self.slice, self.dictionary) = (slice.into_iter(), tenant.index.dictionary().clone());
         drop(state);
@@ -166,10 +167,22 @@ impl Cut {
         };
         let mut series = Vec::with_capacity(count);
         for slice in self.scan(state, tenant) {
-            series.extend(slice?.into_iter().map(|(r, pairs)| (ranks.key(&pairs), pairs, r)));
+            series.extend(
+                slice?.iter().map(|(reference, pairs)| (ranks.first_key(pairs), *reference)),
+            );
         }
-        series.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| ranks.compare(&a.1, &b.1)));
-        Ok(series.iter().map(|(.., reference)| *reference).collect())
+        ranks::sort(&mut series, |run, position| {
+            for slice in run.chunks_mut(SLICE) {
+                let state = state.read();
+                let stored = state.tenants.get(tenant).map(|tenant| &tenant.series);
+                for (key, reference) in slice {
+                    let pairs =
+                        stored.and_then(|all| all.get(*reference)).map(|s| s.record.pairs());
+                    *key = ranks.key_at(&pairs.unwrap_or_default(), position);
+                }
+            }
+        });
+        Ok(series.iter().map(|(_, reference)| *reference).collect())
     }
 
     /// Returns the references and labels of a tenant's series in the cut. Each item takes the lock
@@ -187,7 +200,7 @@ impl Cut {
             let series =
                 state.tenants.get(tenant).into_iter().flat_map(|t| t.series.in_pages(pages));
             let series = series.filter(|series| bounds.contains_any(&state, series));
-            Ok(series.map(|series| (series.reference, Arc::clone(&series.pairs))).collect())
+            Ok(series.map(|series| (series.reference, series.record.pairs())).collect())
         })
     }
 }

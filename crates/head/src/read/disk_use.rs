@@ -23,7 +23,7 @@ pub struct DiskUse {
     pub log: u64,
     /// Size of the sealed files, including the manifest.
     pub sealed: u64,
-    /// Upper bound on the size of the next seal.
+    /// Upper bound on the size of the next seal without its index file, which needs ample space.
     pub seal: u64,
     /// Upper bound on the space needed to build the largest block.
     pub block: u64,
@@ -35,7 +35,7 @@ impl DiskUse {
         let window = |end| state.files.all().filter(|f| f.holds(end)).map(|f| f.len).sum::<u64>();
         let largest = state.windows.by_end.keys().map(|end| window(*end)).max().unwrap_or(0);
         let names = state.manifest_len + state.series_len;
-        let sealed = names + state.files.all().map(|f| f.len).sum::<u64>();
+        let sealed = names + state.index_len + state.files.all().map(|f| f.len).sum::<u64>();
         let unsealed = state.memory.unsealed;
         let series: u64 = state.tenants.values().map(|t| t.series.len() as u64).sum();
         let seal = if state.applied == state.sealed {

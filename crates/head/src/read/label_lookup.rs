@@ -71,23 +71,24 @@ fn add_values(
 ) {
     let (mut seen, mut position) = (HashSet::with_capacity(all.len()), 0);
     let pair_at = |series: &Series, position: usize| {
-        let id = *series.pairs.get(position)?;
+        let id = series.record.pair(position)?;
         Some((position, id, dictionary.get(id).filter(|pair| *pair.name == *name)?))
     };
     for group in all.chunks(PREFETCH_SERIES) {
         // The label usually has the same position as in the previous series. The loads of each of
         // these three steps are independent, so their cache misses overlap.
         for series in group {
-            black_box((series.pairs.len(), series.newest, series.open.is_some()));
+            black_box((series.record.as_bytes().len(), series.newest, series.open.is_some()));
         }
-        let likely = group.iter().filter_map(|series| series.pairs.get(position).copied());
+        let likely = group.iter().filter_map(|series| series.record.pair(position));
         likely.clone().for_each(|id| _ = black_box(id));
         dictionary.prefetch(likely);
         for series in group {
-            if series.pairs.get(position).is_some_and(|id| seen.contains(id)) {
+            if series.record.pair(position).is_some_and(|id| seen.contains(&id)) {
                 continue;
             }
-            let mut positions = once(position).chain(0..series.pairs.len());
+            let all = (0..).take_while(|at| series.record.pair(*at).is_some());
+            let mut positions = once(position).chain(all);
             let Some((at, id, pair)) = positions.find_map(|at| pair_at(series, at)) else {
                 continue;
             };
@@ -107,8 +108,8 @@ fn add_names(
 ) {
     let mut seen = HashSet::new();
     let ids =
-        all.iter().filter(|series| is_in_range(series)).flat_map(|series| series.pairs.iter());
-    for pair in ids.filter(|id| seen.insert(**id)).filter_map(|id| dictionary.get(*id)) {
+        all.iter().filter(|series| is_in_range(series)).flat_map(|series| series.record.pairs());
+    for pair in ids.filter(|id| seen.insert(*id)).filter_map(|id| dictionary.get(id)) {
         page.add(&pair.name);
     }
 }

@@ -86,7 +86,7 @@ impl Iterator for LabelSets {
             let (mut slice, range) = (Default::default(), self.range);
             self.released_at = self.read(|state, dictionary, series| {
                 let series = series.iter().filter(|one| overlaps(state, one, &range));
-                let pairs: Vec<_> = series.map(|one| Arc::clone(&one.pairs)).collect();
+                let pairs: Vec<_> = series.map(|one| one.record.pairs()).collect();
                 slice = (pairs.into_iter(), dictionary.clone());
             })?;
             self.unreturned = slice;

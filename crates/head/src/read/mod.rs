@@ -65,8 +65,8 @@ impl<T> Default for HeadResult<T> {
 }
 
 /// Returns whether a buffer's time span overlaps `range`.
-fn buffer_overlaps(buffer: &Option<Arc<Buffer>>, range: &TimeRange) -> bool {
-    let span = buffer.as_ref().and_then(|b| b.span());
+fn buffer_overlaps(buffer: Option<&Arc<Buffer>>, range: &TimeRange) -> bool {
+    let span = buffer.and_then(|b| b.span());
     span.is_some_and(|(min, max)| range.start < max && min <= range.end)
 }
 
@@ -85,8 +85,8 @@ pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> boo
     };
     // The open buffer ends with the newest sample, so the first check reads no other memory.
     series.open.is_some() && range.contains(series.newest)
-        || buffer_overlaps(&series.open, range)
-        || buffer_overlaps(&series.late, range)
+        || buffer_overlaps(series.open.as_ref(), range)
+        || buffer_overlaps(series.late(), range)
         || series.spans(&state.files).any(samples)
 }
 
@@ -113,8 +113,8 @@ impl State {
         let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
         let series = series
             .map(|s| (s, s.closed(&self.files).filter(is_selected).collect::<Vec<_>>()))
-            .filter(|(s, chunks)| s.exemplars.is_some() || !chunks.is_empty())
-            .map(|(s, chunks)| (Arc::clone(&s.pairs), chunks, s.exemplars.clone()));
+            .filter(|(s, chunks)| s.exemplars().is_some() || !chunks.is_empty())
+            .map(|(s, chunks)| (s.record.pairs(), chunks, s.exemplars().cloned()));
         let (series, dictionary) = (series.collect(), tenant.index.dictionary().clone());
         ExemplarRead { released_at: tenant.released_at, released, range, series, dictionary }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use varve_model::TenantId;
+use varve_model::{HashRange, TenantId};
 
 use crate::Metrics;
 use crate::state::State;
@@ -28,6 +28,8 @@ pub struct PartitionStats {
 pub struct TenantStats {
     /// Number of series.
     pub series: u64,
+    /// Number of series that count toward the series limits, including released series.
+    pub active_series: u64,
     /// Newest sample timestamp in milliseconds, or `None` if there are no samples.
     pub max_time: Option<i64>,
     /// Approximate memory usage in bytes.
@@ -43,9 +45,10 @@ impl State {
     pub(crate) fn stats(&self) -> PartitionStats {
         let of = |tenant: &Tenant| TenantStats {
             series: tenant.series.len() as u64,
+            active_series: tenant.active.series_in(HashRange::ALL),
             max_time: Some(tenant.max_time).filter(|t| *t > i64::MIN),
             memory: (tenant.memory + tenant.index.memory()) as u64,
-            series_memory: tenant.head_memory().series,
+            series_memory: tenant.head_memory(self.format).series,
             released_at: tenant.released_at,
         };
         let tenants: BTreeMap<TenantId, TenantStats> =

@@ -279,13 +279,13 @@ fn decode_row(r: &mut Reader<'_>, offset: u64) -> Result<IndexRow, DecodeError> 
 /// Opens a chunk file and verifies its footer and index. Also verifies all chunks if `verify` is
 /// set. The caller must fill in the file's sections.
 ///
-/// Calls `each` like [`decode_index`].
+/// Calls `read_index` with the arguments for [`decode_index`].
 pub(crate) fn open(
     disk: &dyn Disk,
     path: &Path,
     id: u64,
     verify: bool,
-    each: impl FnMut(&TenantId, u64, &[IndexRow]),
+    read_index: impl FnOnce(&[u8], u64) -> Result<(), DecodeError>,
 ) -> Result<SealFile> {
     let file = disk.open(path).map_err(HeadError::io("open", path))?;
     let len = file.len().map_err(HeadError::io("read", path))?;
@@ -323,7 +323,7 @@ pub(crate) fn open(
     if crc32c::crc32c(&index) != index_crc {
         return fail(at, "index checksum mismatch");
     }
-    decode_index(&index, at, each).map_err(malformed(path, at))?;
+    read_index(&index, at).map_err(malformed(path, at))?;
     if verify && samples_crc != checksum(&file, at)? {
         // Find the corrupt chunk, so that the error can report its offset.
         let mut rows = Vec::new();

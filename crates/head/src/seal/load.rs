@@ -3,8 +3,9 @@
 //! Files that the manifest does not list are left over from an interrupted seal and are deleted.
 //! Any corruption fails the load with the file name and offset.
 //!
-//! The chunk files are loaded first, and create series that have no labels yet. The series files
-//! then provide the labels. A series without chunks therefore never enters the index.
+//! The series come from the index file. Without that file, the chunk files are loaded first, and
+//! create series that have no labels yet. The series files then provide the labels. A series without
+//! chunks therefore never enters the index.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,12 +14,13 @@ use std::sync::Arc;
 use varve_disk::Disk;
 
 use crate::activity::page::INACTIVE;
+use crate::chunk::file::SealFile;
 use crate::seal::activity::SealedActivity;
 use crate::seal::load_chunks::load_chunk_files;
 use crate::seal::manifest::{self, Manifest};
-use crate::seal::names;
 use crate::seal::series_file;
 use crate::seal::write::{Sealer, SeriesFile};
+use crate::seal::{index_file, names};
 use crate::state::State;
 use crate::state::tenant::Tenant;
 use crate::{HeadError, Result};
@@ -48,11 +50,10 @@ pub(crate) fn load(
         uncertain_files: Vec::new(),
         low_space: false,
     };
-    let mut state = State::default();
     let path = sealer.dir.join(names::MANIFEST);
     let Some(body) = names::unwrap(&*sealer.disk, &path, manifest::MAGIC)? else {
         remove_orphans(&sealer)?;
-        return Ok(LoadedSeal { state, sealer });
+        return Ok(LoadedSeal { state: State::default(), sealer });
     };
     // A killed process may have renamed the manifest without syncing the directory. The log is
     // purged based on this manifest, so the rename must be durable.
@@ -63,15 +64,20 @@ pub(crate) fn load(
             format!("manifest belongs to partition {}, expected {partition}", manifest.partition);
         return Err(HeadError::corrupt(&path, 8, detail));
     }
-    (state.term, state.applied, state.sealed) = (manifest.term, manifest.index, manifest.index);
-    state.next_reference = manifest.next_reference;
     sealer.next_reference = manifest.next_reference;
-    state.windows = manifest.windows;
+    let indexed = load_index(&sealer, &manifest, verify);
+    let is_indexed = indexed.is_some();
+    let mut state;
+    (state, sealer.chunks) = match indexed {
+        Some(loaded) => loaded,
+        None => {
+            let mut state = without_series(&manifest);
+            let files = load_chunk_files(&sealer, &manifest.chunks, verify, &mut state)?;
+            (state, files)
+        }
+    };
     state.manifest_len = body.len() as u64 + names::WRAP;
-
-    state.tenants = manifest.tenants.keys().map(|id| (id.clone(), Tenant::default())).collect();
-    sealer.chunks = load_chunk_files(&sealer, &manifest.chunks, verify, &mut state)?;
-    let mut inactive_series = Vec::new();
+    let (mut inactive_series, mut has_released) = (Vec::new(), false);
     // Both maps have the same keys.
     for (tenant, stored) in state.tenants.values_mut().zip(manifest.tenants.into_values()) {
         for (reference, newest) in stored.newest {
@@ -81,20 +87,26 @@ pub(crate) fn load(
         }
         for series in tenant.series.values_mut() {
             series.writer = stored.writers.get(series.reference);
+            tenant.ha_series += series.writer.ha_series();
             tenant.sealed_until = tenant.sealed_until.max(series.newest);
         }
         (tenant.max_time, tenant.out_of_order) = (stored.max_time, stored.out_of_order);
         tenant.set_metadata(stored.metadata);
         tenant.released_at = stored.released_at;
         tenant.released_cuts = stored.released_cuts;
+
         let SealedActivity { inactive, released_active, released_inactive } = stored.activity;
+        has_released |= !released_active.is_empty();
         for (hashes, is_active) in [(released_active, true), (released_inactive, false)] {
             hashes.into_iter().for_each(|hash| tenant.active.add_released_hash(hash, is_active));
         }
         inactive_series.push(inactive);
     }
+    let listed: u64 = manifest.series.iter().map(|(_, count)| count).sum();
+    let loaded: u64 = state.tenants.values().map(|tenant| tenant.series.len() as u64).sum();
+    let needs_labels = !is_indexed || (has_released && listed > loaded);
     for (id, count) in &manifest.series {
-        let file = load_series(&sealer, *id, *count, &mut state)?;
+        let file = load_series(&sealer, (*id, *count), needs_labels, &mut state)?;
         state.series_len += file.len;
         sealer.series.push(file);
     }
@@ -107,25 +119,71 @@ pub(crate) fn load(
         inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
     }
     remove_orphans(&sealer)?;
+    if !is_indexed {
+        sealer.remove(&sealer.dir.join(names::INDEX));
+    }
     state.recount_memory();
     Ok(LoadedSeal { state, sealer })
 }
 
-/// Loads a series file, indexes the series that still have chunks, and restores the labels of the
-/// active released series.
-fn load_series(sealer: &Sealer, id: u64, count: u64, state: &mut State) -> Result<SeriesFile> {
+/// Returns the state of a manifest's partition, with tenants that have no data yet.
+fn without_series(manifest: &Manifest) -> State {
+    State {
+        term: manifest.term,
+        applied: manifest.index,
+        sealed: manifest.index,
+        next_reference: manifest.next_reference,
+        windows: manifest.windows.clone(),
+        tenants: manifest.tenants.keys().map(|id| (id.clone(), Tenant::default())).collect(),
+        ..State::default()
+    }
+}
+
+/// Loads the series and the chunk files from the index file, if it is usable.
+fn load_index(
+    sealer: &Sealer,
+    manifest: &Manifest,
+    verify: bool,
+) -> Option<(State, BTreeMap<u64, Arc<SealFile>>)> {
+    let path = sealer.dir.join(names::INDEX);
+    sealer.disk.stat(&path).ok()?;
+    let mut state = without_series(manifest);
+    match index_file::read(sealer, &path, (manifest, verify), &mut state) {
+        Ok(files) => Some((state, files?)),
+        Err(error) => {
+            let partition = sealer.partition;
+            tracing::warn!(partition, %error, "failed to load the index of the last seal; rebuilding it");
+            None
+        }
+    }
+}
+
+/// Verifies a series file. With `needs_labels`, also indexes the series that have chunks but no labels
+/// yet, and restores the labels of the active released series.
+fn load_series(
+    sealer: &Sealer,
+    (id, count): (u64, u64),
+    needs_labels: bool,
+    state: &mut State,
+) -> Result<SeriesFile> {
     let path = sealer.dir.join(names::series(id));
     let body = names::unwrap(&*sealer.disk, &path, series_file::MAGIC)?
         .ok_or_else(|| HeadError::corrupt(&path, 0, "the file is missing"))?;
+    let file = SeriesFile { id, series: count, len: body.len() as u64 + names::WRAP };
+    if !needs_labels {
+        return Ok(file);
+    }
     let State { tenants, next_reference, .. } = state;
     let mut sorted = true;
     let decoded = series_file::decode(&body, *next_reference, |id, reference, mut stored| {
         let Some(tenant) = tenants.get_mut(id) else { return };
-        let series = tenant.series.get_mut(reference).filter(|series| !series.labels_sealed);
-        let Some(series) = series else {
+        let Some(series) = tenant.series.get_mut(reference) else {
             tenant.active.restore_labels(reference, || stored.labels(), tenant.max_time);
             return;
         };
+        if series.labels_sealed {
+            return;
+        }
         series.labels_sealed = true;
         sorted &= tenant.index.last() < reference;
         if sorted {
@@ -145,7 +203,7 @@ fn load_series(sealer: &Sealer, id: u64, count: u64, state: &mut State) -> Resul
         let detail = format!("file has {decoded} series, but the manifest records {count}");
         return Err(HeadError::corrupt(&path, 8, detail));
     }
-    Ok(SeriesFile { id, series: count, len: body.len() as u64 + names::WRAP })
+    Ok(file)
 }
 
 /// Deletes files that the manifest does not list.

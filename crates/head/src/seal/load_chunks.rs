@@ -46,10 +46,12 @@ pub(super) fn load_chunk_files(
         let sections = Sections::new(state.windows.clone());
         let mut loader = FileLoader { path, slot, sections, merged: &mut merged };
         let mut loaded = Ok(());
-        let mut file = chunks::open(&*sealer.disk, path, id, verify, |tenant, reference, rows| {
-            if loaded.is_ok() {
-                loaded = loader.add_series(state, (tenant, reference), rows);
-            }
+        let mut file = chunks::open(&*sealer.disk, path, id, verify, |index, end| {
+            chunks::decode_index(index, end, |tenant, reference, rows| {
+                if loaded.is_ok() {
+                    loaded = loader.add_series(state, (tenant, reference), rows);
+                }
+            })
         })?;
         loaded?;
         file.sections = loader.sections.finish();
@@ -113,8 +115,8 @@ impl FileLoader<'_> {
         let unknown =
             || HeadError::corrupt(self.path, 0, format!("tenant {id} is not in the manifest"));
         let series = tenants.get_mut(id).ok_or_else(unknown)?.series.get_or_insert(reference);
-        rows.extend_from_slice(&series.sealed);
-        (series.sealed, series.newest) = (rows.as_slice().into(), series.newest.max(newest));
+        series.record.prepend(&rows);
+        series.newest = series.newest.max(newest);
         Ok(())
     }
 }

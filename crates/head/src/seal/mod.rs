@@ -9,6 +9,7 @@
 
 mod activity;
 mod chunks;
+mod index_file;
 mod job;
 mod load;
 mod load_chunks;

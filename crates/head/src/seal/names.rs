@@ -11,6 +11,8 @@ use crate::{HeadError, Result};
 
 /// File name of the manifest.
 pub(crate) const MANIFEST: &str = "manifest";
+/// File name of the index file.
+pub(crate) const INDEX: &str = "index";
 /// The temporary file that `varve_disk::prepare_file` renames to the manifest.
 pub(crate) const TEMP_MANIFEST: &str = "manifest.tmp";
 /// Maximum size of a manifest or series file in bytes.

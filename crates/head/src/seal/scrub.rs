@@ -17,7 +17,7 @@ impl Inner {
         let disk = Arc::clone(&self.sealer().await.disk);
         blocking(self.shared.partition, move || {
             for file in files {
-                match chunks::open(&*disk, &file.path, file.id, true, |_, _, _| {}) {
+                match chunks::open(&*disk, &file.path, file.id, true, |_, _| Ok(())) {
                     Err(HeadError::Io { ref source, .. }) if varve_disk::is_exhausted(source) => {}
                     Err(error) => drop(file.damaged(error)),
                     Ok(_) => {}

@@ -195,7 +195,7 @@ impl FileLabels<'_, '_> {
     pub(crate) fn intern(&mut self, index: &mut Index) -> SmallVec<[PairId; 32]> {
         let id = |number: &usize| {
             let FilePair { name, value, id } = &mut self.pairs[*number];
-            *id.get_or_insert_with(|| index.intern(name, value))
+            *id.get_or_insert_with(|| index.intern((name.as_bytes(), value.as_bytes())))
         };
         self.numbers.iter().map(id).collect()
     }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use smallvec::SmallVec;
 use varve_model::{Labels, METRIC_NAME, TenantId};
@@ -92,15 +91,15 @@ impl Slice {
                 return slice;
             }
             prefetch::headers(&group);
-            prefetch::labels(&group);
-            prefetch::samples(&group);
+            prefetch::records(&group);
+            prefetch::buffer_starts(&group);
             for series in group {
                 if slice.sealed_bytes >= MAX_PRELOAD_BYTES {
                     return Self { next: Some(series.reference), ..slice };
                 }
                 let has_chunks = slice.add(job, series, &state.files);
                 if with_all_labels || (has_chunks && !series.labels_sealed) {
-                    slice.labels.push((series.reference, Arc::clone(&series.pairs)));
+                    slice.labels.push((series.reference, series.record.pairs()));
                 }
             }
         }
@@ -117,6 +116,7 @@ impl Slice {
         let key =
             |chunk: &Chunk| (chunk.kind, chunk.window(), cut(chunk.window(), chunk.last_index));
         let (first_group, first_origin) = (self.groups.len(), self.origins.len());
+        let rows: SmallVec<[Row; 8]> = series.record.rows().collect();
         let mut new = series.buffers_before(job.index);
         if !series.unsealed().is_empty() {
             new.insert_many(
@@ -139,7 +139,7 @@ impl Slice {
                         && cut(window, section.index) == in_cut
                 })
             };
-            let old = (0..).zip(series.sealed.iter()).filter(|(_, row)| is_in_group(row));
+            let old = (0..).zip(&rows).filter(|(_, row)| is_in_group(row));
             let counts = old.clone().map(|(_, row)| row.count()).chain(new.iter().map(|c| c.count));
             let (chunks, samples) = counts.fold((0, 0), |(n, sum), c| (n + 1, sum + u64::from(c)));
             let is_merged = !job.low_space
@@ -160,7 +160,7 @@ impl Slice {
             self.groups.push(Group { chunks, origins, is_merged });
         }
         let merged = &self.origins[first_origin..];
-        for (position, row) in (0..).zip(series.sealed.iter()) {
+        for (position, row) in (0..).zip(&rows) {
             if merged.iter().all(|(merged, _)| *merged != position) {
                 self.retained_files.extend(files.file(row).map(|file| file.id));
             }
@@ -171,7 +171,7 @@ impl Slice {
         }
         let is_name =
             |id: &PairId| self.dictionary.get(*id).is_some_and(|p| &*p.name == METRIC_NAME);
-        let metric = series.pairs.iter().copied().find(is_name);
+        let metric = (0..).map_while(|position| series.record.pair(position)).find(is_name);
         self.series.push(SliceSeries { reference: series.reference, metric, groups });
         true
     }

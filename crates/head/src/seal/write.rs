@@ -12,6 +12,7 @@ use std::sync::Arc;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use varve_disk::Disk;
 use varve_model::TenantId;
+use varve_model::format::COMPACT_SERIES;
 use varve_runtime::failpoint;
 
 use crate::chunk::file::SealFile;
@@ -19,10 +20,10 @@ use crate::chunk::recode::Recoder;
 use crate::seal::chunks::Writer;
 use crate::seal::job::Job;
 use crate::seal::manifest::{self, Manifest, TenantManifest};
-use crate::seal::names;
 use crate::seal::placement::Placement;
 use crate::seal::series_file::SeriesWriter;
 use crate::seal::slice::Slice;
+use crate::seal::{index_file, names};
 use crate::state::State;
 use crate::{HeadError, Result};
 
@@ -30,6 +31,8 @@ use crate::{HeadError, Result};
 /// are rewritten when they list more than twice the number of live series plus this value. When
 /// disk space is low, 0 is used instead.
 const SPARE_SERIES: u64 = 1024;
+/// Minimum ratio of the free disk space to the memory of a partition for writing its index file.
+const FREE_SPACE_PER_INDEX: u64 = 4;
 
 /// Writes a partition's seals and tracks its files between them.
 pub(crate) struct Sealer {
@@ -99,7 +102,8 @@ impl Sealer {
             }
             tenant.released.sort_unstable();
         }
-        let (id, next_reference) = (job.index, job.next_reference);
+        let (term, id, next_reference) = (job.term, job.index, job.next_reference);
+        let counts: Vec<_> = job.tenants.iter().map(|(id, t)| (id.clone(), t.series)).collect();
         let new = [self.dir.join(names::chunks(id)), self.dir.join(names::series(id))];
         let manifest_path = self.dir.join(names::MANIFEST);
         let prepared = self.prepare(job, state, (&new[0], &new[1]), &manifest_path);
@@ -128,7 +132,35 @@ impl Sealer {
         self.update_state(state, slices, (id, manifest_len));
         // The state held the replaced files open until now, so they could not be deleted earlier.
         self.remove_retired();
-        Ok(bytes)
+        let index_len = self.replace_index(state, (term, id), &counts);
+        state.write().index_len = index_len;
+        Ok(bytes + index_len)
+    }
+
+    /// Deletes the index file, and writes a new one if the cluster format and the free space allow it.
+    /// Returns the size of the new file. A failure only slows down the next restart.
+    fn replace_index(
+        &self,
+        state: &RwLock<State>,
+        position: (u64, u64),
+        counts: &[(TenantId, u64)],
+    ) -> u64 {
+        let path = self.dir.join(names::INDEX);
+        self.remove(&path);
+        let (format, memory) = {
+            let state = state.read();
+            (state.format, state.stats().memory)
+        };
+        let has_space =
+            || self.disk.space(&self.dir).is_ok_and(|s| s.free / FREE_SPACE_PER_INDEX > memory);
+        if format < COMPACT_SERIES || self.low_space || memory == 0 || !has_space() {
+            return 0;
+        }
+        index_file::write(self, &path, state, (position, counts)).unwrap_or_else(|error| {
+            tracing::warn!(partition = self.partition, %error, "failed to write the index of a seal; a restart will rebuild it");
+            self.remove(&path);
+            0
+        })
     }
 
     /// Replaces the in-memory chunks of a durable seal with file locations. Releases the lock
@@ -239,7 +271,7 @@ impl Sealer {
     }
 
     /// Deletes a file. On failure, the file is deleted the next time the partition is opened.
-    fn remove(&self, path: &Path) {
+    pub(super) fn remove(&self, path: &Path) {
         match self.disk.remove(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 tracing::warn!(path = %path.display(), %error, "failed to remove sealed file");

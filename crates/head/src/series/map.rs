@@ -109,6 +109,22 @@ impl SeriesMap {
         }
     }
 
+    /// Sets the age of each active series to the result of `age`. Calls `on_inactive` with each series
+    /// that has become inactive.
+    pub(crate) fn set_ages(
+        &mut self,
+        age: impl Fn(&Series) -> usize,
+        mut on_inactive: impl FnMut(&Series),
+    ) {
+        for Page { activity, series, .. } in self.pages.values_mut() {
+            for one in &*series {
+                if activity.is_active(one.reference) && activity.set_age(one.reference, age(one)) {
+                    on_inactive(one);
+                }
+            }
+        }
+    }
+
     /// Returns a series, which is created without labels or samples if it does not exist.
     pub(crate) fn get_or_insert(&mut self, reference: u64) -> &mut Series {
         let page = self.pages.entry(reference / 64).or_default();
@@ -166,12 +182,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn full_page_takes_96_bytes_per_series() {
+    fn full_page_takes_64_bytes_per_series() {
         let mut map = SeriesMap::default();
         for reference in 0..64 {
             map.get_or_insert(reference);
         }
-        assert_eq!(map.pages[&0].series.capacity() * size_of::<Series>(), 64 * 96);
+        assert_eq!(map.pages[&0].series.capacity() * size_of::<Series>(), 64 * 64);
     }
 
     proptest! {

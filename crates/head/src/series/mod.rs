@@ -5,14 +5,15 @@
 //! full and at a window boundary. A cut or a seal also closes a buffer, but leaves the conversion
 //! to the next append ([`Series::convert_closed`]).
 //!
-//! A head can hold millions of series, so the struct is kept small: an unused field takes only the
-//! space of a pointer.
+//! A head can hold millions of series, so the struct is kept small: it fills one cache line. A series
+//! without unsealed data has one further allocation, its [`Record`].
 
 pub(crate) mod buffer;
 pub(crate) mod end;
 pub(crate) mod exemplars;
 pub(crate) mod map;
 pub(crate) mod prefetch;
+pub(crate) mod record;
 pub(crate) mod writer;
 
 use std::sync::Arc;
@@ -25,14 +26,17 @@ use crate::Result;
 use crate::chunk::Chunk;
 use crate::chunk::kind::Kind;
 use crate::chunk::sealed::{Files, Row};
-use crate::index::dictionary::Pairs;
+
 use crate::series::buffer::{Buffer, Value};
 use crate::series::exemplars::ExemplarBuffer;
+use crate::series::record::Record;
 use crate::series::writer::Writer;
 use crate::state::windows::Windows;
 
 /// Number of samples at which a buffer is closed and encoded.
 const CHUNK_SAMPLES: usize = 120;
+/// Average size of a series' entry in the lookup table, in bytes.
+const LOOKUP_BYTES: usize = 20;
 
 // The hash prefix decides membership in every possible hash range.
 const _: () = assert!(HashRange::MAX_BITS <= u16::BITS);
@@ -43,22 +47,25 @@ pub(crate) struct Series {
     pub(crate) reference: u64,
     /// Hash of the labels, used as the key in the tenant's lookup table.
     pub(crate) hash: u64,
-    /// The labels, as IDs in the tenant's dictionary.
-    pub(crate) pairs: Pairs,
+    pub(crate) record: Record,
     /// Timestamp of the newest sample, or `i64::MIN` if there has never been one.
     pub(crate) newest: i64,
     pub(crate) open: Option<Arc<Buffer>>,
-    pub(crate) late: Option<Arc<Buffer>>,
-    pub(crate) exemplars: Option<Arc<ExemplarBuffer>>,
-    /// Closed but unsealed chunks, oldest first. Shared with readers to make snapshots cheap.
-    pub(crate) chunks: Option<Arc<Vec<Chunk>>>,
-    /// Chunks in sealed files.
-    pub(crate) sealed: Arc<[Row]>,
+    extra: Option<Box<ExtraData>>,
     /// Whether a durable seal has written the series' labels to a series file.
     pub(crate) labels_sealed: bool,
     pub(crate) writer: Writer,
     /// The leading bits of [`varve_model::Labels::hash64`].
     pub(crate) hash_prefix: u16,
+}
+
+/// The unsealed data that most series do not have.
+#[derive(Debug, Default)]
+struct ExtraData {
+    late: Option<Arc<Buffer>>,
+    exemplars: Option<Arc<ExemplarBuffer>>,
+    /// Closed but unsealed chunks, oldest first.
+    chunks: Vec<Chunk>,
 }
 
 impl Series {
@@ -67,13 +74,10 @@ impl Series {
         Self {
             reference,
             hash: 0,
-            pairs: Pairs::default(),
+            record: Record::default(),
             newest: i64::MIN,
             open: None,
-            late: None,
-            exemplars: None,
-            chunks: None,
-            sealed: Arc::default(),
+            extra: None,
             labels_sealed: false,
             writer: Writer::default(),
             hash_prefix: 0,
@@ -100,21 +104,39 @@ impl Series {
 
     /// Returns whether the series has no samples or exemplars.
     pub(crate) fn is_empty(&self) -> bool {
-        self.open.is_none()
-            && self.late.is_none()
-            && self.exemplars.is_none()
-            && self.unsealed().is_empty()
-            && self.sealed.is_empty()
+        self.open.is_none() && self.extra.is_none() && !self.record.has_rows()
+    }
+
+    /// Returns the buffer of out-of-order samples.
+    #[inline]
+    pub(crate) fn late(&self) -> Option<&Arc<Buffer>> {
+        self.extra.as_ref()?.late.as_ref()
+    }
+
+    #[inline]
+    pub(crate) fn exemplars(&self) -> Option<&Arc<ExemplarBuffer>> {
+        self.extra.as_ref()?.exemplars.as_ref()
     }
 
     /// Returns the closed chunks that are not sealed yet.
+    #[inline]
     pub(crate) fn unsealed(&self) -> &[Chunk] {
-        self.chunks.as_deref().map_or(&[], Vec::as_slice)
+        self.extra.as_ref().map_or(&[], |extra| &extra.chunks)
+    }
+
+    /// Calls `remove` with the extra data, if there is any, and then frees the data if it is empty.
+    fn take_extra<T: Default>(&mut self, remove: impl FnOnce(&mut ExtraData) -> T) -> T {
+        let removed = self.extra.as_deref_mut().map(remove).unwrap_or_default();
+        self.extra.take_if(|e| e.late.is_none() && e.exemplars.is_none() && e.chunks.is_empty());
+        removed
     }
 
     /// Returns all closed chunks, sealed ones first.
     pub(crate) fn closed<'a>(&'a self, files: &'a Files) -> impl Iterator<Item = Chunk> + 'a {
-        files.chunks(&self.sealed).chain(self.unsealed().iter().cloned())
+        self.record
+            .rows()
+            .filter_map(|row| files.chunk(&row))
+            .chain(self.unsealed().iter().cloned())
     }
 
     /// Returns the kind and the first and last timestamps of each closed chunk.
@@ -123,7 +145,7 @@ impl Series {
         files: &'a Files,
     ) -> impl Iterator<Item = (Kind, i64, i64)> + 'a {
         let unsealed = self.unsealed().iter().map(|c| (c.kind, c.min, c.max));
-        self.sealed.iter().filter_map(|row| files.span(row)).chain(unsealed)
+        self.record.rows().filter_map(|row| files.span(&row)).chain(unsealed)
     }
 
     /// Returns the first and last timestamps of each chunk and buffer that holds samples.
@@ -132,7 +154,7 @@ impl Series {
         files: &'a Files,
     ) -> impl Iterator<Item = (i64, i64)> + 'a {
         let closed = self.spans(files).filter(|(kind, ..)| *kind != Kind::Exemplar);
-        let buffered = self.open.iter().chain(&self.late).filter_map(|buffer| buffer.span());
+        let buffered = self.open.iter().chain(self.late()).filter_map(|buffer| buffer.span());
         closed.map(|(_, min, max)| (min, max)).chain(buffered)
     }
 
@@ -172,7 +194,7 @@ impl Series {
                 && open.len() + 1 < CHUNK_SAMPLES
         };
         let before = match &self.open {
-            _ if self.late.is_some() || self.exemplars.is_some() => return None,
+            _ if self.late().is_some() || self.exemplars().is_some() => return None,
             None => 0,
             Some(open) => stays_open(open).then(|| 16 + open.memory())?,
         };
@@ -190,7 +212,7 @@ impl Series {
         start: i64,
         index: u64,
     ) -> Result<()> {
-        let late = self.late.get_or_insert_default();
+        let late = self.extra.get_or_insert_default().late.get_or_insert_default();
         Arc::make_mut(late).insert(time, value, start, index);
         if late.len() >= CHUNK_SAMPLES {
             self.close_late()?;
@@ -200,7 +222,7 @@ impl Series {
 
     /// Adds an exemplar. Returns `false` if it is already in the buffer.
     pub(crate) fn push_exemplar(&mut self, exemplar: Exemplar, index: u64) -> bool {
-        let buffer = self.exemplars.get_or_insert_default();
+        let buffer = self.extra.get_or_insert_default().exemplars.get_or_insert_default();
         if buffer.items.contains(&exemplar) {
             return false;
         }
@@ -221,14 +243,14 @@ impl Series {
     }
 
     fn close_late(&mut self) -> Result<()> {
-        match self.late.take() {
+        match self.take_extra(|extra| extra.late.take()) {
             Some(buffer) => buffer.split_windows().iter().try_for_each(|part| self.encode(part)),
             None => Ok(()),
         }
     }
 
     fn close_exemplars(&mut self) {
-        if let Some(buffer) = self.exemplars.take() {
+        if let Some(buffer) = self.take_extra(|extra| extra.exemplars.take()) {
             Chunk::close_exemplars(&buffer).into_iter().for_each(|chunk| self.add(chunk));
         }
     }
@@ -243,7 +265,7 @@ impl Series {
     }
 
     fn add(&mut self, chunk: Chunk) {
-        let chunks = Arc::make_mut(self.chunks.get_or_insert_default());
+        let chunks = &mut self.extra.get_or_insert_default().chunks;
         if chunks.len() == chunks.capacity() {
             chunks.reserve_exact(1 + chunks.len() / 2);
         }
@@ -255,9 +277,12 @@ impl Series {
     pub(crate) fn convert_closed(&mut self, windows: &Windows) {
         let is_closed =
             |b: &mut Arc<Buffer>| windows.has_closed(b.last_index, b.span().into_iter());
-        let (open, late) = (self.open.take_if(is_closed), self.late.take_if(is_closed));
-        let exemplars = self.exemplars.take_if(|b| {
+        let has_closed_exemplars = |b: &mut Arc<ExemplarBuffer>| {
             windows.has_closed(b.last_index, b.items.iter().map(|e| (e.timestamp, e.timestamp)))
+        };
+        let open = self.open.take_if(is_closed);
+        let (late, exemplars) = self.take_extra(|extra| {
+            (extra.late.take_if(is_closed), extra.exemplars.take_if(has_closed_exemplars))
         });
         if open.is_some() || late.is_some() || exemplars.is_some() {
             for chunk in to_chunks(exemplars.as_deref(), open.as_ref(), late.as_ref()) {
@@ -270,9 +295,9 @@ impl Series {
     /// which [`Self::convert_closed`] would add them.
     pub(crate) fn buffers_before(&self, index: u64) -> SmallVec<[Chunk; 1]> {
         to_chunks(
-            self.exemplars.as_deref().filter(|b| b.last_index < index),
+            self.exemplars().map(Arc::as_ref).filter(|b| b.last_index < index),
             self.open.as_ref().filter(|b| b.last_index < index),
-            self.late.as_ref().filter(|b| b.last_index < index),
+            self.late().filter(|b| b.last_index < index),
         )
     }
 
@@ -280,9 +305,8 @@ impl Series {
     pub(crate) fn release(&mut self, files: &Files, windows: &Windows) {
         let is_released =
             |row: &Row| files.section(row).is_some_and(|s| windows.is_released(s.window, s.index));
-        if self.sealed.iter().any(is_released) {
-            let left = self.sealed.iter().filter(|row| !is_released(row));
-            self.sealed = left.copied().collect::<SmallVec<[Row; 8]>>().as_slice().into();
+        if self.record.rows().any(|row| is_released(&row)) {
+            self.record.update(|_, row| !is_released(row), &[]);
         }
         let is_released = |c: &Chunk| windows.is_released(c.window(), c.last_index);
         if self.buffers_before(windows.last_cut).iter().any(is_released) {
@@ -294,29 +318,26 @@ impl Series {
     /// Replaces the data that the seal at log index `index` has written with its file locations,
     /// `rows`. The rows also replace the sealed chunks at the positions `merged`.
     pub(crate) fn apply_placement(&mut self, index: u64, merged: &[u32], rows: &[Row]) {
-        let retained = (0u32..).zip(self.sealed.iter());
-        let retained = retained.filter(|(i, _)| !merged.contains(i)).map(|(_, row)| row);
-        let sealed: SmallVec<[Row; 8]> = retained.chain(rows).copied().collect();
-        self.sealed = sealed.as_slice().into();
+        self.record.update(|position, _| !merged.contains(&position), rows);
         self.drop_chunks(|chunk| chunk.last_index < index);
         self.open.take_if(|b| b.last_index < index);
-        self.late.take_if(|b| b.last_index < index);
-        self.exemplars.take_if(|b| b.last_index < index);
+        self.take_extra(|extra| {
+            extra.late.take_if(|b| b.last_index < index);
+            extra.exemplars.take_if(|b| b.last_index < index);
+        });
     }
 
     /// Drops the unsealed chunks for which `should_drop` returns `true`.
     fn drop_chunks(&mut self, should_drop: impl Fn(&Chunk) -> bool) {
-        if self.unsealed().iter().any(&should_drop) {
-            let left: Vec<Chunk> =
-                self.unsealed().iter().filter(|c| !should_drop(c)).cloned().collect();
-            self.chunks = (!left.is_empty()).then(|| Arc::new(left));
-        }
+        self.take_extra(|extra| {
+            extra.chunks.retain(|chunk| !should_drop(chunk));
+            extra.chunks.shrink_to_fit();
+        });
     }
 
     /// Returns the buffered value at `time`, if any.
     pub(crate) fn buffered(&self, time: i64) -> Option<Value> {
-        let get = |b: &Option<Arc<Buffer>>| b.as_ref().and_then(|b| b.get(time));
-        get(&self.open).or_else(|| get(&self.late))
+        self.open.iter().chain(self.late()).find_map(|buffer| buffer.get(time))
     }
 
     /// Returns the chunks that may contain a sample at `time`.
@@ -331,20 +352,16 @@ impl Series {
 
     /// Returns the series' memory usage in bytes, including its lookup table entry.
     pub(crate) fn memory(&self) -> usize {
-        let sealed = if self.sealed.is_empty() { 0 } else { 16 + size_of_val(&*self.sealed) };
-        // Count the struct, the label pairs and the lookup table entry.
-        let fixed = size_of::<Self>() + 16 + size_of_val(&*self.pairs) + 20;
-        fixed + sealed + self.memory_after(0)
+        size_of::<Self>() + self.record.as_bytes().len() + LOOKUP_BYTES + self.memory_after(0)
     }
 
     /// Returns the memory usage in bytes of the buffers and of the unsealed chunks that follow the
     /// first `chunks` chunks.
     pub(crate) fn memory_after(&self, chunks: usize) -> usize {
-        let buffer = |b: &Option<Arc<Buffer>>| b.as_ref().map_or(0, |b| 16 + b.memory());
-        self.unsealed().iter().skip(chunks).map(Chunk::memory).sum::<usize>()
-            + buffer(&self.open)
-            + buffer(&self.late)
-            + self.exemplars.as_ref().map_or(0, |b| 16 + b.memory())
+        let buffers = self.open.iter().chain(self.late()).map(|b| 16 + b.memory());
+        self.unsealed().iter().skip(chunks).map(Chunk::memory).chain(buffers).sum::<usize>()
+            + self.exemplars().map_or(0, |b| 16 + b.memory())
+            + self.extra.as_deref().map_or(0, size_of_val)
     }
 }
 

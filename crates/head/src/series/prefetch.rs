@@ -8,7 +8,6 @@ use std::hint::black_box;
 
 use smallvec::SmallVec;
 
-use crate::chunk::sealed::Row;
 use crate::series::Series;
 
 /// Number of series whose cache misses overlap.
@@ -20,7 +19,7 @@ pub(crate) type SeriesGroup<'a> = SmallVec<[&'a Series; GROUP_SERIES]>;
 /// Loads the series themselves and the headers of their open buffers.
 pub(crate) fn headers(group: &[&Series]) {
     for series in group {
-        black_box((series.reference, series.newest, series.sealed.len(), series.pairs.len()));
+        black_box((series.reference, series.newest, series.record.as_bytes().len()));
         black_box((series.open.is_some(), series.labels_sealed));
     }
     for open in group.iter().filter_map(|series| series.open.as_ref()) {
@@ -29,10 +28,10 @@ pub(crate) fn headers(group: &[&Series]) {
     }
 }
 
-/// Loads the label pair IDs.
-pub(crate) fn labels(group: &[&Series]) {
-    for series in group {
-        black_box((series.pairs.first().copied(), series.pairs.last().copied()));
+/// Loads the label pair IDs and the locations of the sealed chunks.
+pub(crate) fn records(group: &[&Series]) {
+    for record in group.iter().map(|series| series.record.as_bytes()) {
+        black_box((record.first().copied(), record.last().copied()));
     }
 }
 
@@ -43,10 +42,9 @@ pub(crate) fn buffer_ends(group: &[&Series]) {
     }
 }
 
-/// Loads the starts of the open buffers, and the locations of the sealed chunks.
-pub(crate) fn samples(group: &[&Series]) {
+/// Loads the starts of the open buffers.
+pub(crate) fn buffer_starts(group: &[&Series]) {
     for series in group {
-        black_box((series.sealed.first().map(Row::len), series.sealed.last().map(Row::len)));
         black_box(series.open.as_ref().and_then(|open| open.floats().as_bytes().first().copied()));
     }
 }

@@ -44,6 +44,12 @@ impl Writer {
         ServerId::from_u32(self.to_u32() & !SHARED)
     }
 
+    /// Returns 1 if an HA server wrote the newest sample, and otherwise 0.
+    #[inline]
+    pub(crate) fn ha_series(self) -> u64 {
+        self.server().is_some().into()
+    }
+
     /// Returns whether another sender has written to the series since the head created it.
     pub(crate) fn is_shared(self) -> bool {
         self.to_u32() & SHARED != 0

@@ -107,6 +107,7 @@ impl Tenant {
             && !is_stale(sample.value);
         let pushed = continues.then(|| series.try_push_float(sample, index, windows));
         let Some(Some(grown)) = pushed else { return false };
+        self.ha_series = self.ha_series + u64::from(server.is_some()) - series.writer.ha_series();
         series.writer.record(server, true);
         self.memory = self.memory.saturating_add_signed(grown);
         self.max_time = self.max_time.max(sample.time);
@@ -130,7 +131,7 @@ impl Tenant {
         let Some((series, activity)) = self.series.get_with_activity(reference) else {
             return Ok(outcome);
         };
-        let (mut has_ended, newest_before) = (false, series.newest);
+        let (mut has_ended, newest_before, writer_before) = (false, series.newest, series.writer);
         // An append does not change existing chunks, so their size is not computed.
         let chunks = series.unsealed().len();
         let memory_before = series.memory_after(chunks);
@@ -177,6 +178,7 @@ impl Tenant {
             }
         }
         self.memory = (self.memory + series.memory_after(chunks)).saturating_sub(memory_before);
+        self.ha_series = self.ha_series + series.writer.ha_series() - writer_before.ha_series();
         // A repair or a backlog must not take a place for a series that has ended since.
         has_ended |= series.newest == newest_before
             && newest_before != i64::MIN

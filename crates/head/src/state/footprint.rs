@@ -9,16 +9,13 @@
 //! head's index, which exist at the same time.
 
 use varve_model::Metadata;
+use varve_model::format::COMPACT_SERIES;
 use varve_runtime::memory::Lease;
 
 use crate::HeadConfig;
 use crate::state::State;
 use crate::state::tenant::Tenant;
 
-/// Bytes per series for its state, its lookup entry and the locations of its sealed chunks.
-const SERIES_BYTES: u64 = 400;
-/// Bytes per label of a series for the pair ID and the postings entry.
-const LABEL_BYTES: u64 = 12;
 /// Bytes per label pair that the index keeps for reuse after the pair is removed.
 pub(crate) const PAIR_SLOT_BYTES: u64 = 80;
 /// Further bytes per distinct label pair, apart from its text.
@@ -27,29 +24,54 @@ const PAIR_BYTES: u64 = 200;
 const ENTRY_BYTES: u64 = 500;
 /// Copies of each distinct text: one in the head, and the others in the block writer.
 const TEXT_COPIES: u64 = 6;
-/// Bytes for the record of a moved series without its labels.
+/// Bytes for the record of a released or moved series without its labels.
 pub(crate) const RECORD_BYTES: u32 = 96;
-/// Approximate ratio of the footprint of a series to the memory of its labels alone.
-const FOOTPRINT_PER_LABELS: u64 = 3;
+/// Bytes for the record of a released series and for each of its labels, without the pairs.
+const RELEASED_BYTES: (u64, u64) = (110, 8);
+/// Approximate ratio of the footprint of a pair to its memory without an index and a block writer.
+const FOOTPRINT_PER_PAIR: u64 = 3;
 
-/// Returns the footprint of a series with `labels` labels, without its distinct names and pairs.
-pub(crate) fn of_series(labels: usize) -> u64 {
-    SERIES_BYTES + LABEL_BYTES * labels as u64
+/// The footprint of series without their distinct names and pairs, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SeriesCosts {
+    /// The bytes of a series for its state, its lookup entry and the rows of four sealed chunks.
+    series: u64,
+    /// The bytes of a label for the pair ID and the postings entry.
+    label: u64,
+    /// The further bytes of a series that an HA pair writes, for the leader's summary.
+    pub(crate) ha_summary: u64,
 }
 
-/// Returns the memory for the labels of a released series that had the given footprint.
-pub(crate) fn of_released(footprint: u64) -> u64 {
-    footprint / FOOTPRINT_PER_LABELS
+impl SeriesCosts {
+    /// Returns the costs in a cluster format. Until the format rises, they are those of release 0.2.0,
+    /// which must be able to replay the series.
+    pub(crate) fn in_format(format: u32) -> Self {
+        match format >= COMPACT_SERIES {
+            true => Self { series: 160, label: 5, ha_summary: 88 },
+            false => Self { series: 400, label: 12, ha_summary: 0 },
+        }
+    }
+
+    /// Returns the footprint of `series` series that have `labels` labels in total.
+    pub(crate) fn of(self, series: u64, labels: u64) -> u64 {
+        self.series * series + self.label * labels
+    }
 }
 
-/// Returns the footprint of a distinct label pair, without its slot.
-pub(crate) fn of_pair(value: &str) -> u64 {
-    PAIR_BYTES + TEXT_COPIES * value.len() as u64
+/// Returns the memory of a released series with `labels` labels, whose distinct pairs have the
+/// footprint `of_pairs`.
+pub(crate) fn of_released(of_pairs: u64, labels: usize) -> u64 {
+    RELEASED_BYTES.0 + RELEASED_BYTES.1 * labels as u64 + of_pairs / FOOTPRINT_PER_PAIR
 }
 
-/// Returns the footprint of a distinct label name.
-pub(crate) fn of_name(name: &str) -> u64 {
-    ENTRY_BYTES + TEXT_COPIES * name.len() as u64
+/// Returns the footprint of a distinct label pair whose value has `len` bytes, without its slot.
+pub(crate) fn of_pair(len: usize) -> u64 {
+    PAIR_BYTES + TEXT_COPIES * len as u64
+}
+
+/// Returns the footprint of a distinct label name of `len` bytes.
+pub(crate) fn of_name(len: usize) -> u64 {
+    ENTRY_BYTES + TEXT_COPIES * len as u64
 }
 
 /// Returns the footprint of one metadata entry of a metric family.
@@ -75,9 +97,15 @@ impl HeadMemory {
 }
 
 impl Tenant {
-    pub(crate) fn head_memory(&self) -> HeadMemory {
-        let series =
-            self.index.footprint() + self.active.released_footprint + self.metadata_footprint;
+    /// Returns the footprint of the series that have samples in the head.
+    pub(crate) fn series_footprint(&self, costs: SeriesCosts) -> u64 {
+        self.index.footprint(costs) + costs.ha_summary * self.ha_series
+    }
+
+    pub(crate) fn head_memory(&self, format: u32) -> HeadMemory {
+        let series = self.series_footprint(SeriesCosts::in_format(format))
+            + self.active.footprint()
+            + self.metadata_footprint;
         HeadMemory { series, unsealed: self.unsealed as u64 }
     }
 }
@@ -87,7 +115,14 @@ impl State {
     pub(crate) fn recount_memory(&mut self) {
         self.memory = HeadMemory::default();
         for tenant in self.tenants.values() {
-            self.memory.replace(HeadMemory::default(), tenant.head_memory());
+            self.memory.replace(HeadMemory::default(), tenant.head_memory(self.format));
+        }
+    }
+
+    /// Records the cluster format.
+    pub(crate) fn follow_format(&mut self, format: u32) {
+        if std::mem::replace(&mut self.format, format) != format {
+            self.recount_memory();
         }
     }
 }

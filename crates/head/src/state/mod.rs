@@ -17,6 +17,7 @@ pub(crate) mod windows;
 
 use std::collections::BTreeMap;
 
+use varve_model::format::OLDEST;
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::failpoint;
 use varve_wal::{Entry, EntryKind};
@@ -58,6 +59,9 @@ pub(crate) struct State {
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
     /// The memory of all tenants.
     pub(crate) memory: HeadMemory,
+    /// The cluster format. It determines the footprints and the files of a seal, but not the effect of
+    /// an entry.
+    pub(crate) format: u32,
     /// Total number of series ever removed. Only a removal can invalidate a series reference, so
     /// references need no second check while this counter is unchanged.
     pub(crate) removals: u64,
@@ -69,6 +73,8 @@ pub(crate) struct State {
     pub(crate) manifest_len: u64,
     /// Total size of the series files in bytes.
     pub(crate) series_len: u64,
+    /// Size of the index file in bytes.
+    pub(crate) index_len: u64,
 }
 
 /// A decoded log entry.
@@ -140,11 +146,13 @@ impl Default for State {
             releasing: Vec::new(),
             tenants: BTreeMap::new(),
             memory: HeadMemory::default(),
+            format: OLDEST,
             removals: 0,
             digest: Digest::default(),
             files: Files::default(),
             manifest_len: 0,
             series_len: 0,
+            index_len: 0,
         }
     }
 }
@@ -243,7 +251,8 @@ impl State {
             "W-2: only the leader accepts the references of entry {index}"
         );
         let tenant = self.tenants.entry(batch.tenant).or_default();
-        let (before, memory_before) = (tenant.head_memory(), tenant.memory);
+        let (before, memory_before) = (tenant.head_memory(self.format), tenant.memory);
+
         for (metric, metadata) in batch.metadata {
             tenant.add_metadata(&metric, metadata);
         }
@@ -272,6 +281,11 @@ impl State {
                     reference
                 }
             };
+            if position.is_multiple_of(GROUP_SERIES)
+                && let Some(series) = tenant.series.get(reference)
+            {
+                tenant.written.record(series.hash_prefix);
+            }
             let (windows, sealed) = (&mut self.windows, (&self.files, loaded));
             if tenant.try_apply_scrape(reference, series, (index, server), windows) {
                 outcome.samples += 1;
@@ -285,7 +299,7 @@ impl State {
             outcome.refusals.extend(applied.refused.iter().map(refusal));
         }
         tenant.unsealed = (tenant.unsealed + tenant.memory).saturating_sub(memory_before);
-        self.memory.replace(before, tenant.head_memory());
+        self.memory.replace(before, tenant.head_memory(self.format));
         Ok(outcome)
     }
 
@@ -357,7 +371,7 @@ impl State {
                 let group: SeriesGroup<'_> =
                     references.filter_map(|r| tenant.series.get(r)).collect();
                 prefetch::headers(&group);
-                prefetch::samples(&group);
+                prefetch::records(&group);
             }
             let Some(series) = tenant.series.get_mut(placed.reference) else { continue };
             series.labels_sealed = true;

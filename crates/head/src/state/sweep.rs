@@ -74,10 +74,9 @@ impl Job {
                 }
             }
             while step(state, |state| state.finish_sweep(id)) {}
-            if self.next_reference == ENDED {
-                // No series returns to a head that has ended.
-                activity::advance_released(state, id, INACTIVE);
-            }
+            // No series returns to a head that has ended.
+            let periods = if self.next_reference == ENDED { INACTIVE } else { 0 };
+            activity::advance_released(state, id, periods);
             if let Some(Tenant { active, .. }) = state.read().tenants.get(id) {
                 tenant.activity.released_active = active.released(true);
                 tenant.activity.released_inactive = active.released(false);
@@ -102,7 +101,7 @@ impl State {
     /// Sweeps the series of a batch that the sweep has not reached. This must precede applying the
     /// batch.
     pub(crate) fn sweep_batch(&mut self, batch: &WriteBatch) {
-        let Self { tenants, files, windows, releasing, removals, .. } = self;
+        let Self { tenants, files, windows, releasing, removals, format, .. } = self;
         let tenant = tenants.get_mut(&batch.tenant);
         let Some(tenant) = tenant.filter(|t| !t.unswept.references.is_empty()) else { return };
         let released = (!releasing.is_empty()).then_some(&*windows);
@@ -112,7 +111,7 @@ impl State {
                 SeriesId::New(labels) => tenant.find(labels),
             };
             if let Some(reference) = reference.filter(|r| tenant.unswept.contains(*r))
-                && let Some(swept) = tenant.sweep(reference, files, released, removals)
+                && let Some(swept) = tenant.sweep(reference, files, released, (removals, *format))
             {
                 tenant.unswept.early.insert(reference, swept);
             }
@@ -121,7 +120,7 @@ impl State {
 
     /// Sweeps a tenant's next `SeriesMap` pages, and returns the series that remain.
     fn sweep_pages(&mut self, id: &TenantId, pages: &[u64]) -> Vec<(u64, SweptSeries)> {
-        let Self { tenants, files, windows, releasing, removals, .. } = self;
+        let Self { tenants, files, windows, releasing, removals, format, .. } = self;
         let Some(tenant) = tenants.get_mut(id) else { return Vec::new() };
         let released = (!releasing.is_empty()).then_some(&*windows);
         let references = tenant.series.in_pages(pages).map(|series| series.reference);
@@ -130,7 +129,10 @@ impl State {
         let sweep = |reference: u64| {
             tenant.unswept.references.start = reference + 1;
             let early = tenant.unswept.early.remove(&reference);
-            Some((reference, early.or_else(|| tenant.sweep(reference, files, released, removals))?))
+            Some((
+                reference,
+                early.or_else(|| tenant.sweep(reference, files, released, (removals, *format)))?,
+            ))
         };
         references.into_iter().filter_map(sweep).collect()
     }
@@ -153,14 +155,14 @@ impl Tenant {
         reference: u64,
         files: &Files,
         released: Option<&Windows>,
-        removals: &mut u64,
+        (removals, format): (&mut u64, u32),
     ) -> Option<SweptSeries> {
         let series = self.series.get_mut(reference)?;
         if let Some(windows) = released {
             series.update(&mut self.memory, |series| series.release(files, windows));
         }
         if series.is_empty() {
-            self.remove(reference);
+            self.remove(reference, format);
             *removals += 1;
             return None;
         }

@@ -1,24 +1,23 @@
 //! The series of one tenant in a partition, with their index and metadata.
 
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use hashbrown::DefaultHashBuilder;
-use smallvec::SmallVec;
 use varve_block::SourceId;
 use varve_model::{HashRange, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS};
 
 use crate::activity::counts::{ActiveCounts, RemovedSeries};
 use crate::activity::page::{INACTIVE, age_at};
+use crate::activity::written_range::WrittenRange;
 use crate::index::Index;
-use crate::index::dictionary::PairId;
+use crate::index::dictionary::{PairId, Pairs};
+use crate::index::hash::label_hash;
 use crate::index::hash_counts::HashCounts;
 use crate::index::hash_index::HashIndex;
 use crate::series::Series;
 use crate::series::end::SeriesEnd;
 use crate::series::map::SeriesMap;
-use crate::state::footprint;
+use crate::state::footprint::{self, SeriesCosts};
 use crate::state::sweep::Unswept;
 
 /// Timestamps must be strictly between `-MAX_TIME` and `MAX_TIME`, so that their window cannot
@@ -42,8 +41,9 @@ pub(crate) struct Tenant {
     /// Series references, keyed by label hash.
     by_labels: HashIndex<u64>,
     pub(crate) index: Index,
-    hash_counts: HashCounts,
+    pub(crate) hash_counts: HashCounts,
     pub(crate) active: ActiveCounts,
+    pub(crate) written: WrittenRange,
     pub(crate) metadata: BTreeMap<Arc<str>, Vec<Metadata>>,
     /// Newest timestamp of any accepted sample, or `i64::MIN` if there is none.
     pub(crate) max_time: i64,
@@ -65,12 +65,8 @@ pub(crate) struct Tenant {
     pub(crate) sealing: usize,
     /// The [footprint] of `metadata`, in bytes.
     pub(crate) metadata_footprint: u64,
-}
-
-/// Returns the hash of a label set. It is seeded per process, so senders cannot cause collisions.
-pub(crate) fn label_hash(labels: &Labels) -> u64 {
-    static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::default);
-    HASHER.hash_one(labels.as_bytes())
+    /// Number of series whose newest sample is from a server of an HA pair.
+    pub(crate) ha_series: u64,
 }
 
 impl Default for Tenant {
@@ -82,6 +78,7 @@ impl Default for Tenant {
             index: Index::default(),
             hash_counts: HashCounts::default(),
             active: ActiveCounts::default(),
+            written: WrittenRange::default(),
             metadata: BTreeMap::new(),
             max_time: i64::MIN,
             out_of_order: DEFAULT_OUT_OF_ORDER,
@@ -93,6 +90,7 @@ impl Default for Tenant {
             unsealed: 0,
             sealing: 0,
             metadata_footprint: 0,
+            ha_series: 0,
         }
     }
 }
@@ -101,7 +99,7 @@ impl Tenant {
     /// Returns the reference of the series with the given labels.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
         let hash = label_hash(labels);
-        let is = |r| self.series.get(r).is_some_and(|s| self.index.is(&s.pairs, labels));
+        let is = |r| self.series.get(r).is_some_and(|s| self.index.is(&s.record.pairs(), labels));
         self.by_labels.find(hash, is)
     }
 
@@ -125,8 +123,7 @@ impl Tenant {
 
     /// Adds a series. `reference` must be higher than all previous ones.
     pub(crate) fn add(&mut self, reference: u64, labels: &Labels) {
-        let pairs = labels.iter().map(|(name, value)| self.index.intern(name, value));
-        let pairs: SmallVec<[PairId; 32]> = pairs.collect();
+        let pairs: Pairs = labels.byte_pairs().map(|pair| self.index.intern(pair)).collect();
         self.add_interned(reference, labels, &pairs);
     }
 
@@ -134,15 +131,33 @@ impl Tenant {
     /// were loaded for its reference.
     pub(crate) fn add_interned(&mut self, reference: u64, labels: &Labels, pairs: &[PairId]) {
         let series = self.series.get_or_insert(reference);
-        (series.hash, series.pairs) = (label_hash(labels), pairs.into());
+        series.record.set_pairs(pairs);
         let stable_hash = labels.hash64();
+        series.hash = label_hash(labels);
         series.hash_prefix = (stable_hash >> (u64::BITS - u16::BITS)) as u16;
-        self.index.add(reference, pairs);
         self.by_labels.insert(series.hash, reference);
+        self.index.add(reference, pairs);
+        self.active.remove_released(stable_hash);
+        self.register(reference);
+    }
+
+    /// Counts a series that has been added to the index, and makes it active.
+    pub(crate) fn register(&mut self, reference: u64) {
+        let Some((series, activity)) = self.series.get_with_activity(reference) else { return };
         self.hash_counts.add(series.first_hash());
         self.memory += series.memory();
-        self.active.remove_released(stable_hash);
-        self.set_age(reference, 0);
+        if activity.set_age(reference, 0) {
+            self.active.update(series, self.index.dictionary(), true);
+        }
+    }
+
+    /// Makes the series that an index file has provided findable by their labels. In a separate loop,
+    /// the cache misses of the insertions overlap.
+    pub(crate) fn fill_lookup(&mut self) {
+        self.by_labels.reserve(self.series.len());
+        for series in self.series.values_mut() {
+            self.by_labels.insert(series.hash, series.reference);
+        }
     }
 
     /// Returns a hash range that contains all series, or `None` if there are no series.
@@ -155,7 +170,7 @@ impl Tenant {
         if self.hash_counts.get(hashes) == 0 {
             return Vec::new();
         }
-        let references = self.index.select(matchers, |r| Some(&*self.series.get(r)?.pairs));
+        let references = self.index.select(matchers, |r| Some(self.series.get(r)?.record.pairs()));
         if hashes == HashRange::ALL {
             return references;
         }
@@ -175,33 +190,33 @@ impl Tenant {
     /// Returns the labels of a series, or empty labels if it does not exist.
     pub(crate) fn labels(&self, reference: u64) -> Labels {
         let series = self.series.get(reference);
-        series.map_or_else(Labels::empty, |s| self.index.dictionary().labels(&s.pairs))
+        series.map_or_else(Labels::empty, |s| self.index.dictionary().labels(&s.record.pairs()))
     }
 
     /// Removes a series. An active series keeps its place under the series limits, and a recent
     /// series may return. The caller must purge the index afterwards.
-    pub(crate) fn remove(&mut self, reference: u64) {
+    pub(crate) fn remove(&mut self, reference: u64, format: u32) {
         let age = self.series.age(reference);
         let is_recent = |series: &Series| age_at(self.max_time, series.newest) < INACTIVE;
         let may_return = age < INACTIVE || self.series.get(reference).is_some_and(is_recent);
-        let hash = may_return.then(|| self.labels(reference).hash64());
+        let labels = may_return.then(|| self.labels(reference));
         self.set_age(reference, INACTIVE);
         let Some(series) = self.series.remove(reference) else { return };
-        let pairs = (age < INACTIVE).then(|| self.index.dictionary().cloned(&series.pairs));
-        let before = self.index.footprint();
-        self.index.remove(&series.pairs);
-        match (hash, pairs) {
-            (Some(hash), Some(pairs)) => {
+        let (costs, pairs) = (SeriesCosts::in_format(format), series.record.pairs());
+        self.ha_series -= series.writer.ha_series();
+        let before = self.index.footprint(costs);
+        self.index.remove(&pairs);
+        match labels {
+            Some(labels) if age < INACTIVE => {
                 let end = SeriesEnd { newest: series.newest, writer: series.writer, interval: 0 };
-                let footprint = before - self.index.footprint();
-                self.active.add_released(
-                    hash,
-                    reference,
-                    RemovedSeries { pairs, age, end, footprint },
-                );
+                let (hash, footprint) = (labels.hash64(), before - self.index.footprint(costs));
+                let of_pairs = footprint - costs.of(1, pairs.len() as u64);
+                let footprint = footprint + costs.ha_summary * series.writer.ha_series();
+                let removed = RemovedSeries { labels, age, end, footprint, of_pairs };
+                self.active.add_released(hash, reference, removed);
             }
-            (Some(hash), None) => self.active.add_released_hash(hash, false),
-            (None, _) => {}
+            Some(labels) => self.active.add_released_hash(labels.hash64(), false),
+            None => {}
         }
         self.by_labels.remove(series.hash, reference);
         self.hash_counts.remove(series.first_hash());

@@ -20,7 +20,9 @@ async fn sealed(seed: u64) -> (Fixture, Vec<PathBuf>) {
     super::harness::push(&mut batch.series[0], T0 + 5 * HOUR, &value(4), 3);
     fixture.append(batch).await;
     fixture.partition.seal().await.unwrap();
-    let names = fixture.disk.list(&dir()).unwrap();
+    let mut names = fixture.disk.list(&dir()).unwrap();
+    // A damaged index file is no error, because it is derived from the other files.
+    names.retain(|name| name != "index");
     assert_eq!(names.len(), 3, "{names:?}");
     (fixture, names.into_iter().map(|n| dir().join(n)).collect())
 }

@@ -133,7 +133,7 @@ async fn failed_seal_leaves_no_orphan_files() {
         fixture.partition.seal().await.unwrap_err();
         let new = |fixture: &Fixture| {
             let new = lengths(fixture).into_iter().filter(|f| !before.contains(f) && f.1 > 0);
-            new.filter(|(name, _)| name != "manifest").count()
+            new.filter(|(name, _)| name != "manifest" && name != "index").count()
         };
         // If the failed seal may have replaced the manifest, its files remain until the next seal
         // succeeds.

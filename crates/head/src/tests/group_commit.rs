@@ -13,7 +13,7 @@ use varve_wire::batch::{SeriesId, WriteBatch};
 
 use super::harness::{Fixture, T0, floats, tenant};
 use super::shared_log::ReplicaLog;
-use crate::partition::group_commit::{MAX_WAIT, WIDE_ENTRY_INTERVAL};
+use crate::partition::group_commit::{MAX_WAIT, TICK_MS, WIDE_ENTRY_INTERVAL};
 use crate::{AppendContext, AppendLimits, AppendOutcome, HeadError, RefusalReason, Result};
 
 impl Fixture {
@@ -149,4 +149,41 @@ async fn only_concurrent_batches_of_wide_tenants_wait_for_a_fast_log() {
     assert_eq!(other, round_trip);
     // The entries start at 0, 30, 32, 82 and 132 ms.
     assert_eq!(fixture.partition.applied() - before, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn current_scrapes_of_a_large_replicated_head_share_the_entry_of_the_next_tick() {
+    let [log] = ReplicaLog::several();
+    let mut fixture = Fixture::replica(5, &Arc::new(ManualClock::new(T0 + 30)), log).await;
+    let to_tick = Duration::from_millis(TICK_MS.unsigned_abs() - 30);
+    let latency = async |fixture: &Fixture, start_ms, time, is_rule_result| {
+        sleep(Duration::from_millis(start_ms)).await;
+        let (start, batch) = (Instant::now(), floats(&format!("m{start_ms}"), &[(time, 1.0)]));
+        let limits = AppendLimits { is_rule_result, ..AppendLimits::default() };
+        fixture.partition.append(batch.encode(), limits, AppendContext::default()).await.unwrap();
+        start.elapsed()
+    };
+    fixture.config.is_replicated = true;
+    fixture = fixture.crash(Crash::Process).await;
+    for start_ms in 0..3 {
+        assert_eq!(
+            latency(&fixture, start_ms, T0, false).await,
+            Duration::ZERO,
+            "the head is small"
+        );
+    }
+
+    let before = fixture.partition.applied();
+    let latencies = join_all((0..50).map(|start_ms| latency(&fixture, start_ms, T0, false))).await;
+    assert_eq!((latencies[0], fixture.partition.applied() - before), (to_tick, 1));
+    // A backlog or a rule result does not wait, and ends the wait of earlier batches.
+    for (time, is_rule_result) in [(T0 - 60_000, false), (T0, true)] {
+        let both =
+            join(latency(&fixture, 0, T0, false), latency(&fixture, 5, time, is_rule_result));
+        assert_eq!(both.await, (Duration::from_millis(5), Duration::ZERO));
+    }
+
+    fixture.config.is_replicated = false;
+    fixture = fixture.crash(Crash::Process).await;
+    assert_eq!(latency(&fixture, 0, T0, false).await, Duration::ZERO);
 }

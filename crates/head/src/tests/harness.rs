@@ -33,6 +33,7 @@ pub(super) struct Fixture {
     /// The replica's view of a shared log. If `None`, the partition uses a WAL on its own disk.
     pub(super) replica: Option<ReplicaLog>,
     pub(super) metrics: Metrics,
+    pub(super) config: HeadConfig,
 }
 
 pub(super) fn dir() -> PathBuf {
@@ -48,18 +49,23 @@ pub(super) async fn open(
     root: &str,
     clock: Arc<ManualClock>,
 ) -> Result<Arc<Partition>> {
-    open_on(log(&disk, root)?, disk, root, clock, metrics()).await
+    open_on(log(&disk, root)?, disk, (root, config()), clock, metrics()).await
 }
 
 async fn open_on(
     log: Arc<dyn PartitionLog>,
     disk: Arc<dyn Disk>,
-    root: &str,
+    (root, config): (&str, HeadConfig),
     clock: Arc<ManualClock>,
     metrics: Metrics,
 ) -> Result<Arc<Partition>> {
     let dir = PathBuf::from(root).join("head");
-    Partition::open(dir, disk, log, HeadConfig::default(), clock, metrics).await
+
+    Partition::open(dir, disk, log, config, clock, metrics).await
+}
+
+pub(super) fn config() -> HeadConfig {
+    HeadConfig { cluster_format: || varve_model::format::NEWEST, ..HeadConfig::default() }
 }
 
 fn log(disk: &Arc<dyn Disk>, root: &str) -> Result<Arc<dyn PartitionLog>> {
@@ -74,15 +80,24 @@ fn metrics() -> Metrics {
 
 impl Fixture {
     pub(super) async fn new(seed: u64) -> Self {
-        Self::start(SimDisk::new(seed), Arc::new(ManualClock::new(T0)), None).await
+        Self::with_config(seed, config()).await
+    }
+
+    pub(super) async fn with_config(seed: u64, config: HeadConfig) -> Self {
+        Self::start(SimDisk::new(seed), Arc::new(ManualClock::new(T0)), None, config).await
     }
 
     /// Creates one of several replicas, with its own disk.
     pub(super) async fn replica(seed: u64, clock: &Arc<ManualClock>, log: ReplicaLog) -> Self {
-        Self::start(SimDisk::new(seed), Arc::clone(clock), Some(log)).await
+        Self::start(SimDisk::new(seed), Arc::clone(clock), Some(log), config()).await
     }
 
-    async fn start(disk: SimDisk, clock: Arc<ManualClock>, replica: Option<ReplicaLog>) -> Self {
+    async fn start(
+        disk: SimDisk,
+        clock: Arc<ManualClock>,
+        replica: Option<ReplicaLog>,
+        config: HeadConfig,
+    ) -> Self {
         let (fault, metrics) = (Fault::default(), metrics());
         let faulty: Arc<dyn Disk> =
             Arc::new(FaultyDisk { disk: disk.clone(), fault: fault.clone() });
@@ -90,8 +105,10 @@ impl Fixture {
             Some(log) => Arc::new(log.clone()),
             None => log(&faulty, "/data").unwrap(),
         };
-        let partition = open_on(log, faulty, "/data", Arc::clone(&clock), metrics.clone()).await;
-        Self { disk, fault, clock, partition: partition.unwrap(), replica, metrics }
+        let partition =
+            open_on(log, faulty, ("/data", config.clone()), Arc::clone(&clock), metrics.clone())
+                .await;
+        Self { disk, fault, clock, partition: partition.unwrap(), replica, metrics, config }
     }
 
     /// Simulates a crash and reopens the partition.
@@ -102,9 +119,9 @@ impl Fixture {
 
     /// Reopens the partition after the disk has crashed.
     pub(super) async fn reboot(self) -> Self {
-        let Self { disk, clock, partition, replica, .. } = self;
+        let Self { disk, clock, partition, replica, config, .. } = self;
         drop(partition);
-        Self::start(disk.reboot(), clock, replica).await
+        Self::start(disk.reboot(), clock, replica, config).await
     }
 
     pub(super) async fn append(&self, batch: WriteBatch) -> AppendOutcome {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The memory for the new series of senders, in bytes. It holds about 70 series.
-const THRESHOLD: u64 = 50_000;
+const THRESHOLD: u64 = 33_000;
 
 /// The series memory of a node that hosts one partition.
 struct NodeMemory {
@@ -144,4 +144,17 @@ async fn release_without_a_deletion_charges_only_the_labels() {
     let head = FullHead::new().await;
     head.release().await;
     assert!((1..THRESHOLD / 2).contains(&head.fixture.partition.series_memory()));
+}
+
+#[tokio::test]
+async fn series_that_have_ended_during_a_backlog_keep_only_their_hash() {
+    let head = FullHead::new().await;
+    head.release().await;
+    let (partition, id) = (&head.fixture.partition, tenant("t"));
+    let later = head.fixture.clock.now_ms() + 31 * 60_000;
+    head.fixture.append(super::harness::floats("backlog", &[(later, 1.0)])).await;
+    let before = partition.series_memory();
+    partition.seal().await.unwrap();
+    assert_eq!(partition.series_count(&id, varve_model::HashRange::ALL), 1);
+    assert!(partition.series_memory() < before / 3, "{} of {before}", partition.series_memory());
 }

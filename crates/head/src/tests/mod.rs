@@ -14,6 +14,7 @@ mod group_limit;
 mod ha_dedup;
 mod ha_random;
 mod harness;
+mod index_file;
 mod memory_admission;
 mod model;
 mod moved_series;

@@ -164,3 +164,26 @@ async fn series_without_labels_need_little_memory_and_are_never_refused() {
     assert!((1..200 * 100).contains(&new.partition.series_memory()));
     assert_eq!(new.write_all(&metric("m", 0..200), 1.0, &limits(5, &[])).await, 200);
 }
+
+#[tokio::test]
+async fn series_have_moved_away_if_neither_the_topology_nor_the_writes_include_them() {
+    let (fixture, half) = (Fixture::new(40).await, HashRange::of(0, 1));
+    let write = async |range: HashRange, time| {
+        for labels in super::group_limit::metric("m", 0..400) {
+            if range.contains(labels.hash64()) {
+                let mut batch = super::harness::floats("m", &[(time, 1.0)]);
+                batch.series[0].id = SeriesId::New(labels);
+                fixture.append(batch).await;
+            }
+        }
+    };
+    let percent = |assigned| {
+        let moved = fixture.partition.moved_away_memory(|_| assigned);
+        100 * (moved.series + moved.released) / fixture.partition.series_memory()
+    };
+    write(HashRange::ALL, T0 + 1).await;
+    assert_eq!(percent(half), 0, "the `partitions` limit prevents the split");
+    write(half, T0 + 2).await;
+    assert_eq!(percent(HashRange::ALL), 0, "the other series are only idle");
+    assert!((40..60).contains(&percent(half)), "{}", percent(half));
+}

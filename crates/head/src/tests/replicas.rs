@@ -68,7 +68,9 @@ impl Fixture {
     /// Returns the names and contents of the sealed files.
     pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let read = |name: &String| read_file(&self.disk, &dir().join(name), 1 << 20).unwrap();
-        let names = self.disk.list(&dir()).unwrap();
+        let mut names = self.disk.list(&dir()).unwrap();
+        // The index file has label pair IDs, which may differ between replicas.
+        names.retain(|name| name != "index");
         names.into_iter().map(|name| (name.clone(), read(&name))).collect()
     }
 }
@@ -78,10 +80,11 @@ fn samples(first: i64) -> Vec<(i64, f64)> {
     (first..first + 10).map(|n| (T0 + n * MINUTE, n as f64)).collect()
 }
 
-/// Returns the sizes of the log and the sealed files in bytes.
+/// Returns the sizes of the log and the durable sealed files in bytes.
 fn on_disk(fixture: &Fixture) -> (u64, u64) {
     let DiskUse { log, sealed, .. } = fixture.partition.disk_use();
-    (log, sealed)
+    let index = fixture.disk.open(&dir().join("index")).map_or(0, |file| file.len().unwrap());
+    (log, sealed - index)
 }
 
 #[tokio::test]

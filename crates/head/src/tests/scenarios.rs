@@ -462,3 +462,20 @@ async fn late_marker_is_dropped_only_if_the_series_continues_within_two_interval
         assert_eq!(stored.contains_key(&marker), tenths > 20, "{name}");
     }
 }
+
+#[tokio::test]
+async fn early_cut_does_not_postpone_the_regular_cut() {
+    let fixture = Fixture::new(77).await;
+    let (partition, end) = (&fixture.partition, T0 + 2 * HOUR);
+    fixture.clock.advance(Duration::from_secs(100 * 60));
+    fixture.append(floats("a", &[(end - 21 * MINUTE, 1.0)])).await;
+    partition.cut(end, true).await.unwrap().unwrap();
+    fixture.append(floats("a", &[(end - 1, 1.0)])).await;
+    assert_eq!(partition.due(end + 9 * MINUTE), []);
+    assert_eq!(partition.due(end + 10 * MINUTE).len(), 1);
+
+    fixture.clock.advance(Duration::from_secs(30 * 60));
+    partition.cut(end, false).await.unwrap().unwrap();
+    fixture.append(floats("a", &[(end - 2, 1.0)])).await;
+    assert_eq!(partition.due(end + 2 * HOUR), []);
+}

@@ -104,12 +104,15 @@ async fn appends_during_a_sweep_give_the_same_state_as_a_replay() {
     }
     seal.await.unwrap();
     let follower = replay_and_compare(follower, &leader).await;
-    // The released series that still count toward the limits are not replicated state.
+    // The records of released series are not replicated state.
     let replicated = |replica: &Fixture| {
         let mut files = replica.files();
         let file = files.remove("manifest").unwrap();
         let mut manifest = Manifest::decode(&file[8..file.len() - 4]).unwrap();
-        manifest.tenants.values_mut().for_each(|t| t.activity.released_active.clear());
+        for tenant in manifest.tenants.values_mut() {
+            tenant.activity.released_active.clear();
+            tenant.activity.released_inactive.clear();
+        }
         (files, manifest)
     };
     assert_eq!(replicated(&follower), replicated(&leader));

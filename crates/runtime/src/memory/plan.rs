@@ -56,9 +56,10 @@ pub(super) enum Sharing {
     Fixed,
     /// The whole limit is guaranteed. Other uses borrow the unused part.
     Lending,
-    /// Half of the limit is guaranteed, and the other half is borrowed.
+    /// A quarter of the limit is guaranteed, and the rest is borrowed.
     Borrowing,
-    /// Like `Borrowing`, but a single request may exceed the limit, so that it can make progress.
+    /// Half of the limit is guaranteed, and the rest is borrowed. A single request may exceed the
+    /// limit, so that it can make progress.
     Progressing,
 }
 
@@ -75,7 +76,7 @@ pub(super) struct Row {
 /// Alertmanager cluster needs its own copy of the alerts, and a cluster usually has three replicas.
 pub const FULL_ALERT_QUEUES: u64 = 3;
 
-/// The sum of the guaranteed parts of all uses.
+/// The sum of the [planned](MemoryUse::planned) parts of all uses.
 const ALL_PARTS: u64 = 125;
 /// Minimum number of parts into which the memory is divided. In a process with few uses, the rest
 /// remains for the allocator and for memory that no pool counts.
@@ -159,6 +160,13 @@ impl MemoryUse {
 
     /// Returns the part of `limit` that is available whatever the other uses hold.
     pub fn guaranteed(self, limit: u64) -> u64 {
+        let is_borrowing = self.row().sharing == Sharing::Borrowing;
+        if is_borrowing { limit / 4 } else { self.planned(limit) }
+    }
+
+    /// Returns the part of `limit` that the default sizes leave for this use. The series may take the
+    /// amount by which it exceeds the guarantee.
+    pub fn planned(self, limit: u64) -> u64 {
         match self.row().sharing {
             Sharing::Fixed | Sharing::Lending => limit,
             Sharing::Borrowing | Sharing::Progressing => limit / 2,
@@ -182,7 +190,7 @@ pub fn default_memory() -> ByteSize {
 /// Calls `f` with the default sizes of a process that runs only the given roles.
 pub fn with_roles<T>(roles: &[&str], f: impl FnOnce() -> T) -> T {
     let uses = MemoryUse::ALL.into_iter().filter(|purpose| purpose.applies_to(roles));
-    let parts: u64 = uses.map(|purpose| purpose.guaranteed(purpose.row().parts)).sum();
+    let parts: u64 = uses.map(|purpose| purpose.planned(purpose.row().parts)).sum();
     let previous = PARTS.replace(parts.max(MIN_PARTS));
     let result = f();
     PARTS.set(previous);

@@ -40,7 +40,7 @@ fn uses_borrow_free_memory_and_keep_their_guarantee() {
     series.set(550);
     assert_eq!(fill(&queries).len(), 45);
     series.set(2_000);
-    assert_eq!(fill(&queries).len(), 30);
+    assert_eq!(fill(&queries).len(), 15);
     drop(series);
     assert_eq!(process.used(), 0);
 }

@@ -10,7 +10,7 @@ mod receive;
 mod send;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
@@ -48,6 +48,8 @@ pub(crate) struct SeriesHandover {
     pending_until: Instant,
     /// A token that is canceled when no further series are expected soon.
     settled: CancellationToken,
+    /// The start in milliseconds since the Unix epoch, which is set once all series have arrived.
+    complete_as_of: Arc<OnceLock<i64>>,
 }
 
 /// The state that decides when a replica starts the next handover of one tenant.
@@ -81,6 +83,14 @@ impl SeriesHandover {
         let deadline = self.pending_until.min(Instant::now() + REFUSAL_WAIT);
         let _ = timeout_at(deadline, self.settled.cancelled()).await;
         if self.is_pending() { Err(HeadError::HandoverPending) } else { Ok(()) }
+    }
+}
+
+impl HostedReplica {
+    /// Returns a time at which the earlier heads had no active series of `tenant` that this head has no
+    /// record of, in milliseconds since the Unix epoch. Returns `None` if no handover has completed.
+    pub(crate) fn handed_over_at(&self, tenant: &str) -> Option<i64> {
+        self.series_handovers.read().get(tenant)?.latest.complete_as_of.get().copied()
     }
 }
 
@@ -138,7 +148,12 @@ impl Ingester {
     ) -> SeriesHandover {
         let settled = CancellationToken::new();
         let guard = settled.clone().drop_guard();
-        let handover = SeriesHandover { started: Instant::now(), pending_until, settled };
+        let handover = SeriesHandover {
+            started: Instant::now(),
+            pending_until,
+            settled,
+            complete_as_of: Arc::default(),
+        };
         if !removed.is_empty() || !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
             let (ingester, hosted, handover) = (self.clone(), Arc::clone(hosted), handover.clone());
             varve_runtime::spawn(async move {

@@ -50,7 +50,7 @@ impl Ingester {
         handover: &SeriesHandover,
     ) {
         let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
-        let (settled, mut has_warned) = (&handover.settled, false);
+        let (settled, mut has_warned, started_ms) = (&handover.settled, false, self.clock.now_ms());
         while self.is_current(hosted) {
             let (mut failure, mut is_pending) = (None, false);
             // The first record of a series is kept, and the latest heads come first.
@@ -70,7 +70,10 @@ impl Ingester {
                     }
                 }
             }
-            let Some(error) = failure else { return };
+            let Some(error) = failure else {
+                handover.complete_as_of.get_or_init(|| started_ms);
+                return;
+            };
             if !is_pending {
                 settled.cancel();
             }

@@ -102,8 +102,12 @@ impl Ingester {
     /// Returns the series memory of this node, whose current replicas are `current`.
     pub(super) fn own_memory(&self, current: &[Arc<HostedReplica>]) -> NodeMemory {
         let pool = &self.series_memory.pool;
-        let current = current.iter().map(|hosted| hosted.partition.series_memory()).sum();
-        NodeMemory { limit: pool.limit(), current, retiring: pool.used().saturating_sub(current) }
+        let current = current.iter().map(|hosted| hosted.current_series_memory()).sum();
+        NodeMemory {
+            limit: self.series_memory.limit(),
+            current,
+            retiring: pool.used().saturating_sub(current),
+        }
     }
 
     /// Returns whether the records of handed-over series may keep their labels, or `None` if this
@@ -117,7 +121,7 @@ impl Ingester {
 
     /// Returns the series memory of each node in the group of `replica`. A peer that has sent no
     /// report yet is assumed to equal this node.
-    fn group_memory(
+    pub(super) fn group_memory(
         &self,
         topology: &Topology,
         current: &[Arc<HostedReplica>],
@@ -131,7 +135,7 @@ impl Ingester {
                 if topology.group_of(hosted.replica).is_some_and(|g| g.member_at(address).is_some())
                 {
                     bytes -= report.groups.get(&hosted.group_number).copied().unwrap_or(0);
-                    bytes += hosted.partition.series_memory();
+                    bytes += hosted.current_series_memory();
                 }
             }
             Some(NodeMemory { limit: report.limit, current: bytes, retiring: report.retiring })

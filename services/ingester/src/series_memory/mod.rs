@@ -5,22 +5,25 @@
 //! uses its own sizes, which a lagging or stopped follower will reach later.
 
 mod baselines;
+mod early_ship;
 mod grant;
 mod monitor;
 mod policy;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use prometheus::{Gauge, Registry};
 use tokio::time::Instant;
 use varve_cluster::Address;
-use varve_model::TenantId;
+use varve_model::{TenantId, format};
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_wire::v1::SeriesMemoryReport;
 
 use self::baselines::TenantSizes;
+pub(crate) use self::early_ship::EarlyShipment;
 pub(crate) use self::grant::ReplicaMemory;
 use crate::Config;
 
@@ -28,6 +31,10 @@ use crate::Config;
 pub(crate) struct SeriesMemoryState {
     /// The pool to which the heads charge their series.
     pub(crate) pool: MemoryPool,
+    /// See [`Config::rollback_series_memory`].
+    rollback_limit: Option<u64>,
+    /// The result of [`Self::spare_for_samples`] at the last report.
+    spare: AtomicU64,
     /// The grants whose batches are not applied yet, by tenant. Locked while a grant is decided.
     pending: Mutex<MemoryPool>,
     /// The latest report of each peer, by address.
@@ -62,6 +69,8 @@ impl SeriesMemoryState {
         };
         Ok(Self {
             pool: MemoryPool::of_process(MemoryUse::Series, limit),
+            rollback_limit: config.rollback_series_memory,
+            spare: AtomicU64::new(0),
             pending: Mutex::new(MemoryPool::new(u64::MAX)),
             peers: Mutex::default(),
             baselines: Mutex::default(),
@@ -70,6 +79,17 @@ impl SeriesMemoryState {
             used,
             threshold,
         })
+    }
+
+    /// Returns the limit in the current cluster format, in bytes.
+    fn limit(&self) -> u64 {
+        let is_reversible = format::active() < format::COMPACT_SERIES;
+        self.rollback_limit.filter(|_| is_reversible).unwrap_or_else(|| self.pool.limit())
+    }
+
+    /// Returns the series memory that the open samples may use on this node and on its peers, in bytes.
+    pub(crate) fn spare_for_samples(&self) -> u64 {
+        self.spare.load(Ordering::Relaxed)
     }
 
     /// Stores the report of a peer.

@@ -2,9 +2,11 @@
 //! tenants' baselines.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use varve_model::format;
 use varve_wire::v1::{ClusterProblem, SeriesMemoryReport};
 
 use super::baselines::{self, TenantSizes};
@@ -58,17 +60,34 @@ impl Ingester {
     fn report_series_memory(&self) -> NodeMemory {
         let (state, topology) = (&self.series_memory, Arc::clone(&self.topology.borrow()));
         let current = self.current_replicas(&topology);
+        // Until the format rises, moved series count twice, as in release 0.2.0.
+        if format::active() >= format::COMPACT_SERIES {
+            for hosted in &current {
+                let moved =
+                    hosted.partition.moved_away_memory(|id| self.assigned_range(hosted, id));
+                *hosted.moved_away.lock() = moved;
+            }
+        }
         let own = self.own_memory(&current);
         state.used.set(own.current as f64);
         state.threshold.set(own.threshold() as f64);
-        let groups = current.iter().map(|h| (h.group_number, h.partition.series_memory()));
+        let groups = current.iter().map(|h| (h.group_number, h.current_series_memory()));
         self.links.report(SeriesMemoryReport {
             address: self.address.to_string(),
             limit: own.limit,
             groups: groups.collect(),
             retiring: own.retiring,
         });
-        state.peers.lock().retain(|peer, _| topology.ingesters().contains(peer));
+        let mut peers = state.peers.lock();
+        peers.retain(|peer, _| topology.ingesters().contains(peer));
+        // A follower holds the same open samples as its leader.
+        let of_peer = |SeriesMemoryReport { limit, groups, retiring, .. }: &SeriesMemoryReport| {
+            let peer =
+                NodeMemory { limit: *limit, current: groups.values().sum(), retiring: *retiring };
+            peer.free_now() / 2
+        };
+        let spare = peers.values().map(of_peer).fold(own.spare_for_samples(), u64::min);
+        state.spare.store(spare, Ordering::Relaxed);
         own
     }
 

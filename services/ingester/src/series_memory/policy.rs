@@ -12,7 +12,8 @@ pub(super) struct NodeMemory {
     pub limit: u64,
     /// The memory of the replicas that accept appends.
     pub current: u64,
-    /// The memory of the replicas of moved partitions, which is freed after they have shipped.
+    /// The memory of the replicas of moved partitions, and of the series that a split has moved away.
+    /// It is freed after they have shipped.
     pub retiring: u64,
 }
 
@@ -26,6 +27,12 @@ impl NodeMemory {
     /// Returns the usage from which the tenants that have grown are refused.
     pub(super) fn threshold(&self) -> u64 {
         self.limit / 3 * 2
+    }
+
+    /// Returns whether the usage has reached 70% of the threshold, from which ended series are shipped
+    /// early. The rest covers the series that are created until the shipment is released.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.current + self.retiring >= self.threshold() / 10 * 7
     }
 
     /// Returns whether the usage has reached 80% of the threshold.
@@ -55,6 +62,12 @@ impl NodeMemory {
     pub(super) fn metadata_allowance(&self, own: u64, total: u64) -> u64 {
         let share = (self.limit / 4).saturating_sub(total + own) / 2;
         share.min(self.allowance(SeriesOrigin::Metadata, 0))
+    }
+
+    /// Returns the bytes that the open samples may use. The buffer of a series needs about half of its
+    /// footprint. Half of the free memory remains, so that series can grow until a seal frees the rest.
+    pub(super) fn spare_for_samples(&self) -> u64 {
+        self.current.min(self.free_now()) / 2
     }
 
     /// Returns the bytes that are free until the retiring replicas have shipped.

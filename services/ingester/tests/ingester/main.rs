@@ -4,6 +4,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod early_ship;
 mod ha_backlog;
 mod moves;
 mod series_handover;

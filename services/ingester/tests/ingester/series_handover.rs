@@ -162,3 +162,32 @@ async fn ha_writer_keeps_its_irregular_sample_after_a_split() {
     assert_eq!(read_partition(&node, &live, new).await, series(0..1, &[245]));
     live.stop().await;
 }
+
+#[tokio::test]
+async fn new_ha_series_need_no_read_of_the_earlier_head_after_the_handover() {
+    const UNCHECKED: &str = "varve_ingester_unchecked_ha_batches_total";
+    let (old, new) = first_and_fourth_partition();
+    let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
+    let old_live = old_node.start().await;
+    old_live.append_ha(old, A, &series(0..2, &[0])).await.unwrap();
+    let others: Vec<u32> = (0..10).filter(|partition| *partition != new).collect();
+    node.change(|_| Topology::fixed([(here(), vec![new]), (Address::Local, others)], []));
+    let (routes, server) =
+        (Routes::new(IngestServer::new(old_live.ingester.clone())), Shutdown::new());
+    tokio::spawn(serve_local(Arc::clone(&node.network), routes, server.register(0, "grpc")));
+    let live = node.start().await;
+    // The refusal is returned only after the handover has ended.
+    assert_eq!(refused(&live, (new, 0), 1, 2..4).await, 2);
+    server.run(Duration::from_secs(60)).await;
+    old_live.stop().await;
+
+    live.append_ha(new, A, &series(2..9, &[240])).await.unwrap();
+    assert_eq!(live.counter(UNCHECKED), 0.0);
+    // A moved series without a steady interval needs its samples, and so does a backlog.
+    for content in [series(0..1, &[240]), series(9..10, &[-1200])] {
+        let before = live.counter(UNCHECKED);
+        live.append_ha(new, B, &content).await.unwrap();
+        assert_eq!(live.counter(UNCHECKED), before + 1.0);
+    }
+    live.stop().await;
+}

@@ -9,9 +9,10 @@ use std::hint::black_box;
 use varve_wire::batch::{BatchSeries, SeriesId};
 
 use super::summaries::{Summaries, SummaryKey};
+use crate::index::hash::label_hash;
 use crate::series::Series;
 use crate::series::prefetch::GROUP_SERIES;
-use crate::state::tenant::{Tenant, label_hash};
+use crate::state::tenant::Tenant;
 
 /// The label hash of a batch's series, and the series if the head has it.
 type HashedSeries<'a> = (u64, Option<&'a Series>);

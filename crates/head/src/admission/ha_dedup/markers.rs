@@ -13,6 +13,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use std::time::Duration;
+
 use parking_lot::RwLock;
 use varve_block::ha::{HaDedup, MarkerWait};
 use varve_model::{TenantId, stale_nan};
@@ -196,7 +198,7 @@ impl Partition {
         if !batch.series.is_empty() {
             let (encoded, server) = (batch.encode(), Some(ServerId::of(sender.server)));
             let decoded = DecodedBatch { batch, server, removals: None };
-            outcome = inner.group_commit.append(encoded, decoded, 0).await?;
+            outcome = inner.group_commit.append(encoded, decoded, (0, Duration::ZERO)).await?;
         }
         if outcome.unknown.is_empty() {
             duplicates.confirm(&mut outcome).await?;

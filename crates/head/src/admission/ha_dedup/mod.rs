@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use varve_block::ha::{HaDedup, Point, Source};
-use varve_model::{Histogram, TenantId, WINDOW_MS, is_stale};
+use varve_model::{HashRange, Histogram, TenantId, WINDOW_MS, is_stale};
 use varve_wire::batch::{BatchSeries, Sample, WriteBatch};
 
 use self::in_flight::InFlight;
@@ -126,6 +126,17 @@ impl HaDeduplicator {
         Ok(self.filter(state, (sender, &shipped), batch, skipped))
     }
 
+    /// Frees the summaries that released series have left behind, also of tenants that no longer write.
+    pub(crate) fn prune_released(&self, state: &RwLock<State>) {
+        for (id, ha) in self.tenants.lock().iter_mut() {
+            if let Some(tenant) = state.read().tenants.get(id)
+                && ha.exceeds_footprints(tenant)
+            {
+                ha.prune(tenant);
+            }
+        }
+    }
+
     fn record_arrival(&self, tenant: &TenantId, sender: HaSender<'_>) {
         let mut tenants = self.tenants.lock();
         let ha = tenants.entry(tenant.clone()).or_default();
@@ -149,7 +160,9 @@ impl HaDeduplicator {
             ha.summaries.clear();
         }
         (ha.term, ha.failures) = (state.term, ticket.failures());
-        ha.prune(tenant);
+        if let Some(tenant) = tenant.filter(|_| ha.summaries.len() > with_slack(ha.pruned_len)) {
+            ha.prune(tenant);
+        }
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
         let mut counts = [0; 3];
@@ -300,17 +313,28 @@ impl HaTenant {
         [0, term].contains(&self.term) && self.failures == failures
     }
 
-    /// Drops the summaries of series that were released and have no recent samples.
-    fn prune(&mut self, tenant: Option<&Tenant>) {
-        if let Some(tenant) = tenant
-            && self.summaries.len() > PRUNE_SLACK + self.pruned_len + self.pruned_len / 2
-        {
-            let recent = tenant.max_time.saturating_sub(WINDOW_MS);
+    /// Drops the summaries of released series, unless they have recent samples and the footprints of the
+    /// other series cover their memory.
+    fn prune(&mut self, tenant: &Tenant) {
+        for recent in [tenant.max_time.saturating_sub(WINDOW_MS), i64::MAX] {
             self.summaries
                 .retain(|hash, s| s.newest() > recent || tenant.find_hash(hash).is_some());
-            self.pruned_len = self.summaries.len();
+            if !self.exceeds_footprints(tenant) {
+                break;
+            }
         }
+        self.pruned_len = self.summaries.len();
     }
+
+    fn exceeds_footprints(&self, tenant: &Tenant) -> bool {
+        let active = tenant.active.series_in(HashRange::ALL) as usize;
+        self.summaries.len() > with_slack(tenant.series.len().max(active))
+    }
+}
+
+/// Returns the number of summaries above which `count` summaries have grown enough to be pruned.
+fn with_slack(count: usize) -> usize {
+    PRUNE_SLACK + count + count / 8
 }
 
 impl RemovedDuplicates<'_> {

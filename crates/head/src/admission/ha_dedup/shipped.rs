@@ -19,11 +19,12 @@ use crate::Result;
 use crate::admission::skipped::SkippedSeries;
 use crate::chunk::kind::Kind;
 use crate::chunk::sealed::Files;
+use crate::index::hash::label_hash;
 use crate::series::Series;
 use crate::series::buffer::Buffer;
 use crate::series::prefetch::GROUP_SERIES;
 use crate::state::State;
-use crate::state::tenant::{Tenant, label_hash};
+use crate::state::tenant::Tenant;
 
 /// Maximum distance between a sample and a block that may hold its original, in milliseconds.
 const MAX_ORIGINAL_DISTANCE_MS: i64 = 5 * 60_000;
@@ -59,6 +60,9 @@ pub struct ShippedQuery {
     pub tenant: TenantId,
     /// The label sets of the series, without repetitions.
     pub series: Vec<Labels>,
+    /// Number of leading items of `series` that the head has, has released or has received in a
+    /// handover. The other series seem new.
+    pub known: usize,
     /// The time range that may hold originals. Nothing needs to be read if all blocks end before it.
     pub range: TimeRange,
     /// The catalog version that contains all samples that the head has released.
@@ -122,17 +126,20 @@ impl HaDeduplicator {
                 (first, last) = (first.min(time), last.max(time));
             }
             if points(sent).any(needs_blocks) {
+                let is_known = series.is_some() || SeriesEnd::of(tenant, &sent.id).is_some();
                 wanted.entry(hash).or_insert_with(|| match &sent.id {
-                    SeriesId::New(labels) => labels.clone(),
+                    SeriesId::New(labels) => (is_known, labels.clone()),
                     SeriesId::Known(known) => {
-                        tenant.map_or_else(Labels::empty, |t| t.labels(*known))
+                        (true, tenant.map_or_else(Labels::empty, |t| t.labels(*known)))
                     }
                 });
             }
         }
-        (!wanted.is_empty()).then(|| ShippedQuery {
+        let (known, new): (Vec<_>, Vec<_>) = wanted.into_values().partition(|(known, _)| *known);
+        (known.len() + new.len() > 0).then(|| ShippedQuery {
             tenant: batch.tenant.clone(),
-            series: wanted.into_values().collect(),
+            known: known.len(),
+            series: known.into_iter().chain(new).map(|(_, labels)| labels).collect(),
             released_at: tenant.map_or(0, |tenant| tenant.released_at),
             range: TimeRange::between(
                 first.saturating_sub(MAX_ORIGINAL_DISTANCE_MS),

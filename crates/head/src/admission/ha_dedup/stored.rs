@@ -58,7 +58,7 @@ impl StoredSamples for StoredSeries<'_> {
         let shipped = self.shipped.get(&self.hash).into_iter().flatten();
         let mut chunks: Vec<StoredChunk<'_>> = shipped.map(StoredChunk::Shipped).collect();
         if let Some(series) = self.series {
-            series.open.iter().chain(&series.late).for_each(|b| add_buffer(b, &mut points));
+            series.open.iter().chain(series.late()).for_each(|b| add_buffer(b, &mut points));
             let samples = series.closed(self.files).filter(|chunk| chunk.kind != Kind::Exemplar);
             chunks.extend(samples.map(StoredChunk::Head));
         }

@@ -96,6 +96,10 @@ impl Summaries {
     fn push(&mut self, hash: u64) -> u32 {
         // The cast cannot overflow: a partition has no memory for 2^32 summaries.
         let position = self.all.len() as u32;
+        if self.all.len() == self.all.capacity() {
+            // The footprint of a series includes little spare capacity.
+            self.all.reserve_exact(16 + self.all.len() / 8);
+        }
         self.all.push((hash, HaDedup::default()));
         self.by_hash.insert(hash, position);
         position

@@ -107,11 +107,11 @@ impl Slice {
             *references = &references[group.len()..];
             let group: SeriesGroup<'_> = tenant.series.get_all(group).collect();
             prefetch::headers(&group);
-            if request.known.is_empty() {
-                prefetch::labels(&group);
+            if request.known.is_empty() || !request.newest_only {
+                prefetch::records(&group);
             }
             if !request.newest_only {
-                prefetch::samples(&group);
+                prefetch::buffer_starts(&group);
             }
             for series in group {
                 let before = slice.chunks.items().len();
@@ -120,7 +120,7 @@ impl Slice {
                     slice.chunks.end_list();
                     slice.references.push(series.reference);
                     let is_new = known.find(series.reference).is_none();
-                    slice.label_sets.push(is_new.then(|| slice.pairs.push(&series.pairs)));
+                    slice.label_sets.push(is_new.then(|| slice.pairs.push(&series.record.pairs())));
                 }
             }
             if slice.bytes >= MAX_SLICE_BYTES {
@@ -140,18 +140,21 @@ impl Slice {
         let open = series.open.as_ref().filter(|open| request.includes_buffer(open));
         let ends_in_range = request.newest_only && series.newest <= request.range.end;
         if ends_in_range
-            && series.late.is_none()
+            && series.late().is_none()
             && open.is_some_and(|open| self.copy_floats(open, true))
         {
             return;
         }
-        for row in series.sealed.iter() {
-            if let Some((section, (kind, min, max))) = files.section(row).zip(files.span(row))
+        // A seal closes the open buffer, so all sealed samples precede this buffer.
+        let start = series.open.as_ref().and_then(|open| open.span()).map(|(first, _)| first);
+        let needs_rows = start.is_none_or(|first| first - 1 > request.range.start);
+        for row in series.record.rows().take(if needs_rows { usize::MAX } else { 0 }) {
+            if let Some((section, (kind, min, max))) = files.section(&row).zip(files.span(&row))
                 && kind != Kind::Exemplar
                 && request.includes((min, max), section.index)
             {
                 let index = self.push(kind.stored(), (min, max), row.count(), row.len() as usize);
-                self.sealed.push((*row, index));
+                self.sealed.push((row, index));
             }
         }
         for chunk in series.unsealed() {
@@ -165,7 +168,7 @@ impl Slice {
         if let Some(open) = open {
             self.add_buffer(open);
         }
-        if let Some(late) = &series.late {
+        if let Some(late) = series.late() {
             let parts = late.split_windows();
             parts
                 .iter()
