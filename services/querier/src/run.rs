@@ -142,6 +142,9 @@ impl Service {
         };
         match result {
             Ok(output) => output,
+            Err(error) if error.is_cancelled() => {
+                Err(Error::new(ErrorKind::Unavailable, "the querier is shutting down"))
+            }
             Err(panic) => {
                 tracing::error!(error = %panic, "query evaluation panicked");
                 Err(Error::new(ErrorKind::Internal, "query evaluation failed unexpectedly"))
