@@ -82,9 +82,10 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
     let start_ms = now_ms() - length_ms + length_ms / i64::from(workload.speed);
     let (cpu_before, started) = (nodes.cpu().iter().sum::<f64>(), Instant::now());
     let load = bench.start_load(&nodes.all[0].write_url(), &workload.load_flags(start_ms))?;
-    let (load, storage, panels) = scope(|threads| {
+    let (load, storage, steady_cpu, panels) = scope(|threads| {
         let (server, load) = (&nodes.all[0], threads.spawn(|| LoadSummary::wait_for(load)));
         let storage = threads.spawn(move || ship_and_compact(server, workload, started));
+        let steady_cpu = threads.spawn(|| cpu_of_steady_minute(&nodes, workload, started));
         let mut panels = Vec::new();
         sleep(workload.real_time(2));
         while !load.is_finished() {
@@ -95,7 +96,7 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
                 sleep(Duration::from_millis(100));
             }
         }
-        (join(load), join(storage), panels)
+        (join(load), join(storage), join(steady_cpu), panels)
     });
     nodes.all.iter_mut().try_for_each(|node| node.process.check_running())?;
     let (load, seconds) = (storage.and(load)?, started.elapsed().as_secs_f64());
@@ -110,6 +111,10 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
     figures.add("Peak RSS of a node (MB)", maximum(&peaks));
     let cpu = nodes.cpu().iter().sum::<f64>() - cpu_before;
     figures.add("CPU of all nodes per million scraped samples (s)", cpu / millions);
+    figures.add(
+        "The same in the minute before the first shipment or the end (s)",
+        steady_cpu * f64::from(workload.minutes) / millions,
+    );
     figures.add("Write p99 (s)", load.number("request_seconds_p99"));
     figures.add("Slowest write (s)", load.number("request_seconds_max"));
     figures.add("Log entries per second and node", per_node("varve_wal_entries_total")?);
@@ -137,6 +142,16 @@ fn start_nodes(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Nod
         nodes.add(|setup| Ok(Setup { container: Some(Arc::new(container)), ..setup }))?;
     }
     nodes.wait_for_convergence(0).map(|()| nodes)
+}
+
+/// Returns the CPU seconds of all nodes in the last minute before the first shipment or the end.
+fn cpu_of_steady_minute(nodes: &Nodes, workload: &Workload, started: Instant) -> f64 {
+    let end = workload.shipments.first().copied().unwrap_or(workload.minutes);
+    let [before, after] = [end - 1, end].map(|minute| {
+        sleep(workload.real_time(minute).saturating_sub(started.elapsed()));
+        nodes.cpu().iter().sum::<f64>()
+    });
+    after - before
 }
 
 fn ship_and_compact(server: &Server, workload: &Workload, started: Instant) -> io::Result<()> {

@@ -69,7 +69,7 @@ impl Scenario {
                 is_ha_pair: true,
                 minutes: 7,
                 speed: 1,
-                shipments: &[3, 5],
+                shipments: &[4, 5],
                 ..large
             },
         }
