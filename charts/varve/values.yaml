@@ -112,7 +112,7 @@ volume:
   storageClass: ""
 
 # Resource requests and limits of each stateful pod. The memory request and limit default to 4Gi. If
-# you set only one of them, the other gets the same value. Each active series needs about 4.5 KB in
+# you set only one of them, the other gets the same value. Each active series needs about 2 KiB in
 # each pod that stores it, and Varve refuses new series when memory is short. All memory budgets
 # scale with the limit (docs/operations/overload.md). Without a CPU limit, the CPU request of every
 # pod defaults to 250m.
