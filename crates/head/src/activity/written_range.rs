@@ -3,8 +3,8 @@
 
 use varve_model::HashRange;
 
-/// Number of recent writes that determine the range. So many series are not all in one half of the
-/// range by chance.
+/// Number of recent writes that determine the range. It is very unlikely that 64 series are all in
+/// one half of the range by chance.
 const WRITES: usize = 64;
 
 /// The hash prefixes of a sample of the recently written series.

@@ -43,8 +43,8 @@ pub(crate) struct SeriesCosts {
 }
 
 impl SeriesCosts {
-    /// Returns the costs in a cluster format. Until the format rises, they are those of release 0.2.0,
-    /// which must be able to replay the series.
+    /// Returns the costs in a cluster format. Until the format rises, the costs of release 0.2.0
+    /// apply, because that release must be able to replay the series.
     pub(crate) fn in_format(format: u32) -> Self {
         match format >= COMPACT_SERIES {
             true => Self { series: 160, label: 5, ha_summary: 88 },
