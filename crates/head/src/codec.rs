@@ -3,7 +3,6 @@
 //! Writers append to a `Vec<u8>`. [`Reader`] handles untrusted input: it never reads past the end
 //! and validates every count.
 
-use smallvec::SmallVec;
 use varve_model::varint::{VarintError, take_varint, unzigzag};
 pub(crate) use varve_model::varint::{put_varint as put_u64, put_zigzag as put_i64};
 
@@ -11,33 +10,6 @@ pub(crate) use varve_model::varint::{put_varint as put_u64, put_zigzag as put_i6
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_u64(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
-}
-
-/// A buffer that is usually on the stack.
-pub(crate) type Scratch = SmallVec<[u8; 256]>;
-
-/// Appends a varint.
-#[inline]
-pub(crate) fn put_short(out: &mut Scratch, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// Removes a varint of at most 56 bits from the front of `bytes`.
-#[inline]
-pub(crate) fn take_short(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..56).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
 }
 
 /// A decoding error and its offset.

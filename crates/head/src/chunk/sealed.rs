@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use varve_model::WINDOW_MS;
+use varve_model::varint::{put_varint, take_varint};
 
 use crate::chunk::file::{SealFile, Section};
 use crate::chunk::kind::Kind;
 use crate::chunk::{Chunk, ChunkHeader, Data, SealedLocation};
-use crate::codec::{Scratch, put_short, take_short};
 use crate::state::windows::Windows;
 
 /// The location and metadata of a chunk in a sealed file.
@@ -55,18 +55,18 @@ impl Row {
 
     /// Appends the row as seven varints.
     #[inline]
-    pub(crate) fn put(&self, out: &mut Scratch) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let Self { from, to, offset, len, file, section, count } = *self;
         for field in [file.into(), section.into(), from, to.wrapping_sub(from), count.into(), len] {
-            put_short(out, field.into());
+            put_varint(out, field.into());
         }
-        put_short(out, offset);
+        put_varint(out, offset);
     }
 
     /// Removes the result of [`Self::put`] from the front of `bytes`.
     #[inline]
     pub(crate) fn take(bytes: &mut &[u8]) -> Option<Self> {
-        let mut next = || take_short(bytes);
+        let mut next = || take_varint(bytes).ok();
         let (file, section, from) = (next()? as u16, next()? as u16, next()? as u32);
         let (to, count) = (from.wrapping_add(next()? as u32), next()? as u16);
         Some(Self { from, to, file, section, count, len: next()? as u32, offset: next()? })

@@ -5,14 +5,15 @@
 //! together with the batches that arrive in the meantime. The wait is limited to [`MAX_WAIT`], so
 //! entries are still pipelined if the disk or the network is slow.
 //!
-//! The batches of a *wide* tenant, which has many partitions, are so small that the fixed cost still
-//! dominates. While such batches arrive concurrently, their entries are [`WIDE_ENTRY_INTERVAL`]
-//! apart. A batch of any other tenant ends this pause.
+//! Two kinds of batches are *due* later. An entry is proposed when any queued batch is due.
 //!
-//! Senders that keep up send too few requests for batches to meet. In a large replicated head, a
-//! batch of current scrapes therefore waits for the next multiple of [`TICK_MS`] on the clock. All
-//! partitions use the same ticks, so their entries also share syncs and messages. A sender that falls
-//! behind no longer waits, because its samples are not current.
+//! - The batches of a *wide* tenant, which has many partitions, are so small that the fixed cost still
+//!   dominates. While they arrive concurrently, they are due [`WIDE_ENTRY_INTERVAL`] after the
+//!   previous entry.
+//! - Senders that keep up send too few requests for batches to meet. In a large replicated head,
+//!   current scrapes are due at the next multiple of [`TICK_MS`] on the clock. All partitions use the
+//!   same ticks, so their entries also share syncs and messages. A sender that falls behind no longer
+//!   waits, because its samples are not current.
 //!
 //! Batches enter the log in the order in which they were queued.
 
@@ -23,7 +24,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::join;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -61,8 +61,7 @@ pub(crate) struct GroupCommit {
     shared: Arc<Shared>,
     log: Arc<dyn PartitionLog>,
     queue: Mutex<Queue>,
-    /// Notified when a batch of a tenant that is not wide is queued.
-    end_pause: Notify,
+
     /// Notified when a batch is queued.
     queued: Notify,
 }
@@ -73,6 +72,17 @@ struct Queue {
     batches: VecDeque<QueuedBatch>,
     /// Whether a task is responsible for proposing the queued batches.
     has_task: bool,
+    /// The time before which no batch of a wide tenant is due.
+    wide_due: Option<Instant>,
+}
+
+impl Queue {
+    /// Returns the earliest time at which a batch is due.
+    fn first_due(&self) -> Option<Instant> {
+        let due =
+            |batch: &QueuedBatch| Some(batch.due).max(self.wide_due.filter(|_| batch.is_wide));
+        self.batches.iter().filter_map(due).min()
+    }
 }
 
 struct QueuedBatch {
@@ -89,13 +99,7 @@ struct QueuedBatch {
 
 impl GroupCommit {
     pub(crate) fn new(shared: Arc<Shared>, log: Arc<dyn PartitionLog>) -> Arc<Self> {
-        Arc::new(Self {
-            shared,
-            log,
-            queue: Mutex::default(),
-            end_pause: Notify::new(),
-            queued: Notify::new(),
-        })
+        Arc::new(Self { shared, log, queue: Mutex::default(), queued: Notify::new() })
     }
 
     /// Appends a batch to the log, and waits until the batch is durable and applied. Dropping the
@@ -124,13 +128,9 @@ impl GroupCommit {
             });
             std::mem::replace(&mut queue.has_task, true)
         };
-        if !has_task {
-            self.spawn_next();
-        } else {
-            self.queued.notify_one();
-            if !is_wide {
-                self.end_pause.notify_one();
-            }
+        match has_task {
+            true => self.queued.notify_one(),
+            false => self.spawn_next(),
         }
         outcome.await.map_err(|_| self.shared.stopped())?
     }
@@ -144,8 +144,8 @@ impl GroupCommit {
     async fn commit_next(self: Arc<Self>) {
         self.wait_until_due().await;
         let (group, is_full) = self.take_group();
-        let may_pause = !is_full && group.iter().all(|batch| batch.is_wide);
-        let pause_end = Instant::now() + WIDE_ENTRY_INTERVAL;
+        let is_wide = !is_full && group.iter().all(|batch| batch.is_wide);
+        let wide_due = is_wide.then(|| Instant::now() + WIDE_ENTRY_INTERVAL);
         let batches = group.iter().map(|batch| (batch.decoded.server, &batch.encoded[..]));
         let payload = BatchesEntry(batches.collect()).encode();
         let spans = entry_spans(&group, payload.len());
@@ -164,36 +164,29 @@ impl GroupCommit {
             true => write.as_mut().now_or_never(),
             false => timeout(MAX_WAIT, write.as_mut()).await.ok(),
         };
-        let pauses = may_pause && (replies.len() > 1 || !self.queue.lock().batches.is_empty());
-        let start_next = async {
-            if pauses {
-                let _ = timeout_at(pause_end, self.end_pause.notified()).await;
-            }
-            let has_more = {
-                let mut queue = self.queue.lock();
-                queue.has_task = !queue.batches.is_empty();
-                queue.has_task
-            };
-            if has_more {
-                self.spawn_next();
-            }
+        let has_more = {
+            let mut queue = self.queue.lock();
+            queue.has_task = !queue.batches.is_empty();
+            let is_concurrent = replies.len() > 1 || queue.has_task;
+            queue.wide_due = wide_due.filter(|_| is_concurrent);
+            queue.has_task
         };
-        let finish = async {
-            let written = match written {
-                Some(written) => written,
-                None => write.await,
-            };
-            for span in spans {
-                written.as_ref().err().into_iter().for_each(|error| span.fail(error));
-            }
-            self.reply(replies, written).await;
+        if has_more {
+            self.spawn_next();
+        }
+        let written = match written {
+            Some(written) => written,
+            None => write.await,
         };
-        join(start_next, finish).await;
+        for span in spans {
+            written.as_ref().err().into_iter().for_each(|error| span.fail(error));
+        }
+        self.reply(replies, written).await;
     }
 
     /// Waits until any queued batch is due.
     async fn wait_until_due(&self) {
-        let first_due = || self.queue.lock().batches.iter().map(|batch| batch.due).min();
+        let first_due = || self.queue.lock().first_due();
         while let Some(due) = first_due().filter(|due| *due > Instant::now()) {
             let _ = timeout_at(due, self.queued.notified()).await;
         }

@@ -5,9 +5,13 @@
 //! labels × 4 + (width − 1) uvar │ labels × pair ID, of width bytes │ rows, repeated to the end
 //! ```
 
+use varve_model::varint::{put_varint, take_varint};
+
 use crate::chunk::sealed::Row;
-use crate::codec::{Scratch, put_short, take_short};
 use crate::index::dictionary::{PairId, Pairs};
+
+/// The initial capacity of the buffer in which a record is built.
+const USUAL_BYTES: usize = 256;
 
 /// The labels and the sealed chunks of a series. The default has neither.
 #[derive(Debug, Default)]
@@ -27,7 +31,7 @@ impl Record {
     #[inline]
     fn parts(&self) -> (usize, &[u8], &[u8]) {
         let mut rest = &self.0[..];
-        let header = take_short(&mut rest).unwrap_or(0) as usize;
+        let header = take_varint(&mut rest).unwrap_or(0) as usize;
         let width = header % 4 + 1;
         let (pairs, rows) = rest.split_at_checked(header / 4 * width).unwrap_or_default();
         (width, pairs, rows)
@@ -66,8 +70,8 @@ impl Record {
     pub(crate) fn set_pairs(&mut self, pairs: &[PairId]) {
         let largest = pairs.iter().fold(1, |all, id| all | id);
         let width = size_of::<PairId>() - largest.leading_zeros() as usize / 8;
-        let mut bytes = Scratch::new();
-        put_short(&mut bytes, (pairs.len() * 4 + width - 1) as u64);
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        put_varint(&mut bytes, (pairs.len() * 4 + width - 1) as u64);
         for id in pairs {
             bytes.extend_from_slice(&id.to_le_bytes()[..width]);
         }
@@ -98,10 +102,12 @@ impl Record {
     }
 
     /// Returns a copy of the record without its rows, and the encoded rows.
-    fn start_rows(&self) -> (Scratch, &[u8]) {
+    fn start_rows(&self) -> (Vec<u8>, &[u8]) {
         let (.., rows) = self.parts();
         let labels = &self.0[..self.0.len() - rows.len()];
-        (Scratch::from_slice(if labels.is_empty() { &[0] } else { labels }), rows)
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        bytes.extend_from_slice(if labels.is_empty() { &[0] } else { labels });
+        (bytes, rows)
     }
 }
 

@@ -381,8 +381,8 @@ async fn cuts_are_staggered_across_partitions() {
     let mut moments = std::collections::BTreeSet::new();
     for partition in 0..40 {
         let config = crate::HeadConfig { partition, ..crate::HeadConfig::default() };
-        moments.insert(crate::partition::cut_offset(&config));
-        assert!((0..20 * MINUTE).contains(&crate::partition::cut_offset(&config)));
+        moments.insert(crate::partition::cuts::cut_offset(&config));
+        assert!((0..20 * MINUTE).contains(&crate::partition::cuts::cut_offset(&config)));
     }
     assert!(moments.len() > 35, "{moments:?}");
 }
