@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use varve_model::format::COMPACT_SERIES;
+use varve_model::stale_nan;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::cardinality_spike::{MEMORY_REFUSAL, Shape};
 use varve_tests::client::Client;
@@ -139,6 +141,56 @@ fn replica_with_the_least_memory_limits_every_leader() {
     let (_, error) = fill(&cluster.all[0], "noisy", accepted);
     assert!(error.contains(&small), "{error}");
     assert_eq!(write(&cluster.all[1], "noisy", 0..accepted).status, 204);
+}
+
+#[test]
+fn ended_series_leave_all_replicas_once_the_bucket_accepts_their_block() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = LOW_LIMIT.replace('}', ", ship_check_interval: 100ms, ship_max_backoff: 1s}");
+    let mut cluster = Cluster::of_three(dir.path(), &config).with_failpoint_files().started();
+    cluster.all.iter().for_each(|node| node.set_failpoints("ship.before-commit=return"));
+    let (accepted, _) = fill(&cluster.all[0], "a", 0);
+    let end = [(SystemClock.now_ms() + 1, stale_nan())];
+    let marker = |id| series(&[("__name__", "m"), ("id", &format!("{id}"))], &end);
+    let markers = body((0..accepted).map(marker).collect());
+    wait_for("the series end", TIMEOUT, || {
+        (send(&cluster.all[0].write_url(), "a", markers.clone()).status == 204).then_some(())
+    });
+    let sum = |name| cluster.all.iter().map(|node| node.metric(name)).sum::<f64>();
+    wait_for("an early shipment fails", TIMEOUT, || {
+        (sum("varve_ingester_ship_failures_total") > 0.0).then_some(())
+    });
+    let replacements = 20_000..20_000 + accepted / 2;
+    assert_eq!(write(&cluster.all[0], "a", replacements.clone()).status, 400);
+
+    // The stopped replica must be able to apply the same entries within its limit.
+    cluster.all[2].kill();
+    cluster.all.iter().for_each(|node| node.set_failpoints("ship.before-commit=off"));
+    wait_for("new series are accepted", TIMEOUT, || {
+        (write(&cluster.all[0], "a", replacements.clone()).status == 204).then_some(())
+    });
+    cluster.all[2].start();
+    let ended = count(&cluster.all[2], "a", r#"last_over_time(m{id!~"....."}[1h])"#);
+    assert!(
+        ended.is_some_and(|n| (accepted..accepted + SERIES_PER_WRITE).contains(&n)),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn capacity_grows_only_when_a_rollback_is_no_longer_possible() {
+    let [before, after] = [COMPACT_SERIES - 1, COMPACT_SERIES].map(|format| {
+        let [default, limited] = [(); 2].map(|()| tempfile::tempdir().expect("create a directory"));
+        let config = format!("cluster: {{max_format: {format}}}\n");
+        let varve = Varve::new(BINARY, "varve", default.path()).config(&config).started();
+        let threshold = wait_for("the threshold is reported", TIMEOUT, || {
+            Some(varve.metric("varve_ingester_series_memory_threshold_bytes")).filter(|t| *t > 0.0)
+        });
+        let varve =
+            Varve::new(BINARY, "varve", limited.path()).config(&(config + LOW_LIMIT)).started();
+        (threshold, fill(&varve, "a", 0).0)
+    });
+    assert!(before.0 < after.0 && before.1 < after.1, "{before:?} {after:?}");
 }
 
 #[test]

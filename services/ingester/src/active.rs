@@ -56,7 +56,8 @@ impl HostedReplica {
         for (id, stats) in self.partition.stats().tenants {
             let average = stats.series_memory / stats.series.max(1);
             let behind = scanned.as_ref().and_then(|counts| counts.get(&id)).copied().unwrap_or(0);
-            ended.inactive += average * stats.series.saturating_sub(stats.active_series);
+            let active = stats.active_series.saturating_sub(stats.released_series);
+            ended.inactive += average * stats.series.saturating_sub(active);
             ended.behind += average * behind.min(stats.series);
         }
         EndedMemory { inactive: ended.inactive.max(self.moved_away.lock().series), ..ended }

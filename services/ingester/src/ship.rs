@@ -26,6 +26,7 @@ use crate::build::BuiltBlock;
 use crate::delete::SelectedSamples;
 use crate::error::{IngesterError, Result};
 use crate::hosted::{HostedReplica, RetirementStage};
+use crate::series_memory::EarlyShipment;
 
 /// How long a round of the background task may take before it is reported as stalled.
 const LONGEST_ROUND: Duration = Duration::from_secs(3600);
@@ -126,6 +127,7 @@ impl Ingester {
     /// Cuts the windows that are due and ships all unshipped cuts.
     pub(crate) async fn ship_due(&self, hosted: &HostedReplica) -> Result<Vec<Ulid>> {
         if !hosted.leads() {
+            *hosted.early_shipment.lock() = EarlyShipment::Idle { retained: 0 };
             return Ok(Vec::new());
         }
         let mut pending_blocks = hosted.pending_blocks.lock().await;

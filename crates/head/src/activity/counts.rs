@@ -67,10 +67,9 @@ struct ReleasedSeries {
     age: u8,
     /// The memory that stays charged, in bytes.
     footprint: u32,
-    /// Whether the series may use the reserve of the series memory when it returns.
+    /// Whether the series is expected to return, because a deletion or a handover made the record.
     is_reserved: bool,
-    /// The labels, unless the series was loaded without them, or was handed over while
-    /// memory was scarce.
+    /// The labels, unless the series was loaded without them, or they need too much memory.
     labels: Option<SharedLabels>,
     /// The newest sample, unless the series was loaded from a manifest.
     end: SeriesEnd,
@@ -121,10 +120,16 @@ impl ActiveCounts {
     /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
     pub(crate) fn add_released(&mut self, hash: u64, reference: u64, removed: RemovedSeries) {
         let RemovedSeries { labels, age, end, footprint: freed, of_pairs } = removed;
-        let (is_reserved, labels) =
-            (self.deletion_periods > 0, self.released_pairs.add(&labels, |_| {}));
-        let reserved = if is_reserved { freed } else { 0 };
-        let footprint = footprint::of_released(of_pairs, labels.len()).max(reserved);
+        let (is_reserved, with_labels) =
+            (self.deletion_periods > 0, footprint::of_released(of_pairs, labels.len()));
+        // Nothing grants memory to a release, so the record must be smaller than the series.
+        if !is_reserved && with_labels >= freed {
+            let (age, footprint) = (age as u8, footprint::RECORD_BYTES);
+            let series = ReleasedSeries { age, footprint, end, ..ReleasedSeries::default() };
+            return self.replace_released(hash, series);
+        }
+        let labels = self.released_pairs.add(&labels, |_| {});
+        let footprint = with_labels.max(if is_reserved { freed } else { 0 });
         self.add_with_labels(hash, labels, (age, end), (footprint, is_reserved));
         if is_reserved {
             self.set_reference(hash, reference);
@@ -270,30 +275,27 @@ impl ActiveCounts {
 
     /// Returns whether a released series is active, or `None` if it was not released recently.
     pub(crate) fn is_released_active(&self, labels: &Labels) -> Option<bool> {
-        if self.released.is_empty() && self.ended.is_empty() {
-            return None;
-        }
-        let hash = labels.hash64();
+        let hash = self.has_released().then(|| labels.hash64())?;
         let is_active = self.released.contains_key(&hash);
         (is_active || self.ended.contains(hash)).then_some(is_active)
     }
 
-    /// Returns the bytes that are reserved for the return of a released series, or 0.
+    /// Returns the bytes that are charged for an active released series, or 0 for any other series.
     pub(crate) fn released_footprint_of(&self, labels: &Labels) -> u64 {
-        let reserved = self.find_released(labels).filter(|series| series.is_reserved);
-        reserved.map_or(0, |series| series.footprint.into())
+        let hash = (!self.released.is_empty()).then(|| labels.hash64());
+        hash.and_then(|hash| self.released.get(&hash)).map_or(0, |series| series.footprint.into())
+    }
+
+    /// Returns the number of active released series.
+    pub(crate) fn released_count(&self) -> u64 {
+        self.released.len() as u64
     }
 
     /// Returns the newest sample of a released series. Its writer has no server if it is unknown.
     pub(crate) fn released_end(&self, labels: &Labels) -> Option<SeriesEnd> {
-        let is_active = self.is_released_active(labels)?;
-        Some(
-            is_active
-                .then(|| self.find_released(labels))
-                .flatten()
-                .map(|s| s.end)
-                .unwrap_or_default(),
-        )
+        let hash = self.has_released().then(|| labels.hash64())?;
+        let active = self.released.get(&hash).map(|series| series.end);
+        active.or_else(|| self.ended.contains(hash).then(SeriesEnd::default))
     }
 
     /// Returns the state to hand over for a released series, unless its labels are unknown.
@@ -308,11 +310,8 @@ impl ActiveCounts {
         })
     }
 
-    fn find_released(&self, labels: &Labels) -> Option<&ReleasedSeries> {
-        if self.released.is_empty() {
-            return None;
-        }
-        self.released.get(&labels.hash64())
+    fn has_released(&self) -> bool {
+        !self.released.is_empty() || !self.ended.is_empty()
     }
 
     /// Returns the sorted hashes of the released series that are active, or that are inactive.
@@ -358,7 +357,7 @@ impl ActiveCounts {
 impl ReleasedSeries {
     fn is_behind(&self, max_time: i64) -> bool {
         !self.is_reserved
-            && self.labels.is_some()
+            && self.end.newest != 0
             && self.end.newest.saturating_add(MAX_LAG_MS) < max_time
     }
 

@@ -24,8 +24,8 @@ pub enum SeriesOrigin {
     Sender,
     /// A rule has recorded the series.
     Rule,
-    /// A split or a move has brought the series from another head, or a deletion of other
-    /// series has released it.
+    /// The series is active, but the head lacks it. A split or a move has brought it from another
+    /// head, or this head has released it.
     Moved,
     /// The memory is for metadata, which does not expire.
     Metadata,

@@ -30,6 +30,8 @@ pub struct TenantStats {
     pub series: u64,
     /// Number of series that count toward the series limits, including released series.
     pub active_series: u64,
+    /// Number of active series that the head has released, and that `series` does not include.
+    pub released_series: u64,
     /// Newest sample timestamp in milliseconds, or `None` if there are no samples.
     pub max_time: Option<i64>,
     /// Approximate memory usage in bytes.
@@ -46,6 +48,7 @@ impl State {
         let of = |tenant: &Tenant| TenantStats {
             series: tenant.series.len() as u64,
             active_series: tenant.active.series_in(HashRange::ALL),
+            released_series: tenant.active.released_count(),
             max_time: Some(tenant.max_time).filter(|t| *t > i64::MIN),
             memory: (tenant.memory + tenant.index.memory()) as u64,
             series_memory: tenant.head_memory(self.format).series,

@@ -5,7 +5,7 @@ use super::writer::Writer;
 /// The newest sample of a released or moved series.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SeriesEnd {
-    /// The timestamp of the sample.
+    /// The timestamp of the sample, or 0 if it is unknown.
     pub(crate) newest: i64,
     pub(crate) writer: Writer,
     /// The [steady interval](varve_block::ha::HaDedup::steady_interval) before the sample, or 0 if it is unknown.

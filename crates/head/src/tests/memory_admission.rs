@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use varve_model::{METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 use varve_runtime::Clock;
 use varve_runtime::memory::MemoryPool;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
@@ -144,6 +144,35 @@ async fn release_without_a_deletion_charges_only_the_labels() {
     let head = FullHead::new().await;
     head.release().await;
     assert!((1..THRESHOLD / 2).contains(&head.fixture.partition.series_memory()));
+}
+
+#[tokio::test]
+async fn flood_does_not_displace_released_series_that_are_still_active() {
+    let head = FullHead::new().await;
+    head.release().await;
+    assert!((1..500).contains(&head.write("spike", 2000..2500).await));
+    assert_eq!(head.write("healthy", 100..150).await, 50);
+}
+
+#[tokio::test]
+async fn release_frees_memory_regardless_of_the_number_of_labels() {
+    for count in [1, 16, 17, 18, 64] {
+        let head = FullHead::new().await;
+        let mut batch = WriteBatch::new(tenant("t"));
+        // The series share their pairs, whose memory would hide the cost of the labels.
+        for id in 0..1000_u64 {
+            let value = |label: u64| (id >> (label % 10) & 1).to_string();
+            let pairs: Vec<_> = (0..count).map(|n| (format!("l{n:02}"), value(n))).collect();
+            let labels = Labels::from_sorted(pairs.iter().map(|(n, v)| (&**n, &**v)));
+            let mut series = BatchSeries::new(SeriesId::New(labels));
+            series.floats.push(head.fixture.clock.now_ms(), 1.0, 0);
+            batch.series.push(series);
+        }
+        head.fixture.append(batch).await;
+        let before = head.fixture.partition.series_memory();
+        head.release().await;
+        assert!(head.fixture.partition.series_memory() < before, "{count} labels");
+    }
 }
 
 #[tokio::test]

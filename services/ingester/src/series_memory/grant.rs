@@ -43,7 +43,7 @@ impl SeriesMemory for ReplicaMemory {
         };
         let fits = |node: &NodeMemory, growth: u64, bytes: u64| {
             let (node, growth) = (later(node), growth.saturating_add(own.used() * leaders));
-            bytes * leaders <= node.allowance(origin, growth).min(node.free_now())
+            bytes * leaders <= node.available_now(origin, growth)
         };
         let (mut granted, mut shortage) = (bytes, None);
         if origin == SeriesOrigin::Metadata {
@@ -130,15 +130,19 @@ impl Ingester {
         let (own, reports) = (self.own_memory(current), self.series_memory.peers.lock());
         let of_peer = |address: &Address| {
             let report = reports.get(address)?;
-            let mut bytes: u64 = report.groups.values().sum();
+            let (mut bytes, mut moved_away) = (report.groups.values().sum::<u64>(), 0);
             for hosted in current {
                 if topology.group_of(hosted.replica).is_some_and(|g| g.member_at(address).is_some())
                 {
                     bytes -= report.groups.get(&hosted.group_number).copied().unwrap_or(0);
-                    bytes += hosted.current_series_memory();
+                    let current = hosted.current_series_memory();
+                    bytes += current;
+                    moved_away += hosted.partition.series_memory().saturating_sub(current);
                 }
             }
-            Some(NodeMemory { limit: report.limit, current: bytes, retiring: report.retiring })
+            // A peer that lags or is down has not reported the split yet.
+            let retiring = report.retiring.max(moved_away);
+            Some(NodeMemory { limit: report.limit, current: bytes, retiring })
         };
         let members = topology.group_of(replica).into_iter().flat_map(|group| &group.members);
         let peers = members.filter(|m| !m.is_removed() && m.address != self.address);

@@ -57,6 +57,17 @@ impl NodeMemory {
         open.max(in_reserve / (FREE_PER_GROWTH + 1)).max(in_share)
     }
 
+    /// Returns the bytes that a tenant may add before the retiring memory is freed. A sender that has
+    /// grown leaves up to a twelfth of the limit, so that the other tenants need not wait.
+    pub(super) fn available_now(&self, origin: SeriesOrigin, growth: u64) -> u64 {
+        let left = match origin {
+            SeriesOrigin::Sender => growth.saturating_mul(FREE_PER_GROWTH),
+            _ => 0,
+        };
+        let free = self.free_now().saturating_sub(left.min(self.limit / 12).min(self.retiring));
+        self.allowance(origin, growth).min(free)
+    }
+
     /// Returns the bytes of metadata that a tenant may add, if it has `own` of `total` bytes. All
     /// tenants share a quarter of the limit, and each leaves as much free as it has.
     pub(super) fn metadata_allowance(&self, own: u64, total: u64) -> u64 {
@@ -100,6 +111,19 @@ mod tests {
         assert_eq!(fill(&mut node, SeriesOrigin::Sender), 500);
         assert_eq!(fill(&mut node, SeriesOrigin::Moved), 1_750);
         assert_eq!(node.allowance(SeriesOrigin::Sender, 0), 0);
+    }
+
+    #[test]
+    fn flood_during_a_split_leaves_memory_for_other_tenants_and_rules() {
+        for retiring in (0..=6_000).step_by(500) {
+            let (mut node, mut growth) =
+                (NodeMemory { limit: 12_000, current: 4_000, retiring }, 4_000);
+            while let more @ 1.. = node.available_now(SeriesOrigin::Sender, growth) {
+                (growth, node.current) = (growth + more, node.current + more);
+            }
+            assert!(node.available_now(SeriesOrigin::Sender, 0) >= 1_000, "{node:?}");
+            assert!(node.available_now(SeriesOrigin::Rule, growth) >= 1_000, "{node:?}");
+        }
     }
 
     #[test]
