@@ -7,8 +7,10 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
+use tokio::time::{Instant, sleep};
 use varve_block::EncodedSeries;
 use varve_cluster::{Group, GroupMember, MAX_MESSAGE, TenantRanges};
 use varve_model::{Labels, TenantId, TimeRange};
@@ -27,6 +29,10 @@ use crate::shipped_reads::MAX_READ_BYTES;
 /// Time after a split during which a sample may be a duplicate of a sample in an earlier head, in
 /// milliseconds. A duplicate follows its original by up to about half of the scrape interval.
 const SPLIT_MARGIN_MS: i64 = 2 * 60_000;
+/// How long a read waits for a new leader. The controller often moves leaders right after a split.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before the members of a group without a leader are asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A tenant and the label sets to read.
 type SeriesQuery<'a> = (&'a TenantId, &'a [Labels]);
@@ -95,14 +101,9 @@ impl Ingester {
         query: SeriesQuery<'_>,
         range: TimeRange,
     ) -> Result<Vec<EncodedSeries>, ReadError> {
-        let mut failure: ReadError = IngesterError::NoLeader(group.partition).into();
-        for member in group.members.iter().filter(|member| !member.is_removed()) {
-            match self.read_member(member, query, range).await {
-                Ok(series) => return Ok(series),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
+        let members: Vec<_> = group.members.iter().filter(|member| !member.is_removed()).collect();
+        let read = ask_leader(&members, |member| self.read_member(member, query, range)).await;
+        read.unwrap_or_else(|| Err(IngesterError::NoLeader(group.partition).into()))
     }
 
     async fn read_member(
@@ -153,5 +154,52 @@ impl Ingester {
             Ok(write_frame(part, true))
         })
         .await
+    }
+}
+
+/// Returns the first successful response of a member, or the last error, or `None` if there are no
+/// members. Several members are asked repeatedly, because they may be electing a leader.
+async fn ask_leader<M: Copy, T, F: Future<Output = Result<T, ReadError>>>(
+    members: &[M],
+    ask: impl Fn(M) -> F,
+) -> Option<Result<T, ReadError>> {
+    let started = Instant::now();
+    loop {
+        let mut failure = None;
+        for member in members {
+            match ask(*member).await {
+                Ok(response) => return Some(Ok(response)),
+                Err(error) => failure = Some(error),
+            }
+        }
+        if members.len() < 2 || started.elapsed() >= LEADER_TIMEOUT {
+            return failure.map(Err);
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Asks `members` while the last one needs `election_ms` to become the leader. Returns whether
+    /// the read succeeds, and its duration in milliseconds.
+    async fn read(members: &[u8], election_ms: u128) -> (bool, u128) {
+        let started = Instant::now();
+        let ask = |member| async move {
+            let leads =
+                members.last() == Some(&member) && started.elapsed().as_millis() >= election_ms;
+            if leads { Ok(()) } else { Err(IngesterError::NoLeader(1).into()) }
+        };
+        (matches!(ask_leader(members, ask).await, Some(Ok(()))), started.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn read_waits_for_an_election_but_not_for_a_lost_group() {
+        assert_eq!(read(&[1, 2, 3], 0).await, (true, 0));
+        assert_eq!(read(&[1, 2, 3], 800).await, (true, 800));
+        assert_eq!(read(&[1, 2, 3], 60_000).await, (false, 2_000));
+        assert_eq!(read(&[1], 60_000).await, (false, 0));
     }
 }
