@@ -35,6 +35,10 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an idle blocking thread stays alive. Tokio wakes idle threads in turn, so ten tasks
 /// within this period keep ten threads alive. Starting a thread takes about 50 µs.
 const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
+/// Number of task polls after which a busy worker checks its sockets and timers. Applying a batch of
+/// new series takes milliseconds. With Tokio's default of 61, a node that is short of CPU time would
+/// send no Raft beacons for longer than the election timeout.
+const POLLS_PER_EVENT_CHECK: u32 = 4;
 /// Number of collection intervals between forced collections.
 const BLOCKING_COLLECT_TICKS: u64 = 3;
 /// Minimum interval between checks of the resident memory against the memory limit. Only Linux has
@@ -98,6 +102,7 @@ pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
     let runtime = builder
         .enable_all()
+        .event_interval(POLLS_PER_EVENT_CHECK)
         .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
         .on_thread_park(collect_if_due)
         .build()?;
