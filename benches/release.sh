@@ -18,7 +18,7 @@ all=(
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
   tenants large-bucket backup idle dashboard containers
-  capacity-churn capacity-rollout capacity-restart capacity-replicas
+  capacity-churn capacity-rollout capacity-restart capacity-replicas capacity-cluster
   chunk rollup head large-cluster
 )
 
@@ -44,8 +44,8 @@ run() { # BENCHMARK
     clusters) cost clusters "${thanos[@]}" ;;
     fleet-queries) cost fleet-queries --series 20000 ;;
     fleet-series) cost --servers varve,victoria fleet-series ;;
-    # Release 0.2.0 refuses these series, so the baseline is omitted.
-    capacity-churn | capacity-rollout) baseline='' cost --servers varve capacity "${1#capacity-}" ;;
+    # Release 0.2.0 refuses series in these scenarios, so the baseline is omitted.
+    capacity-churn | capacity-rollout | capacity-cluster) baseline='' cost --servers varve capacity "${1#capacity-}" ;;
     capacity-*) cost --servers varve capacity "${1#capacity-}" ;;
     dashboard) cost dashboard --browser ;;
     # Cargo builds these benchmarks from the working tree, so they do not use VARVE_BINARY.

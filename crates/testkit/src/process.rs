@@ -124,13 +124,18 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// Sends the named signal, such as `STOP`. That signal waits until the process has stopped, because
-    /// a process on a busy machine can still serve a request after the signal was sent.
-    pub fn signal(&mut self, name: &str) {
+    /// Sends the named signal, such as `KILL`, and returns at once.
+    pub fn send_signal(&self, name: &str) {
         let signal: Signal = format!("SIG{name}").parse().expect("parse the signal name");
         kill(Pid::from_raw(self.pid().cast_signed()), signal)
             .unwrap_or_else(|e| panic!("failed to send {signal} to {}: {e}", self.name));
-        if signal == Signal::SIGSTOP {
+    }
+
+    /// Sends the named signal, such as `STOP`. That signal waits until the process has stopped, because
+    /// a process on a busy machine can still serve a request after the signal was sent.
+    pub fn signal(&mut self, name: &str) {
+        self.send_signal(name);
+        if name == "STOP" {
             wait_for("the process stops", Duration::from_secs(60), || {
                 let is_stopped = ProcessStats::of(self.pid()).is_some_and(|stats| stats.is_stopped);
                 (is_stopped || self.has_exited()).then_some(())

@@ -84,7 +84,11 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
     let load = bench.start_load(&nodes.all[0].write_url(), &workload.load_flags(start_ms))?;
     let (load, storage, steady_cpu, panels) = scope(|threads| {
         let (server, load) = (&nodes.all[0], threads.spawn(|| LoadSummary::wait_for(load)));
-        let storage = threads.spawn(move || ship_and_compact(server, workload, started));
+        let storage = threads.spawn(|| {
+            ship_and_compact(server, workload, started)?;
+            let lost = nodes.all.last().filter(|_| workload.loses_node);
+            io::Result::Ok(lost.map(|node| lose_node(node, started)))
+        });
         let steady_cpu = threads.spawn(|| cpu_of_steady_minute(&nodes, workload, started));
         let mut panels = Vec::new();
         sleep(workload.real_time(2));
@@ -98,18 +102,19 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
         }
         (join(load), join(storage), join(steady_cpu), panels)
     });
+    let cpu = nodes.cpu().iter().sum::<f64>() - cpu_before;
+    nodes.all.truncate(workload.nodes - usize::from(workload.loses_node));
     nodes.all.iter_mut().try_for_each(|node| node.process.check_running())?;
-    let (load, seconds) = (storage.and(load)?, started.elapsed().as_secs_f64());
+    let (lost_at, load, seconds) = (storage?, load?, started.elapsed().as_secs_f64());
 
     let millions = f64::from(workload.series) * f64::from(workload.minutes) / 1e6;
-    let per_node = |name| nodes.metric(name).map(|sum| sum / workload.nodes as f64 / seconds);
+    let per_node = |name| nodes.metric(name).map(|sum| sum / nodes.all.len() as f64 / seconds);
     let peaks: Vec<f64> = nodes.all.iter().map(|node| node.process.peak_megabytes()).collect();
     let failed_panels = panels.iter().filter(|seconds| seconds.is_nan()).count();
     figures.add_with_target("Samples in refused requests", load.number("refused"), 0.0);
     figures.add_with_target("Failed panels", failed_panels as f64, 0.0);
     figures.add("Slowest panel (s)", maximum(&panels));
     figures.add("Peak RSS of a node (MB)", maximum(&peaks));
-    let cpu = nodes.cpu().iter().sum::<f64>() - cpu_before;
     figures.add("CPU of all nodes per million scraped samples (s)", cpu / millions);
     figures.add(
         "The same in the minute before the first shipment or the end (s)",
@@ -119,6 +124,9 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
     figures.add("Slowest write (s)", load.number("request_seconds_max"));
     figures.add("Log entries per second and node", per_node("varve_wal_entries_total")?);
     figures.add("Syncs per second and node", per_node("varve_wal_syncs_total")?);
+    if let Some(lost_at) = lost_at {
+        figures.add("Duration of the load after the loss of a node (s)", seconds - lost_at);
+    }
     measure_restart(&mut nodes.all[0], workload, start_ms + length_ms, &mut figures)?;
     Ok(figures)
 }
@@ -164,6 +172,12 @@ fn ship_and_compact(server: &Server, workload: &Workload, started: Instant) -> i
         [] => Ok(()),
         _ => server.post("/api/v1/admin/compact?force=true").map(drop),
     }
+}
+
+/// Kills `node`, and returns the seconds since `started`.
+fn lose_node(node: &Server, started: Instant) -> f64 {
+    node.process.send_signal("KILL");
+    started.elapsed().as_secs_f64()
 }
 
 /// Returns the latency of each panel in seconds, or NaN if the panel has failed.

@@ -14,6 +14,8 @@ pub enum Scenario {
     Restart,
     /// 2 million series from an HA pair on three nodes with 8 GiB each, in real time.
     Replicas,
+    /// 4 million series on three nodes with 8 GiB each, in real time. One node is lost.
+    Cluster,
 }
 
 /// The parameters of a [`Scenario`]. Times are minutes of sample time since the first scrape.
@@ -32,6 +34,8 @@ pub(super) struct Workload {
     pub(super) speed: u32,
     /// The times at which all samples are shipped. A compaction follows the last shipment.
     pub(super) shipments: &'static [u32],
+    /// Whether the last node is killed after the compaction, while the load continues.
+    pub(super) loses_node: bool,
 }
 
 impl Scenario {
@@ -47,6 +51,7 @@ impl Scenario {
             speed: 15,
             // With default settings, the head holds up to three hours of samples.
             shipments: &[180, 195],
+            loses_node: false,
         };
         let large = Workload { memory_mib: 8192, series: 2_000_000, ..single };
         match self {
@@ -70,6 +75,16 @@ impl Scenario {
                 minutes: 7,
                 speed: 1,
                 shipments: &[4, 5],
+                ..large
+            },
+            Self::Cluster => Workload {
+                name: "cluster",
+                nodes: 3,
+                series: 4_000_000,
+                minutes: 10,
+                speed: 1,
+                shipments: &[4],
+                loses_node: true,
                 ..large
             },
         }
