@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use varve_tests::network::Network;
-use varve_tests::process::wait_for;
-use varve_tests::report::report;
+
 use varve_tests::varve::{Varve, status};
 use varve_wire::v1::NodeStatus;
 
@@ -15,6 +14,7 @@ use crate::workload::Urls;
 /// The index of the first ingester in a cluster from [`Cluster::with_split_roles`]. `B` is the second.
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(crate) struct Cluster {
     dir: PathBuf,
@@ -106,26 +106,35 @@ impl Cluster {
 
     /// Like [`Self::settle`], but calls `repair` before each check.
     pub(crate) fn settle_while(&self, repair: impl Fn()) {
-        let mut reported_at = Instant::now();
-        wait_for("the cluster has converged", Duration::from_secs(180), || {
+        let started = Instant::now();
+        loop {
             repair();
-            let status = status(&self.all[0])?;
-            if reported_at.elapsed() > Duration::from_secs(55) {
-                reported_at = Instant::now();
-                let (problems, moving, nodes) = (&status.problems, status.moving, &status.nodes);
-                report(format!("cluster has not converged: {moving} moving, {problems:?}"));
-                report(format!("nodes at version {}: {nodes:?}", status.version));
-            }
-            let has_converged = |node: &NodeStatus| {
-                let should_host = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
-                let is_current = node.up && node.version == status.version;
-                is_current && node.partitions.is_empty() != should_host
-            };
-            let is_healthy = status.nodes.len() == self.all.len()
-                && status.problems.is_empty()
-                && status.moving == 0;
-            (is_healthy && status.nodes.iter().all(has_converged)).then_some(())
-        });
+            let Some(obstacle) = self.obstacle_to_convergence() else { return };
+            assert!(
+                started.elapsed() < CONVERGENCE_TIMEOUT,
+                "the cluster has not converged within {CONVERGENCE_TIMEOUT:?}:\n{obstacle}"
+            );
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Describes why the cluster has not converged, or returns `None` if it has.
+    fn obstacle_to_convergence(&self) -> Option<String> {
+        let Some(status) = status(&self.all[0]) else { return Some("no status".to_owned()) };
+        let has_converged = |node: &&NodeStatus| {
+            let should_host = node.roles.iter().any(|role| role == "ingester") && !node.leaving;
+            let is_current = node.up && node.version == status.version;
+            is_current && node.partitions.is_empty() != should_host
+        };
+        let behind: Vec<_> = status.nodes.iter().filter(|node| !has_converged(node)).collect();
+        let problems: Vec<_> = status.problems.iter().map(|problem| &problem.summary).collect();
+        let (nodes, moving, version) = (status.nodes.len(), status.moving, status.version);
+        let is_healthy = nodes == self.all.len() && problems.is_empty() && moving == 0;
+        (!is_healthy || !behind.is_empty()).then(|| {
+            format!(
+                "{nodes} nodes, {moving} moving, {problems:?}\nbehind version {version}: {behind:?}"
+            )
+        })
     }
 
     /// Starts draining the process with the given index. Returns its node number.

@@ -14,6 +14,9 @@ pub(crate) struct Config {
     /// The tests that run while no other test runs, except in the background.
     #[serde(default)]
     pub(crate) exclusive: Selection,
+    /// The tests of which only one runs at a time, in addition to other tests.
+    #[serde(default)]
+    pub(crate) heavy: Selection,
     /// The tests that run at the lowest priority, in addition to all other tests.
     #[serde(default)]
     pub(crate) background: Selection,

@@ -16,6 +16,7 @@ pub(crate) struct Job<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Concurrent,
+    Heavy,
     Exclusive,
     Background,
 }
@@ -61,6 +62,8 @@ fn lane(config: &Config, test: &Test<'_>) -> Lane {
         Lane::Exclusive
     } else if config.background.contains(&test.id) {
         Lane::Background
+    } else if config.heavy.contains(&test.id) {
+        Lane::Heavy
     } else {
         Lane::Concurrent
     }

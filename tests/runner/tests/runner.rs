@@ -110,3 +110,11 @@ fn exclusive_tests_run_alone() {
         tiers.t.tests = ["fake::alone::*"]"#;
     run(config, &["t"]).assert(true, &["3 passed"]);
 }
+
+#[test]
+fn heavy_tests_do_not_overlap() {
+    let config = r#"
+        heavy = ["fake::alone::*"]
+        tiers.t.tests = ["fake::{alone,passes}::*"]"#;
+    run(config, &["t"]).assert(true, &["6 passed"]);
+}
