@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use varve_runtime::memory::MemoryPool;
 
-use crate::GroupLimits;
+use crate::{GroupLimits, SealLimiter};
 
 /// Settings for one partition's head.
 #[derive(Clone, Debug)]
@@ -37,6 +37,8 @@ pub struct HeadConfig {
     pub series_memory: MemoryPool,
     /// The pool to which the head charges the data that is not sealed yet.
     pub open_samples: MemoryPool,
+    /// The limit on concurrent seals, which the heads of a node share.
+    pub seals: SealLimiter,
     /// Returns the current cluster format.
     pub cluster_format: fn() -> u32,
     /// Whether the log is replicated. Batches of a large head then wait to share an entry.
@@ -55,6 +57,7 @@ impl Default for HeadConfig {
             verify_on_open: true,
             series_memory: MemoryPool::new(u64::MAX),
             open_samples: MemoryPool::new(u64::MAX),
+            seals: SealLimiter::default(),
             cluster_format: varve_model::format::active,
             is_replicated: false,
         }

@@ -55,6 +55,7 @@ pub use read::label_sets::LabelSets;
 pub use read::select::{HeadRead, Selection};
 pub use read::stats::{PartitionStats, TenantStats};
 pub use read::{FamilyMetadata, HeadResult, SeriesExemplars};
+pub use seal::limiter::SealLimiter;
 pub use state::cut::{Cut, CutKey, ReleasedCuts, ShippedCut};
 pub use state::digest::SealDigest;
 pub use state::windows::NOT_IN_CATALOG;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use varve_cluster::Group as Replicas;
 use varve_disk::Disk;
-use varve_head::{HeadConfig, MovedAwayMemory, Partition, ShippedCut};
+use varve_head::{HeadConfig, MovedAwayMemory, Partition, SealLimiter, ShippedCut};
 use varve_model::WINDOW_MS;
 use varve_raft::{Group, GroupConfig, Host};
 use varve_runtime::memory::MemoryPool;
@@ -187,6 +187,7 @@ pub(crate) struct Opener {
     pub raft: Host,
     pub series_memory: MemoryPool,
     pub open_samples: MemoryPool,
+    pub seals: SealLimiter,
 }
 
 impl Opener {
@@ -218,6 +219,7 @@ impl Opener {
             first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
             series_memory: self.series_memory.clone(),
             open_samples: self.open_samples.clone(),
+            seals: self.seals.clone(),
             is_replicated: replicas.members.len() > 1,
             ..HeadConfig::default()
         };

@@ -19,7 +19,7 @@ use tonic::service::Routes;
 use varve_bucket::Catalog;
 use varve_cluster::{Address, Cluster, MAX_MESSAGE, Pool, Topology};
 use varve_disk::{Disk, RealDisk};
-use varve_head::HeadError;
+use varve_head::{HeadError, SealLimiter};
 use varve_raft::Host;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken};
@@ -214,6 +214,7 @@ pub fn start(
         let opener = Opener {
             series_memory: series_memory.pool.clone(),
             open_samples: MemoryPool::of_process(MemoryUse::OpenSamples, open_samples),
+            seals: SealLimiter::default(),
             dir: deps.data_dir.join(REPLICAS_DIR),
             disk: Arc::clone(&deps.disk),
             log: Arc::clone(&log),

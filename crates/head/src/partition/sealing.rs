@@ -119,10 +119,12 @@ impl Inner {
     }
 
     async fn write_seal(&self, mut sealer: OwnedMutexGuard<Sealer>, job: Job) -> Result<()> {
+        let permit = self.config.seals.acquire(job.tenants.values().map(|t| t.series).sum()).await;
         let started = self.clock.monotonic();
         let (index, shared) = (job.index, Arc::clone(&self.shared));
         let write = move || sealer.write(job, &shared.state).map(|bytes| (bytes, sealer));
         let (bytes, sealer) = blocking(self.shared.partition, write).await??;
+        drop(permit);
         failpoint!("seal.before-purge", |_| Err(sealer.stopped("failpoint seal.before-purge")));
         self.purge_log(index).await?;
         drop(sealer);

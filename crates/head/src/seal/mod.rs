@@ -11,6 +11,7 @@ mod activity;
 mod chunks;
 mod index_file;
 mod job;
+pub(crate) mod limiter;
 mod load;
 mod load_chunks;
 mod magic;
