@@ -70,6 +70,7 @@ fn add_values(
     page: &mut PageBuilder,
 ) {
     let (mut seen, mut position) = (HashSet::with_capacity(all.len()), 0);
+    let mut likely = Vec::with_capacity(PREFETCH_SERIES);
     let pair_at = |series: &Series, position: usize| {
         let id = series.record.pair(position)?;
         Some((position, id, dictionary.get(id).filter(|pair| *pair.name == *name)?))
@@ -80,11 +81,12 @@ fn add_values(
         for series in group {
             black_box((series.record.as_bytes().len(), series.newest, series.open.is_some()));
         }
-        let likely = group.iter().filter_map(|series| series.record.pair(position));
-        likely.clone().for_each(|id| _ = black_box(id));
-        dictionary.prefetch(likely);
-        for series in group {
-            if series.record.pair(position).is_some_and(|id| seen.contains(&id)) {
+        group.iter().for_each(|series| _ = black_box(series.record.as_bytes().first().copied()));
+        likely.clear();
+        likely.extend(group.iter().map(|series| series.record.pair(position)));
+        dictionary.prefetch(likely.iter().flatten().copied());
+        for (series, id) in group.iter().zip(&likely) {
+            if id.is_some_and(|id| seen.contains(&id)) {
                 continue;
             }
             let all = (0..).take_while(|at| series.record.pair(*at).is_some());
