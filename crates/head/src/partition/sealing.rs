@@ -119,7 +119,8 @@ impl Inner {
     }
 
     async fn write_seal(&self, mut sealer: OwnedMutexGuard<Sealer>, job: Job) -> Result<()> {
-        let permit = self.config.seals.acquire(job.tenants.values().map(|t| t.series).sum()).await;
+        let series = self.shared.state.read().tenants.values().map(|t| t.series.len() as u64).sum();
+        let permit = self.config.seals.acquire(series).await;
         let started = self.clock.monotonic();
         let (index, shared) = (job.index, Arc::clone(&self.shared));
         let write = move || sealer.write(job, &shared.state).map(|bytes| (bytes, sealer));

@@ -15,7 +15,7 @@ const SERIES_PER_CORE: u32 = 100_000;
 pub struct SealLimiter(Arc<Semaphore>);
 
 impl SealLimiter {
-    fn new(cores: usize) -> Self {
+    pub(crate) fn new(cores: usize) -> Self {
         Self(Arc::new(Semaphore::new(cores * SERIES_PER_CORE as usize)))
     }
 

@@ -10,11 +10,12 @@ use varve_disk::Crash;
 use varve_model::{TimeRange, WINDOW_MS};
 use varve_wire::batch::{SeriesId, WriteBatch};
 
-use super::harness::{Fixture, T0, floats, tenant};
+use super::harness::{Fixture, T0, config, floats, tenant};
 use super::model::Model;
 use super::random::{Step, apply_step, check, seal, steps};
 use super::replicas::replicas;
 use crate::seal::Manifest;
+use crate::{HeadConfig, SealLimiter};
 
 /// Runs a test on a runtime with a single blocking thread, which [`DelayedSeal`] can occupy.
 fn block_on(test: impl Future<Output = ()>) {
@@ -159,4 +160,23 @@ proptest! {
     fn partition_matches_the_model_while_a_sweep_is_delayed(steps in steps(20..60, 1), seed: u64) {
         block_on(run_scenario(steps, seed));
     }
+}
+
+#[tokio::test]
+async fn seal_waits_while_other_heads_use_all_cores_but_appends_do_not() {
+    let seals = SealLimiter::new(1);
+    let fixture = Fixture::with_config(1, HeadConfig { seals: seals.clone(), ..config() }).await;
+    fixture.append(floats("up", &[(T0, 1.0)])).await;
+    let large_seal = seals.acquire(u64::MAX).await;
+    let (partition, index) = (Arc::clone(&fixture.partition), fixture.partition.applied() + 1);
+    let mut seal = tokio::spawn(async move { partition.seal().await.unwrap() });
+    fixture.partition.wait_applied(index).await;
+    assert_eq!(fixture.append(floats("up", &[(T0 + 1, 1.0)])).await.samples, 1);
+    // The paused clock advances only while no blocking task is running.
+    tokio::time::pause();
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut seal).await.is_err());
+    assert_eq!(fixture.partition.stats().sealed, 0);
+    drop(large_seal);
+    seal.await.unwrap();
+    assert_eq!(fixture.partition.stats().sealed, index);
 }
