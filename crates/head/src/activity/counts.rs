@@ -3,8 +3,8 @@
 //! A release removes every series that has no samples left. A deletion releases all samples of a
 //! partition, so it also removes series that are still being written. Such a *released series* keeps
 //! its place in the counts until it is written again or becomes inactive. It also keeps its labels,
-//! which a new grouping and a later deletion need. After a deletion, its whole footprint stays
-//! charged, so that new series cannot take its memory, and the series files keep its labels.
+//! which a new grouping and a later deletion need, also in the series files. After a deletion, its
+//! whole footprint stays charged, so that new series cannot take its memory.
 //!
 //! A series that another head has handed over is recorded like a released series.
 
@@ -13,18 +13,18 @@ use std::num::NonZeroU64;
 use hashbrown::HashMap;
 use varve_model::{HashRange, Labels};
 
-use crate::MovedSeries;
 use crate::activity::EndedSeries;
 use crate::activity::ended::EndedHashes;
 use crate::activity::group_counts::GroupCounts;
 use crate::activity::page::INACTIVE;
 use crate::index::dictionary::{Dictionary, Pair};
 use crate::index::hash_counts::HashCounts;
-use crate::index::shared_labels::{SharedLabels, SharedPairs};
+use crate::index::shared_labels::{PairKeys, SharedLabels, SharedPairs};
 use crate::series::Series;
 use crate::series::end::SeriesEnd;
 use crate::series::writer::Writer;
 use crate::state::footprint;
+use crate::{MovedSeries, SeriesOrigin};
 
 /// Number of periods after the start of a deletion in which a release is attributed to it.
 const DELETION_PERIODS: usize = 2;
@@ -69,11 +69,11 @@ struct ReleasedSeries {
     footprint: u32,
     /// Whether the series is expected to return, because a deletion or a handover made the record.
     is_reserved: bool,
-    /// The labels, unless the series was loaded without them, or they need too much memory.
-    labels: Option<SharedLabels>,
+    /// The labels, unless the series was loaded without them, or was handed over while memory was scarce.
+    labels: Option<PairKeys>,
     /// The newest sample, unless the series was loaded from a manifest.
     end: SeriesEnd,
-    /// The former reference of the series, if the series files must keep its labels for a restart.
+    /// The former reference of the series, under which the series files keep its labels for a restart.
     reference: Option<NonZeroU64>,
 }
 
@@ -120,20 +120,12 @@ impl ActiveCounts {
     /// Records that the head has removed an active series. `hash` is its [`Labels::hash64`].
     pub(crate) fn add_released(&mut self, hash: u64, reference: u64, removed: RemovedSeries) {
         let RemovedSeries { labels, age, end, footprint: freed, of_pairs } = removed;
-        let (is_reserved, with_labels) =
-            (self.deletion_periods > 0, footprint::of_released(of_pairs, labels.len()));
-        // Nothing grants memory to a release, so the record must be smaller than the series.
-        if !is_reserved && with_labels >= freed {
-            let (age, footprint) = (age as u8, footprint::RECORD_BYTES);
-            let series = ReleasedSeries { age, footprint, end, ..ReleasedSeries::default() };
-            return self.replace_released(hash, series);
-        }
+        let is_reserved = self.deletion_periods > 0;
+        let reserved = if is_reserved { freed } else { 0 };
+        let footprint = footprint::of_released(of_pairs, labels.len()).max(reserved);
         let labels = self.released_pairs.add(&labels, |_| {});
-        let footprint = with_labels.max(if is_reserved { freed } else { 0 });
         self.add_with_labels(hash, labels, (age, end), (footprint, is_reserved));
-        if is_reserved {
-            self.set_reference(hash, reference);
-        }
+        self.set_reference(hash, reference);
     }
 
     /// Restores the labels of an active released series from a series file, and ignores other series.
@@ -171,7 +163,11 @@ impl ActiveCounts {
 
     /// Returns the label pairs of a released series, sorted by name, unless they are unknown.
     pub(crate) fn pairs_of_released(&self, hash: u64) -> Option<Vec<Pair>> {
-        Some(self.released.get(&hash)?.labels.as_ref()?.to_pairs())
+        Some(self.labels_of(self.released.get(&hash)?)?.iter().cloned().collect())
+    }
+
+    fn labels_of<'a>(&'a self, series: &'a ReleasedSeries) -> Option<SharedLabels<'a>> {
+        Some(self.released_pairs.labels(series.labels.as_ref()?))
     }
 
     /// Records a series that another head has handed over, and that this head lacks. An existing
@@ -192,7 +188,7 @@ impl ActiveCounts {
                 let mut of_pairs = 0;
                 let count = |pair: &Pair| of_pairs += footprint::of_pair(pair.value.len());
                 let labels = self.released_pairs.add(&moved.labels, count);
-                let footprint = footprint::of_released(of_pairs, labels.len());
+                let footprint = footprint::of_released(of_pairs, moved.labels.len());
                 self.add_with_labels(hash, labels, (age, end), (footprint, true));
             }
             Some(age) => {
@@ -208,7 +204,7 @@ impl ActiveCounts {
     fn add_with_labels(
         &mut self,
         hash: u64,
-        labels: SharedLabels,
+        labels: PairKeys,
         (age, end): (usize, SeriesEnd),
         (footprint, is_reserved): (u64, bool),
     ) {
@@ -239,7 +235,8 @@ impl ActiveCounts {
         self.hashes.add(hash);
         self.released_hashes.add(hash);
         self.released_footprint += u64::from(series.footprint);
-        if let Some(labels) = &series.labels {
+        if let Some(keys) = &series.labels {
+            let labels = self.released_pairs.labels(keys);
             self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, true));
         }
         self.released.insert(hash, series);
@@ -252,25 +249,27 @@ impl ActiveCounts {
         self.hashes.remove(hash);
         self.released_hashes.remove(hash);
         self.released_footprint -= u64::from(series.footprint);
-        if let Some(labels) = series.labels {
-            self.groupings.iter_mut().for_each(|g| g.update_released(&labels, hash, false));
-            self.released_pairs.remove(labels);
+        if let Some(keys) = series.labels {
+            let labels = self.released_pairs.labels(&keys);
+            self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, false));
+            self.released_pairs.remove(keys);
         }
     }
 
     /// Deactivates a released series if it has ended.
     pub(crate) fn deactivate_released(&mut self, hash: u64, ended: EndedSeries<'_>) {
-        if let Some(ReleasedSeries { labels: Some(labels), end, .. }) = self.released.get(&hash)
+        if let Some(series) = self.released.get(&hash)
+            && let Some(labels) = self.labels_of(series)
             && ended.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
-            && ended.includes(end.newest, || labels.to_labels())
+            && ended.includes(series.end.newest, || labels.to_labels())
         {
             self.add_released_hash(hash, false);
         }
     }
 
     /// Returns the hash and the labels of each released series that counts in its groups.
-    pub(crate) fn released_labels(&self) -> impl Iterator<Item = (u64, &SharedLabels)> {
-        self.released.iter().filter_map(|(hash, series)| Some((*hash, series.labels.as_ref()?)))
+    pub(crate) fn released_labels(&self) -> impl Iterator<Item = (u64, SharedLabels<'_>)> {
+        self.released.iter().filter_map(|(hash, series)| Some((*hash, self.labels_of(series)?)))
     }
 
     /// Returns whether a released series is active, or `None` if it was not released recently.
@@ -280,10 +279,12 @@ impl ActiveCounts {
         (is_active || self.ended.contains(hash)).then_some(is_active)
     }
 
-    /// Returns the bytes that are charged for an active released series, or 0 for any other series.
-    pub(crate) fn released_footprint_of(&self, labels: &Labels) -> u64 {
-        let hash = (!self.released.is_empty()).then(|| labels.hash64());
-        hash.and_then(|hash| self.released.get(&hash)).map_or(0, |series| series.footprint.into())
+    /// Returns the origin with which an active released series returns, and the bytes that are
+    /// charged for it. Returns `None` for any other series.
+    pub(crate) fn released_charge(&self, labels: &Labels) -> Option<(SeriesOrigin, u64)> {
+        let series = self.released.get(&(!self.released.is_empty()).then(|| labels.hash64())?)?;
+        let origin = if series.is_reserved { SeriesOrigin::Moved } else { SeriesOrigin::Released };
+        Some((origin, series.footprint.into()))
     }
 
     /// Returns the number of active released series.
@@ -302,7 +303,7 @@ impl ActiveCounts {
     pub(crate) fn to_moved(&self, hash: u64) -> Option<MovedSeries> {
         let series = self.released.get(&hash)?;
         Some(MovedSeries {
-            labels: series.labels.as_ref()?.to_labels(),
+            labels: self.labels_of(series)?.to_labels(),
             age: Some(series.age.into()),
             newest: series.end.newest,
             writer: series.end.writer.to_u32(),

@@ -110,7 +110,7 @@ impl GroupCounts {
 
     /// Adds a released series to the count of its group, or subtracts it. `hash` is its
     /// [`Labels::hash64`].
-    pub(crate) fn update_released(&mut self, labels: &SharedLabels, hash: u64, is_active: bool) {
+    pub(crate) fn update_released(&mut self, labels: SharedLabels<'_>, hash: u64, is_active: bool) {
         if self.range.contains(hash) {
             let group = group_hash(&self.by, |name| labels.get(name));
             update_count(&mut self.released, group, is_active);

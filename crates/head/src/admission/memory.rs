@@ -24,8 +24,10 @@ pub enum SeriesOrigin {
     Sender,
     /// A rule has recorded the series.
     Rule,
-    /// The series is active, but the head lacks it. A split or a move has brought it from another
-    /// head, or this head has released it.
+    /// The series is active, but this head has released it after shipping its samples.
+    Released,
+    /// A split or a move has brought the series from another head, or a deletion of other series has
+    /// released it.
     Moved,
     /// The memory is for metadata, which does not expire.
     Metadata,
@@ -97,17 +99,22 @@ pub(crate) async fn admit(
     let mut admitted = AdmittedSeries::default();
     let costs = series_costs(inner, (batch, is_ha), |position, _| skipped.get(position).is_none());
     let mut refused = admitted.request(memory, (&batch.tenant, origin), costs)?;
-    if !refused.is_empty() {
-        let is_refused = |position| refused.binary_search(&position).is_ok();
-        if let Some(handover) = shipped.pending_handover() {
-            handover.await?;
+    if !refused.is_empty()
+        && let Some(handover) = shipped.pending_handover()
+    {
+        handover.await?;
+    }
+    for origin in [SeriesOrigin::Released, SeriesOrigin::Moved] {
+        if refused.is_empty() {
+            break;
         }
-        let costs = series_costs(inner, (batch, is_ha), |position, is_reserved| {
-            is_reserved && is_refused(position)
+        let costs = series_costs(inner, (batch, is_ha), |position, returns_as| {
+            returns_as == Some(origin) && refused.binary_search(&position).is_ok()
         });
         let candidates: HashSet<usize> = costs.iter().map(|(position, _)| *position).collect();
         refused.retain(|position| !candidates.contains(position));
-        refused.extend(admitted.request(memory, (&batch.tenant, SeriesOrigin::Moved), costs)?);
+        refused.extend(admitted.request(memory, (&batch.tenant, origin), costs)?);
+        refused.sort_unstable();
     }
     for position in refused {
         skipped.insert(position, SkipReason::Refused(RefusalReason::MemoryLimit));
@@ -131,11 +138,11 @@ pub(crate) async fn admit(
 }
 
 /// Returns the position and the additional footprint of each included series that the head lacks.
-/// The last argument of `is_included` is whether the series has the origin [`SeriesOrigin::Moved`].
+/// The last argument of `is_included` is the origin of the series, if it is still active.
 fn series_costs(
     inner: &Inner,
     (batch, is_ha): (&WriteBatch, bool),
-    is_included: impl Fn(usize, bool) -> bool,
+    is_included: impl Fn(usize, Option<SeriesOrigin>) -> bool,
 ) -> Vec<(usize, u64)> {
     if batch.series.iter().all(|series| matches!(series.id, SeriesId::Known(_))) {
         return Vec::new();
@@ -148,8 +155,8 @@ fn series_costs(
     let mut costs = Vec::new();
     for (position, series) in batch.series.iter().enumerate() {
         let SeriesId::New(labels) = &series.id else { continue };
-        let charged = tenant.map_or(0, |tenant| tenant.active.released_footprint_of(labels));
-        if !is_included(position, charged > 0) || tenant.is_some_and(|t| t.find(labels).is_some()) {
+        let (origin, charged) = tenant.and_then(|t| t.active.released_charge(labels)).unzip();
+        if !is_included(position, origin) || tenant.is_some_and(|t| t.find(labels).is_some()) {
             continue;
         }
         let mut cost =
@@ -164,7 +171,7 @@ fn series_costs(
                 cost += footprint::of_name(name.len());
             }
         }
-        costs.push((position, cost.saturating_sub(charged)));
+        costs.push((position, cost.saturating_sub(charged.unwrap_or(0))));
     }
     costs
 }

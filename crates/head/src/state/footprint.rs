@@ -26,8 +26,9 @@ const ENTRY_BYTES: u64 = 500;
 const TEXT_COPIES: u64 = 6;
 /// Bytes for the record of a released or moved series without its labels.
 pub(crate) const RECORD_BYTES: u32 = 96;
-/// Bytes for the record of a released series and for each of its labels, without the pairs.
-const RELEASED_BYTES: (u64, u64) = (110, 8);
+/// Bytes for the record of a released series and for each of its labels, without the pairs. Both are
+/// below the [`SeriesCosts`], because nothing grants memory to a release.
+const RELEASED_BYTES: (u64, u64) = (110, 4);
 /// Approximate ratio of the footprint of a pair to its memory without an index and a block writer.
 const FOOTPRINT_PER_PAIR: u64 = 3;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use varve_disk::Crash;
-use varve_model::{HashRange, MatchOp, Matcher, TimeRange, stale_nan};
+use varve_model::{HashRange, Labels, MatchOp, Matcher, TimeRange, stale_nan};
 use varve_runtime::Clock;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
@@ -291,5 +291,43 @@ async fn series_written_right_after_a_clock_jump_stay_active() {
         assert_eq!(head.write(10..15).await, 5);
         head.wait_minutes(0).await;
         assert_eq!(head.active(), 5);
+    }
+}
+
+#[tokio::test]
+async fn released_series_keep_their_places_regardless_of_the_number_of_labels() {
+    for count in [1, 17, 64] {
+        let wide = |ids: Range<u32>| -> Vec<SeriesId> {
+            let widen = |labels: Labels| {
+                let add = |labels: Labels, n| labels.builder().set(&format!("l{n}"), "x").build();
+                // Two labels replace the ID, so that most series have no pair of their own.
+                let id: u32 = labels.get("id").parse().unwrap();
+                let (low, high) = ((id % 4).to_string(), (id / 4).to_string());
+                (0..count).fold(labels.builder().set("id", &low).set("row", &high).build(), add)
+            };
+            metric("m", ids).into_iter().map(widen).map(SeriesId::New).collect()
+        };
+        for head in limited_heads().await {
+            assert_eq!(head.append(wide(0..10), head.next_time(), 1.0).await.samples, 10);
+            head.release().await;
+            assert_eq!(head.append(wide(10..20), head.next_time(), 1.0).await.samples, 0);
+            assert_eq!(head.append(wide(0..10), head.next_time(), 1.0).await.samples, 10);
+        }
+    }
+}
+
+#[tokio::test]
+async fn series_that_a_shipment_has_released_keep_their_places_after_a_restart() {
+    for is_sealed in [false, true] {
+        for mut head in limited_heads().await {
+            head.write(0..10).await;
+            if is_sealed {
+                head.fixture.partition.seal().await.unwrap();
+            }
+            head.release().await;
+            head = head.restart().await;
+            assert_eq!(head.write(10..20).await, 0);
+            assert_eq!(head.write(0..10).await, 10);
+        }
     }
 }

@@ -28,7 +28,8 @@ struct NodeMemory {
 
 impl SeriesMemory for NodeMemory {
     fn grant(&self, _: &TenantId, origin: SeriesOrigin, bytes: u64) -> Result<MemoryGrant> {
-        let limit = if origin == SeriesOrigin::Moved { THRESHOLD / 2 * 3 } else { THRESHOLD };
+        let is_active = matches!(origin, SeriesOrigin::Released | SeriesOrigin::Moved);
+        let limit = if is_active { THRESHOLD / 2 * 3 } else { THRESHOLD };
         let free = limit.saturating_sub(self.partition.series_memory());
         let granted = bytes.min(free);
         if granted > 0 && granted + self.pending.used() > free {

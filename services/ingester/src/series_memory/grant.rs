@@ -129,7 +129,8 @@ impl Ingester {
     ) -> Vec<(Address, NodeMemory)> {
         let (own, reports) = (self.own_memory(current), self.series_memory.peers.lock());
         let of_peer = |address: &Address| {
-            let report = reports.get(address)?;
+            let peer = reports.get(address)?;
+            let report = &peer.report;
             let (mut bytes, mut moved_away) = (report.groups.values().sum::<u64>(), 0);
             for hosted in current {
                 if topology.group_of(hosted.replica).is_some_and(|g| g.member_at(address).is_some())
@@ -141,7 +142,7 @@ impl Ingester {
                 }
             }
             // A peer that lags or is down has not reported the split yet.
-            let retiring = report.retiring.max(moved_away);
+            let retiring = peer.retiring(own.retiring).max(moved_away);
             Some(NodeMemory { limit: report.limit, current: bytes, retiring })
         };
         let members = topology.group_of(replica).into_iter().flat_map(|group| &group.members);

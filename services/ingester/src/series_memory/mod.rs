@@ -8,6 +8,7 @@ mod baselines;
 mod early_ship;
 mod grant;
 mod monitor;
+mod peer_report;
 mod policy;
 
 use std::collections::{BTreeMap, HashMap};
@@ -25,6 +26,7 @@ use varve_wire::v1::SeriesMemoryReport;
 use self::baselines::TenantSizes;
 pub(crate) use self::early_ship::EarlyShipment;
 pub(crate) use self::grant::ReplicaMemory;
+use self::peer_report::PeerReport;
 use crate::Config;
 
 /// The state of an ingester's series memory.
@@ -38,7 +40,7 @@ pub(crate) struct SeriesMemoryState {
     /// The grants whose batches are not applied yet, by tenant. Locked while a grant is decided.
     pending: Mutex<MemoryPool>,
     /// The latest report of each peer, by address.
-    peers: Mutex<HashMap<Address, SeriesMemoryReport>>,
+    peers: Mutex<HashMap<Address, PeerReport>>,
     baselines: Mutex<TenantSizes>,
     baselines_path: PathBuf,
     /// The time and the description of each tenant's last refusal.
@@ -95,7 +97,7 @@ impl SeriesMemoryState {
     /// Stores the report of a peer.
     pub(crate) fn receive(&self, report: SeriesMemoryReport) {
         if let Ok(address) = report.address.parse() {
-            self.peers.lock().insert(address, report);
+            self.peers.lock().insert(address, PeerReport::new(report));
         }
     }
 

@@ -11,6 +11,7 @@ use varve_wire::v1::{ClusterProblem, SeriesMemoryReport};
 
 use super::baselines::{self, TenantSizes};
 use super::grant::mebibytes;
+use super::peer_report::PeerReport;
 use super::policy::NodeMemory;
 use crate::Ingester;
 use crate::error::IngesterError;
@@ -81,10 +82,9 @@ impl Ingester {
         let mut peers = state.peers.lock();
         peers.retain(|peer, _| topology.ingesters().contains(peer));
         // A follower holds the same open samples as its leader.
-        let of_peer = |SeriesMemoryReport { limit, groups, retiring, .. }: &SeriesMemoryReport| {
-            let peer =
-                NodeMemory { limit: *limit, current: groups.values().sum(), retiring: *retiring };
-            peer.free_now() / 2
+        let of_peer = |peer: &PeerReport| {
+            let (limit, current) = (peer.report.limit, peer.report.groups.values().sum());
+            NodeMemory { limit, current, retiring: peer.retiring(own.retiring) }.free_now() / 2
         };
         let spare = peers.values().map(of_peer).fold(own.spare_for_samples(), u64::min);
         state.spare.store(spare, Ordering::Relaxed);
@@ -104,12 +104,13 @@ impl Ingester {
     /// Returns a problem for each recently refused tenant, and a warning if the usage is high.
     pub(crate) fn series_memory_problems(&self, node: &str) -> Vec<ClusterProblem> {
         const REMEDY: &str = "find the label that causes the growth on the Series page and drop it, \
-                              or give the ingesters more memory; see the runbook for";
+                              or give the ingesters more memory";
         let refusals = self.series_memory.refusals.lock().clone();
         let refused = refusals.iter().map(|(tenant, (_, description))| ClusterProblem {
             summary: format!("tenant {tenant}: {description}"),
             impact: "samples of the tenant's new series are refused".to_owned(),
-            remedy: format!("{REMEDY} VarveSeriesMemoryFull"),
+            remedy: REMEDY.to_owned(),
+            runbook: "VarveSeriesMemoryFull".to_owned(),
             group: "tenants have new series refused for lack of memory".to_owned(),
             ..Default::default()
         });
@@ -123,7 +124,8 @@ impl Ingester {
                      {threshold}{}",
                     self.largest_growth().unwrap_or_default()
                 ),
-                remedy: format!("{REMEDY} VarveSeriesMemoryHigh"),
+                remedy: REMEDY.to_owned(),
+                runbook: "VarveSeriesMemoryHigh".to_owned(),
                 group: "ingesters have little memory for new series".to_owned(),
                 ..Default::default()
             }

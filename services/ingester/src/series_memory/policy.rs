@@ -1,7 +1,7 @@
 //! The rule that decides how much of one node's series memory a tenant may add.
 //!
 //! All tenants may fill the first two thirds. The rest is a reserve for the tenants that have not
-//! grown, for the results of rules, and for series that a split or a move brings to the node. The
+//! grown, for the results of rules, and for active series that return or move to the node. The
 //! last twelfth is divided into equal shares, so that many growing tenants cannot use it up.
 
 use varve_head::SeriesOrigin;
@@ -42,14 +42,15 @@ impl NodeMemory {
 
     /// Returns the bytes that a tenant may add, if it has recently grown by `growth` bytes.
     pub(super) fn allowance(&self, origin: SeriesOrigin, growth: u64) -> u64 {
+        let last_part = self.limit / 12;
         let open_until = match origin {
             SeriesOrigin::Metadata => return self.threshold().saturating_sub(self.current),
             SeriesOrigin::Sender => self.threshold(),
             SeriesOrigin::Rule => self.limit / 4 * 3,
+            SeriesOrigin::Released => self.limit - last_part,
             SeriesOrigin::Moved => self.limit,
         };
         let free = self.limit.saturating_sub(self.current);
-        let last_part = self.limit / 12;
         let in_reserve =
             free.saturating_sub(last_part).saturating_sub(growth.saturating_mul(FREE_PER_GROWTH));
         let in_share = (last_part / GUARANTEED_SHARES).saturating_sub(growth).min(free);
@@ -111,6 +112,13 @@ mod tests {
         assert_eq!(fill(&mut node, SeriesOrigin::Sender), 500);
         assert_eq!(fill(&mut node, SeriesOrigin::Moved), 1_750);
         assert_eq!(node.allowance(SeriesOrigin::Sender, 0), 0);
+    }
+
+    #[test]
+    fn released_series_return_after_a_flood_but_leave_the_shares_of_other_tenants() {
+        let mut node = NodeMemory { limit: 12_000_000, current: 8_000_000, retiring: 0 };
+        assert_eq!(fill(&mut node, SeriesOrigin::Released), 3_000_000);
+        assert_eq!(node.allowance(SeriesOrigin::Sender, 0), 1_000);
     }
 
     #[test]
