@@ -26,6 +26,11 @@ impl WrittenRange {
         self.count = self.count.wrapping_add(1);
     }
 
+    /// Returns the number of recorded writes, which wraps around.
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
     /// Returns the smallest range that contains the recent writes. Returns all hashes while there are
     /// too few writes.
     pub(crate) fn get(&self) -> HashRange {

@@ -25,6 +25,11 @@ impl Partition {
         self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.active.series_in(range))
     }
 
+    /// Returns a number that changes whenever this replica applies samples of `tenant`.
+    pub fn write_progress(&self, tenant: &TenantId) -> usize {
+        self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.written.count())
+    }
+
     /// Returns the `limit` groups by the labels `by` that have the most active series in `range`, in
     /// no particular order. Each item is a name such as `{cluster="eu-1"}` and the number of series.
     /// Only the first call for `by` and `range` visits the series.

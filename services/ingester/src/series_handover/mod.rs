@@ -2,14 +2,15 @@
 //! (`docs/decisions/0072-series-state-is-handed-over.md`).
 //!
 //! Every replica runs one handover per tenant and process, so the result needs no log entry and
-//! survives a leader change or a restart. A leader runs another handover after a [`merge`]. Handovers
-//! run in the background. This module decides when they start, and how long appends wait for them.
+//! survives a leader change or a restart. A leader runs another handover after a [`merge`], and every
+//! replica runs one when writes resume after a pause. Handovers run in the background. This module
+//! decides when they start, and how long appends wait for them.
 
 mod merge;
 mod receive;
 mod send;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ const MAX_PENDING_TIME: Duration = Duration::from_secs(60);
 const MAX_REPEAT_PENDING_TIME: Duration = Duration::from_secs(2);
 /// Timeout for a handover, including its retries. The series are inactive after this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// Time without samples after which another partition may have taken over a tenant's hash range.
+const PAUSE: Duration = Duration::from_secs(60);
 /// Interval at which a replica checks its head for new tenants.
 const TENANT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -168,21 +171,27 @@ impl Ingester {
     /// Starts the handovers of the tenants that become active in the head, until the partition moves. A
     /// follower receives no appends, which start the handovers of a leader.
     pub(crate) async fn start_series_handovers(&self, hosted: &Arc<HostedReplica>) {
+        let mut last_writes: HashMap<TenantId, (usize, Instant)> = HashMap::new();
         loop {
             tokio::time::sleep(TENANT_POLL_INTERVAL).await;
             if !self.is_current(hosted) {
                 return;
             }
             for tenant in hosted.partition.stats().tenants.into_keys() {
-                if hosted.partition.series_count(&tenant, HashRange::ALL) > 0 {
-                    self.series_handover(hosted, tenant.as_str(), None);
-                    continue;
+                let now = (hosted.partition.write_progress(&tenant), Instant::now());
+                let last = last_writes.entry(tenant.clone()).or_insert(now);
+                if last.0 != now.0 {
+                    *last = now;
                 }
-                // A merge may have removed this partition. The next split then needs a new handover.
-                let mut handovers = hosted.series_handovers.write();
-                let known = handovers.get(tenant.as_str());
-                if known.is_some_and(|known| known.latest.started.elapsed() > HANDOVER_TIMEOUT) {
-                    handovers.remove(tenant.as_str());
+                if last.1.elapsed() >= PAUSE {
+                    // A merge may have removed this partition. The next split needs a new handover.
+                    let mut handovers = hosted.series_handovers.write();
+                    let known = handovers.get(tenant.as_str());
+                    if known.is_some_and(|known| known.latest.started.elapsed() >= PAUSE) {
+                        handovers.remove(tenant.as_str());
+                    }
+                } else if hosted.partition.series_count(&tenant, HashRange::ALL) > 0 {
+                    self.series_handover(hosted, tenant.as_str(), None);
                 }
             }
         }

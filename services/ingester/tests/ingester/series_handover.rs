@@ -93,6 +93,24 @@ async fn series_keep_their_places_if_their_partition_is_removed() {
 }
 
 #[tokio::test]
+async fn series_keep_their_places_if_a_removed_partition_is_used_again() {
+    let (node, (first, fourth)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+    let live = node.start().await;
+    assert_eq!(refused(&live, (fourth, 0), 5, 0..8).await, 3);
+    // The first partition receives all hashes for two minutes.
+    live.append(first, &series(10..30, &[0])).await.unwrap();
+    for _ in 0..4 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(refused(&live, (fourth, 0), 5, 10..30).await, 0);
+    assert_eq!(refused(&live, (fourth, 0), 5, 30..38).await, 8);
+    live.stop().await;
+}
+
+#[tokio::test]
 async fn moved_series_are_not_refused_while_their_earlier_leader_does_not_respond() {
     let (old, new) = first_and_fourth_partition();
     let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
