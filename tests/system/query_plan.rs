@@ -27,6 +27,15 @@ fn explain_estimates_match_analyze_measurements() {
     varve.ship();
     check_plan(&varve, "shipped");
 
+    // The series continue in a later window, so two stores contain each of them.
+    let later = T0 + 3 * 3_600_000;
+    let response = client.write(&varve.write_url(), V1, long_request("load", (SERIES, 1), later));
+    assert_eq!(response.status / 100, 2, "{}", response.body);
+    let time = (later / 1000).to_string();
+    let params = [("query", "load[4h]"), ("time", &time), ("explain", "true")];
+    let plan = get(&varve.url("/api/v1/query"), &params).json()["data"]["explain"].take();
+    assert_eq!(plan["estimated"]["series"], SERIES, "{plan:#}");
+
     let params = [("query", QUERY), ("explain", "true"), ("timeout", "0.000000001")];
     let timed_out = get(&varve.url("/api/v1/query"), &params);
     assert_eq!(

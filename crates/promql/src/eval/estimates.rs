@@ -22,8 +22,8 @@ pub(crate) struct Estimates {
 }
 
 impl Estimates {
-    /// Requests the estimates for all selectors concurrently. The series are counted exactly if the
-    /// query sets `exact_series_count`.
+    /// Requests the estimates for all selectors concurrently. The series are counted separately,
+    /// because storage estimates count a series once for each block that contains it.
     pub(crate) async fn fetch(
         options: &EngineOptions,
         (query, expr, plan): (&Query, &Expr, &Plan),
@@ -33,13 +33,13 @@ impl Estimates {
         let parts = plan.divide(options, members, &Restrictions::default());
         let is_own = |leaf: &Leaf| !parts.iter().any(|part| part.ids.contains(&leaf.node_id));
         let own = plan.reads(options).into_iter().filter(is_own).map(|leaf| async move {
-            let count = query.exact_series_count.then(|| source.count(leaf.selection.clone()));
-            let (count, estimate) =
-                try_join(try_join_all(count), source.estimate(leaf.selection)).await?;
-            let series = count.first().copied().unwrap_or(estimate.series);
+            let count = source.count(leaf.selection.clone());
+            let (series, estimate) = try_join(count, source.estimate(leaf.selection)).await?;
             Ok::<_, Error>((leaf.node_id, Estimate { series, ..estimate }))
         });
         let own = try_join_all(own.collect::<Vec<_>>());
+        // Members of release 0.2.0 count their series only on request.
+        let query = &Query { exact_series_count: true, ..query.clone() };
         let delegated = delegated::estimates(options, (query, expr, plan), members, &parts);
         let (own, delegated) = try_join(own, delegated).await?;
         let mut reads = vec![None; plan.nodes.len()];
