@@ -149,7 +149,8 @@ podDisruptionBudget:
   # Whether to create one budget for the stateful pods and one for each entry of workers.
   enabled: true
   # maxUnavailable (1 by default), minAvailable and unhealthyPodEvictionPolicy apply only to the
-  # stateful pods. At most one of these pods may be unavailable.
+  # stateful pods. At most one of these pods may be unavailable. With replicas: 2, maxUnavailable
+  # defaults to 0, which blocks drains, because each eviction would stop writes.
 
 # Additional Kubernetes objects, as mappings or strings. Helm renders each one as a template.
 extraObjects: []
@@ -319,7 +320,8 @@ access:
   # Secrets to mount at /etc/varve-secrets/NAME, for use in config.server.web_config_file,
   # config.auth and config.rpc.tls (docs/operations/security.md). Varve reloads changed files.
   secrets: []
-  # Set this if the web configuration enables TLS, so that probes, Prometheus and Grafana use HTTPS.
+  # Set this if the web configuration enables TLS, so that probes, Prometheus, Grafana and an ALB or
+  # nginx ingress use HTTPS.
   https: false
 
 service:

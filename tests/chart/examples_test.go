@@ -10,6 +10,7 @@ import (
 
 	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -55,6 +56,43 @@ func TestExamplesRender(t *testing.T) {
 	first := examples(t, "varve.yaml")["varve.yaml"]
 	for name, example := range examples(t, "varve-*.yaml") {
 		t.Run(name, func(t *testing.T) { installed(t, first+"---\n"+example) })
+	}
+}
+
+func TestIngressExamplesUseTheProtocolOfThePods(t *testing.T) {
+	all := examples(t, "varve*.yaml")
+	for name, class := range map[string]string{"varve-eks.yaml": "alb", "varve-aks.yaml": "nginx"} {
+		key := class + ".ingress.kubernetes.io/backend-protocol"
+		protocol := func(more ...string) string {
+			values := strings.Join(append([]string{all["varve.yaml"], all[name]}, more...), "---\n")
+			return installed(t, values)["Ingress varve"].(*networking.Ingress).Annotations[key]
+		}
+		logins := all["varve-logins.yaml"]
+		expect(t, name+" without TLS", protocol(), "")
+		expect(t, name+" with TLS", protocol(logins), "HTTPS")
+		expect(t, name+" with an annotation", protocol(logins, "ingress: {annotations: {"+key+": X}}"), "X")
+	}
+}
+
+func TestBaseExampleLimitsEachCluster(t *testing.T) {
+	var limits struct {
+		Defaults struct {
+			Total  int `json:"max_series"`
+			Groups []struct {
+				By    []string
+				Limit int `json:"max_series"`
+			} `json:"series_groups"`
+		}
+	}
+	objects := installed(t, examples(t, "varve.yaml")["varve.yaml"])
+	text := objects["ConfigMap varve"].(*core.ConfigMap).Data["limits.yaml"]
+	if err := yaml.Unmarshal([]byte(text), &limits); err != nil {
+		t.Fatal(err)
+	}
+	groups := limits.Defaults.Groups
+	if len(groups) != 1 || !slices.Equal(groups[0].By, []string{"cluster"}) ||
+		groups[0].Limit == 0 || groups[0].Limit >= limits.Defaults.Total {
+		t.Errorf("one cluster can use all series:\n%s", text)
 	}
 }
 

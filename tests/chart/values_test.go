@@ -93,3 +93,19 @@ func expect[T any](t *testing.T, subject string, actual, expected T) {
 		t.Errorf("%s: got %v, expected %v", subject, actual, expected)
 	}
 }
+
+func TestBudgetOfTwoPodsAllowsNoEvictionByDefault(t *testing.T) {
+	for values, expected := range map[string]int{
+		"replicas: 1":                            1,
+		"replicas: 2":                            0,
+		"replicas: 3":                            1,
+		"replicas: 2\npodDisruptionBudget: null": 0,
+		"replicas: 2\npodDisruptionBudget: {maxUnavailable: 1}": 1,
+	} {
+		objects := installed(t, shared+values+"\nworkers: {a: {roles: [querier]}}")
+		for name, count := range map[string]int{"varve": expected, "varve-a": 1} {
+			budget := objects["PodDisruptionBudget "+name].(*policy.PodDisruptionBudget).Spec
+			expect(t, values+": "+name, budget.MaxUnavailable.IntValue(), count)
+		}
+	}
+}

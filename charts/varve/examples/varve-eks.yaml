@@ -34,3 +34,5 @@ ingress:
     alb.ingress.kubernetes.io/scheme: internal
     alb.ingress.kubernetes.io/target-type: ip
     alb.ingress.kubernetes.io/healthcheck-path: /-/ready
+    # With varve-logins.yaml, also encrypt the tokens between users and the load balancer:
+    # alb.ingress.kubernetes.io/certificate-arn: arn:aws:acm:…

@@ -25,6 +25,11 @@ limits:
     # New series over this limit are refused. Without a limit, a cardinality spike can exhaust the
     # pods' memory. See docs/operations/sizing.md.
     max_series: 1000000
+    # A limit for each cluster, so that a spike in one cluster cannot lock out the others. Keep
+    # max_series above the expected total plus this limit. Senders without a cluster label share one
+    # such limit.
+    series_groups:
+      - {by: [cluster], max_series: 500000}
     # Turn the cluster attribute from opentelemetry-collector.yaml into a label on every series.
     otlp:
       promote_resource_attributes: [cluster]

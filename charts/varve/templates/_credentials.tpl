@@ -16,8 +16,8 @@ sections that refer to the credentials of users and of other services. */}}
 {{- if has . (list "VARVE_URL" "VARVE_TOKEN" "VARVE_CA_FILE" "VARVE_IDENTITY_FILE") }}yes{{ end -}}
 {{- end -}}
 
-{{/* Selects the top-level credentials that a tool needs. docs/operations/kubernetes.md describes the
-rules. Returns the keys values (the chart's values without the other variables) and omittedPaths
+{{/* Selects the top-level credentials that a tool needs. If the chart cannot see who uses a Secret,
+the tool gets it. Returns the keys values (the chart's values without the other variables) and omittedPaths
 (the mount paths of the other Secrets). Arguments: the arguments of varve.toolPodTemplate. */}}
 {{- define "varve.inheritedValues" -}}
 {{- $values := deepCopy .root.Values }}

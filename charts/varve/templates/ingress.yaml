@@ -7,7 +7,13 @@ metadata:
   namespace: {{ quote $.Release.Namespace }}
   labels:
     {{- include "varve.labels" $ | nindent 4 }}
-  {{- with .annotations }}
+  {{- /* Without these annotations, the controllers send HTTP to the pods. Each controller ignores the
+  annotations of the other. */}}
+  {{- $protocol := dict }}
+  {{- if $.Values.access.https }}
+  {{- $protocol = dict "alb.ingress.kubernetes.io/backend-protocol" "HTTPS" "alb.ingress.kubernetes.io/healthcheck-protocol" "HTTPS" "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS" }}
+  {{- end }}
+  {{- with mergeOverwrite $protocol (.annotations | default dict) }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
