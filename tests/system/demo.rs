@@ -13,6 +13,10 @@ use crate::BINARY;
 use crate::pages::Browser;
 
 const TIMEOUT: Duration = Duration::from_secs(240);
+/// Shorter than the timeouts of a graceful shutdown.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(25);
+/// A query that runs until it is canceled, and needs little memory.
+const ENDLESS: &str = "max_over_time(quantile_over_time(0.5, vector(time())[1d:1s])[1d:1s])";
 
 /// Starts a demo whose working directory, temporary directory and configured storage are all in
 /// `dir/home`, and waits until it prints `message`.
@@ -34,7 +38,12 @@ fn start(dir: &Path, message: &str) -> Process {
 
 fn assert_stops_without_leaving_files(mut demo: Process, dir: &Path, signal: &str) {
     demo.signal(signal);
-    assert!(wait_for("the demo exits", TIMEOUT, || demo.status()).success(), "{}", demo.output());
+    assert!(
+        wait_for("the demo exits", EXIT_TIMEOUT, || demo.status()).success(),
+        "{}",
+        demo.output()
+    );
+    assert!(demo.output().contains("Stopping the demo"), "{}", demo.output());
     let files: Vec<_> = std::fs::read_dir(dir.join("home")).expect("list").collect();
     assert!(files.is_empty(), "{files:?}");
     assert!(!demo.output().contains("panicked"), "{}", demo.output());
@@ -100,6 +109,12 @@ fn demo_has_data_for_every_page() {
     if let Some(browser) = Browser::require() {
         browser.drive("fleet.mjs", &[url]).unwrap_or_else(|error| panic!("{error}"));
     }
+    // A running query must not delay the exit.
+    let (query_url, client) = (format!("{url}/api/v1/query"), Client::new("anonymous", TIMEOUT));
+    let endless = std::thread::spawn(move || client.get(&query_url, &[("query", ENDLESS)]).status);
+    wait_for("the query runs", TIMEOUT, || {
+        call("admin/queries", &[]).to_string().contains("quantile_over_time").then_some(())
+    });
     // The client times out, and the thread of its query outlives the server.
     let failpoint = "query.between-pin-and-heads=sleep(8000)";
     std::fs::write(dir.path().join("failpoints"), failpoint).expect("write the failpoints");
@@ -108,6 +123,7 @@ fn demo_has_data_for_every_page() {
         (client.get(&format!("{url}/api/v1/query"), &[("query", "up")]).status == 0).then_some(())
     });
     assert_stops_without_leaving_files(demo, dir.path(), "HUP");
+    assert_ne!(endless.join().expect("join the client"), 200);
 }
 
 #[test]

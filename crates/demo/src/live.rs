@@ -97,9 +97,12 @@ impl Simulation {
             return Err("the incident's alert is not firing".into());
         }
         let senders: Value = send(self.get("senders")).await?.json().await?;
+        let senders = senders["data"].as_array().map_or(&[][..], Vec::as_slice);
         let clusters = self.fleet.clusters.iter().filter(|c| c.tenant == TenantId::ANONYMOUS);
-        if senders["data"].as_array().map_or(0, Vec::len) < 2 * clusters.count() {
-            return Err("some senders are not listed".into());
+        let stopped = clusters.clone().filter(has_stopped_replica).count();
+        let idle = senders.iter().filter(|sender| sender["samplesPerSecond"].as_f64() <= Some(0.0));
+        if senders.len() < 2 * clusters.count() || idle.count() > stopped {
+            return Err("some senders are not listed with their sample rate".into());
         }
         self.refresh_dashboard().await
     }

@@ -5,7 +5,6 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +21,13 @@ use varve_runtime::config::ListenAddress;
 use varve_runtime::{Clock, LogFormat, SystemClock, init_tracing};
 
 use crate::cli::{Failure, print, print_warning};
-use crate::run::{ReadyServer, serve, stop_signal};
+use crate::run::{serve, stop_signal};
 
 const DIR_PREFIX: &str = "varve-demo-";
-/// Maximum time to wait for abandoned work after the server has stopped.
-const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time to wait for abandoned work, such as queries, before the data is removed.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of attempts to remove the data, to which abandoned work can add files.
+const REMOVAL_ATTEMPTS: usize = 10;
 
 /// Flags of `varve demo`.
 #[derive(Debug, Args)]
@@ -55,13 +56,16 @@ impl DemoFlags {
             .map_err(|e| format!("failed to create a temporary directory (TMPDIR): {e}"))?;
         let config = configure(dir.path(), address)?;
         let runtime = crate::allocator::runtime()?;
-        let result = runtime.block_on(Box::pin(run(config)));
+        let result = runtime.block_on(Box::pin(run_until_signal(config)));
         // Stop the runtime first, so that no task writes to the removed directory. Tokio ends an
         // abandoned query with a panic when its thread next uses a timer, which is not a failure.
         std::panic::set_hook(Box::new(|_| {}));
         runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
         result?;
-        dir.close().map_err(|e| format!("failed to remove the demo's data: {e}").into())
+        let remove = || std::fs::remove_dir_all(dir.path());
+        (1..REMOVAL_ATTEMPTS)
+            .fold(remove(), |result, _| result.or_else(|_| remove()))
+            .map_err(|e| format!("failed to remove {}: {e}", dir.path().display()).into())
     }
 }
 
@@ -92,35 +96,38 @@ fn configure(dir: &Path, http_listen: &ListenAddress) -> Result<Config, Failure>
     Ok(config)
 }
 
-async fn run(config: Config) -> Result<(), Failure> {
+/// Abandons the server on a signal. A graceful shutdown would wait for queries, and would save data
+/// that is about to be removed.
+async fn run_until_signal(config: Config) -> Result<(), Failure> {
     // A closed terminal sends SIGHUP, which must also remove the data.
     let (interrupt, mut hangup) = (stop_signal()?, signal(SignalKind::hangup())?);
-    let mut stop = pin!(async move {
-        tokio::select! {
-            _ = interrupt => {}
-            _ = hangup.recv() => {}
-        }
-    });
+    tokio::select! {
+        biased;
+        _ = interrupt => {}
+        _ = hangup.recv() => {}
+        result = run(config) => return result,
+    }
+    // Printing fails if the terminal is closed.
+    let _ = print("Stopping the demo and removing its data ...");
+    Ok(())
+}
+
+async fn run(config: Config) -> Result<(), Failure> {
     print(&format!("Generating a month of history in {} ...", config.data_dir.display()))?;
     let fleet = Fleet::new(SystemClock.now_ms());
-    tokio::select! {
-        result = write_history(&fleet, &config) => {
-            result.map_err(|e| format!("failed to write the history: {e}"))?;
-        }
-        () = &mut stop => return Ok(()),
-    }
+    write_history(&fleet, &config)
+        .await
+        .map_err(|e| format!("failed to write the history: {e}"))?;
     let (on_ready, ready) = oneshot::channel();
     let clients = async {
-        let Ok(ReadyServer { http_address, shutdown }) = ready.await else { return Ok(()) };
-        let result = tokio::select! {
-            result = simulate(fleet, http_address) => result,
-            () = stop => Ok(()),
-            () = shutdown.requested() => Ok(()),
-        };
-        shutdown.request();
-        result
+        // If the server never becomes ready, it returns the cause.
+        let Ok(address) = ready.await else { return std::future::pending().await };
+        simulate(fleet, address).await
     };
-    tokio::try_join!(Box::pin(serve(config, Some(on_ready))), clients).map(drop)
+    tokio::select! {
+        result = Box::pin(serve(config, Some(on_ready))) => result,
+        result = clients => result,
+    }
 }
 
 async fn write_history(fleet: &Fleet, config: &Config) -> Result<(), Failure> {

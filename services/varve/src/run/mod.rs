@@ -113,18 +113,11 @@ struct SharedDeps {
     rule_querier: fn(Arc<dyn Querier>) -> Arc<dyn Querier>,
 }
 
-/// A server that accepts requests.
-pub(crate) struct ReadyServer {
-    /// The address of the first HTTP listener.
-    pub(crate) http_address: SocketAddr,
-    /// The handle that stops the server.
-    pub(crate) shutdown: Shutdown,
-}
-
-/// Runs the server until it has shut down. Notifies `on_ready` when the server becomes ready.
+/// Runs the server until it has shut down. Sends the address of the first HTTP listener to
+/// `on_ready` when the server becomes ready.
 pub(crate) async fn serve(
     config: Config,
-    on_ready: Option<oneshot::Sender<ReadyServer>>,
+    on_ready: Option<oneshot::Sender<SocketAddr>>,
 ) -> Result<(), Failure> {
     let files = crate::files::limit();
     let connection_slots = crate::connections::ConnectionSlots::new(files);
@@ -239,7 +232,7 @@ pub(crate) async fn serve(
         node.become_ready().await;
         tracing::info!(roles = ?config.roles, bucket = node.shared.bucket.url(), files, "ready");
         if let Some(on_ready) = on_ready {
-            let _ = on_ready.send(ReadyServer { http_address, shutdown });
+            let _ = on_ready.send(http_address);
         }
         std::future::pending::<()>().await;
     };
